@@ -1,0 +1,69 @@
+//! DNS for Tercet: a [`Server`] answers from [`Zone`]s, and a [`Publisher`] hands one to another name server.
+//! Nothing is decided here: which endpoints are in an answer, and with what weight, is given.
+
+mod content;
+mod publish;
+mod reply;
+mod server;
+mod wire;
+
+pub use publish::{Publisher, publishers};
+pub use server::Server;
+pub use wire::ask;
+
+use std::net::IpAddr;
+
+/// All names in it are in lower case, absolute, and without the final dot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Zone {
+    pub name: String,
+    /// Grows with every change of the content, and is the same on all nodes.
+    pub serial: u64,
+    /// In seconds, for negative answers too.
+    pub ttl: u32,
+    /// If empty, `ns.ZONE`.
+    pub name_servers: Vec<String>,
+    pub records: Vec<Record>,
+    pub hosts: Vec<Host>,
+}
+
+impl Zone {
+    /// Tells the first thing that would be left out when the zone is served or published, and what to write instead.
+    pub fn check(&self) -> Result<(), String> {
+        content::Content::of(self)?.faults.into_iter().next().map_or(Ok(()), Err)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    pub name: String,
+    /// `A`, `AAAA`, `CNAME`, `TXT`, `SRV` or `HTTPS`.
+    pub kind: String,
+    /// As in a zone file, but names are always absolute. For `TXT` plain text.
+    pub value: String,
+}
+
+/// A name that gives one of its answers to each query. It hides the A, AAAA and CNAME records of its name, even while it has no answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    pub name: String,
+    pub answers: Vec<Answer>,
+    pub near: Vec<Near>,
+}
+
+/// Other answers for the clients in a range of addresses. The narrowest range counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Near {
+    pub first: IpAddr,
+    pub bits: u8,
+    pub answers: Vec<Answer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answer {
+    pub endpoint: String,
+    /// An IP address or, except at the apex, a host name.
+    pub target: String,
+    /// More than 0.
+    pub weight: u32,
+}

@@ -1,0 +1,74 @@
+//! Signs requests to Route 53 (AWS Signature Version 4), with credentials from the file that is named and from nowhere else.
+
+use hmac::{Hmac, KeyInit, Mac};
+use reqwest::{Method, Url};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::path::Path;
+use time::OffsetDateTime;
+
+pub struct Credentials {
+    id: String,
+    secret: String,
+    token: Option<String>,
+}
+
+impl Credentials {
+    /// Of a file as `aws configure` writes it.
+    pub fn read(file: &Path, profile: &str) -> Result<Self, String> {
+        let (text, heading) = (super::read(file)?, format!("[{profile}]"));
+        let lines = text.lines().map(str::trim).skip_while(|line| *line != heading).skip(1);
+        let pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
+        let values = BTreeMap::from_iter(pairs.map(|(key, value)| (key.trim(), value.trim().to_owned())));
+        let get = |key| values.get(key).cloned().ok_or_else(|| format!("{} has no {key} in {heading}", file.display()));
+        Ok(Self {
+            id: get("aws_access_key_id")?,
+            secret: get("aws_secret_access_key")?,
+            token: get("aws_session_token").ok(),
+        })
+    }
+
+    /// The headers to send. The query of the URL must be one made by [`query`].
+    pub fn sign(&self, region: &str, method: &Method, url: &Url, body: &str) -> Vec<(&'static str, String)> {
+        let now = OffsetDateTime::now_utc();
+        let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
+        let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+        let mut headers = vec![("host", url.authority().to_owned()), ("x-amz-date", moment.clone())];
+        if body.is_empty() {
+            // Optional at AWS. Without it, moto hashes the query in place of an empty body.
+            headers.insert(1, ("x-amz-content-sha256", digest(body)));
+        }
+        headers.extend(self.token.clone().map(|token| ("x-amz-security-token", token)));
+        let lines = Vec::from_iter(headers.iter().map(|(name, value)| format!("{name}:{value}\n"))).concat();
+        let names = Vec::from_iter(headers.iter().map(|(name, _)| *name)).join(";");
+        let request =
+            [method.as_str(), url.path(), url.query().unwrap_or(""), &lines, &names, &digest(body)].join("\n");
+        let scope = format!("{day}/{region}/route53/aws4_request");
+        let key = scope.split('/').fold(format!("AWS4{}", self.secret).into_bytes(), |key, part| mac(&key, part));
+        let signature = hex::encode(mac(&key, &format!("AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}", digest(&request))));
+        let proof = format!("Credential={}/{scope}, SignedHeaders={names}, Signature={signature}", self.id);
+        headers.push(("authorization", format!("AWS4-HMAC-SHA256 {proof}")));
+        headers
+    }
+}
+
+/// Sorted and escaped as the signature needs it.
+pub fn query(pairs: &[(&str, &str)]) -> String {
+    let escape = |byte: u8| match byte {
+        _ if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let pairs = pairs.iter().map(|(key, value)| format!("{key}={}", String::from_iter(value.bytes().map(escape))));
+    let mut pairs = Vec::from_iter(pairs);
+    pairs.sort();
+    pairs.join("&")
+}
+
+pub fn digest(text: &str) -> String {
+    hex::encode(Sha256::digest(text))
+}
+
+fn mac(key: &[u8], text: &str) -> Vec<u8> {
+    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
+    mac.chain_update(text).finalize().into_bytes().to_vec()
+}

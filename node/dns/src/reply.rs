@@ -1,0 +1,152 @@
+//! From the bytes of a query to those of its reply, without I/O. Nothing is ever said about a name outside the zones.
+
+use crate::content::{Content, Node, Pool, Range, Value};
+use crate::wire::UDP_BYTES;
+use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::rr::{DNSClass, RData, Record, RecordType};
+use hickory_proto::serialize::binary::BinDecodable;
+use std::net::IpAddr;
+
+/// So many CNAMEs are followed inside a zone.
+const MAX_ALIASES: usize = 8;
+/// 2^64 over the golden ratio: any run of its multiples is spread evenly.
+const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Transport {
+    Udp,
+    Tcp,
+}
+
+/// What is no query gets no reply: two servers would answer each other for ever.
+pub fn reply(zones: &mut [Content], bytes: &[u8], from: IpAddr, over: Transport) -> Option<Vec<u8>> {
+    let head = Header::from_bytes(bytes).ok().filter(|head| head.metadata.message_type == MessageType::Query)?.metadata;
+    let Ok(request) = Message::from_vec(bytes) else {
+        return Message::error_msg(head.id, head.op_code, ResponseCode::FormErr).to_vec().ok();
+    };
+    let mut reply = Message::response(head.id, head.op_code);
+    reply.metadata = Metadata::response_from_request(&head);
+    if let Some(edns) = &request.edns {
+        reply.edns.insert(Edns::new()).set_max_payload(UDP_BYTES).set_dnssec_ok(edns.flags().dnssec_ok);
+    }
+    reply.metadata.response_code = fill(&mut reply, zones, &request, from);
+    let room = if over == Transport::Udp { request.max_payload().min(UDP_BYTES) } else { u16::MAX };
+    reply.to_vec().ok().filter(|bytes| bytes.len() <= room.into()).or_else(|| reply.truncate().to_vec().ok())
+}
+
+fn fill(reply: &mut Message, zones: &mut [Content], request: &Message, from: IpAddr) -> ResponseCode {
+    let [query] = &request.queries[..] else { return ResponseCode::FormErr };
+    reply.add_query(query.clone());
+    match request.op_code {
+        _ if request.version() > 0 => return ResponseCode::BADVERS,
+        OpCode::Query => {}
+        OpCode::Update | OpCode::Notify => return ResponseCode::Refused,
+        _ => return ResponseCode::NotImp,
+    }
+    if query.query_class != DNSClass::IN || matches!(query.query_type, RecordType::AXFR | RecordType::IXFR) {
+        return ResponseCode::Refused;
+    }
+    let subnet = match request.edns.as_ref().and_then(|edns| edns.option(EdnsCode::Subnet)) {
+        Some(EdnsOption::Subnet(subnet)) => Some(Range { first: subnet.addr(), bits: subnet.source_prefix() }),
+        _ => None,
+    };
+    if subnet.is_some_and(|subnet| subnet.number().unbounded_shl(subnet.bits.into()) != 0) {
+        return ResponseCode::FormErr;
+    }
+    let range = subnet.filter(|subnet| subnet.bits > 0).unwrap_or(Range::only(from.to_canonical()));
+    let mut client = Client { range, scope: 0 };
+    let code = resolve(reply, zones, query, &mut client);
+    if let (Some(Range { first, bits }), Some(edns)) = (subnet, &mut reply.edns) {
+        let scope = if bits == 0 { 0 } else { client.scope };
+        edns.options_mut().insert(EdnsOption::Subnet(ClientSubnet::new(first, bits, scope)));
+    }
+    code
+}
+
+fn resolve(reply: &mut Message, zones: &mut [Content], query: &Query, client: &mut Client) -> ResponseCode {
+    let zone_of = |zones: &[Content], name: &_| {
+        (0..zones.len()).filter(|&at| zones[at].apex.zone_of(name)).max_by_key(|&at| zones[at].apex.num_labels())
+    };
+    let (mut name, kind) = (query.name.clone(), query.query_type);
+    let Some(at) = zone_of(zones, &name) else { return ResponseCode::Refused };
+    reply.metadata.authoritative = true;
+    for _ in 0..MAX_ALIASES {
+        let zone = &mut zones[at];
+        let found = zone.nodes.get_mut(&name).map(|node| look_up(node, kind, client)).unwrap_or_default();
+        reply.add_answers(found.iter().map(|data| Record::from_rdata(name.clone(), zone.ttl, data.clone())));
+        match found.first() {
+            Some(RData::CNAME(alias)) if !matches!(kind, RecordType::CNAME | RecordType::ANY) => name = alias.0.clone(),
+            Some(_) => break,
+            None => {
+                reply.add_authority(Record::from_rdata(zone.apex.clone(), zone.ttl, zone.soa.clone()));
+                let exists = zone.nodes.contains_key(&name) || zones.iter().any(|inner| name.zone_of(&inner.apex));
+                return if exists { ResponseCode::NoError } else { ResponseCode::NXDomain };
+            }
+        }
+        if zone_of(zones, &name) != Some(at) || reply.answers.iter().any(|given| given.name == name) {
+            break;
+        }
+    }
+    ResponseCode::NoError
+}
+
+fn look_up(node: &mut Node, mut kind: RecordType, client: &mut Client) -> Vec<RData> {
+    let pool = client.nearest(&mut node.near).or(node.pool.as_mut());
+    if kind == RecordType::ANY {
+        // One kind is enough (RFC 8482).
+        kind = pool.iter().flat_map(|pool| &pool.values).chain(&node.values).next().map_or(kind, Value::kind);
+    }
+    if let Some(value) = pool.and_then(|pool| pick(pool, kind)) {
+        return vec![value.data.clone()];
+    }
+    node.values
+        .iter()
+        .filter(|value| value.kind() == kind || value.is_alias())
+        .map(|value| value.data.clone())
+        .collect()
+}
+
+/// A CNAME gets its share of every kind of query, and no more: a resolver uses it for all kinds once it has it.
+fn pick(pool: &mut Pool, kind: RecordType) -> Option<&Value> {
+    let [any, v4, v6] = &mut pool.turns;
+    let of_kind = pool.values.iter().filter(move |value| value.kind() == kind);
+    match (by_weight(pool.values.iter(), any)?, kind) {
+        (value, _) if value.is_alias() => Some(value),
+        (_, RecordType::A) => by_weight(of_kind, v4),
+        (_, RecordType::AAAA) => by_weight(of_kind, v6),
+        _ => None,
+    }
+}
+
+fn by_weight<'a>(mut values: impl Iterator<Item = &'a Value> + Clone, turn: &mut u64) -> Option<&'a Value> {
+    *turn = turn.wrapping_add(1);
+    let total: u64 = values.clone().map(|value| value.weight).sum();
+    let point = (u128::from(turn.wrapping_mul(GOLDEN)) * u128::from(total)) >> 64;
+    let mut passed = 0;
+    values.find(|value| {
+        passed += u128::from(value.weight);
+        passed > point
+    })
+}
+
+struct Client {
+    range: Range,
+    /// So many bits of its address decided the answer: a resolver gives the same to all who share them.
+    scope: u8,
+}
+
+impl Client {
+    fn nearest<'a>(&mut self, near: &'a mut [(Range, Pool)]) -> Option<&'a mut Pool> {
+        let mut best = None;
+        for (range, pool) in near.iter_mut().filter(|(range, _)| range.first.is_ipv4() == self.range.first.is_ipv4()) {
+            let shared = (range.number() ^ self.range.number()).leading_zeros() as u8;
+            // A range that the client is not in counts too, up to the bit that tells them apart.
+            self.scope = self.scope.max(range.bits.min(shared + 1));
+            if range.bits <= shared.min(self.range.bits) && best.as_ref().is_none_or(|(bits, _)| *bits < range.bits) {
+                best = Some((range.bits, pool));
+            }
+        }
+        best.map(|(_, pool)| pool)
+    }
+}

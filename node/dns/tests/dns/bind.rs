@@ -1,0 +1,117 @@
+use crate::{Process, dig, host, installed, says, short, zone};
+use std::fs::write;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use tempfile::TempDir;
+use tercet_dns::{Publisher, Server, publishers};
+
+struct Bind {
+    _process: Process,
+    folder: TempDir,
+    at: SocketAddr,
+    publisher: Box<dyn Publisher>,
+}
+
+impl Bind {
+    /// It asks nobody: no recursion, no notifications, no trust anchors.
+    async fn start(records: &str) -> Option<Self> {
+        if !installed("dig") || !installed("named") {
+            return None;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        new_key(path);
+        write(path.join("zone"), format!("$TTL 60\n@ SOA ns me 1 60 60 600 60\n@ NS ns\nns A 127.0.0.1\n{records}\n"))
+            .unwrap();
+        let at = Server::bind(([127, 0, 0, 1], 0).into()).await.unwrap().address();
+        let settings = format!(
+            r#"options {{ listen-on port {} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }}; pid-file none; session-keyfile none;
+                recursion no; notify no; dnssec-validation no; allow-transfer {{ 127.0.0.1; }}; }};
+            controls {{ }};
+            include "key";
+            zone "shop.test" {{ type primary; file "zone"; update-policy {{ grant tercet zonesub ANY; }}; }};"#,
+            at.port()
+        );
+        write(path.join("named.conf"), settings).unwrap();
+        let mut named = Command::new("named");
+        named.current_dir(path).args(["-g", "-n", "1", "-c"]).arg(path.join("named.conf"));
+        let (_process, _) = Process::start(&mut named, |line| line.ends_with(" running"));
+        let text = format!("[[rfc2136]]\nzone = 'Shop.test.'\nserver = '{at}'\nkey_name = 'tercet'\nkey_file = 'key'");
+        Some(Self { _process, at, publisher: publishers(&text, path).unwrap().remove(0), folder })
+    }
+
+    async fn all(&self) -> String {
+        dig(self.at, "shop.test AXFR +noall +answer").await
+    }
+}
+
+fn new_key(folder: &Path) {
+    write(folder.join("key"), Command::new("tsig-keygen").arg("tercet").output().unwrap().stdout).unwrap();
+}
+
+#[tokio::test]
+async fn bind_follows_in_one_update_each_and_a_stale_publisher_changes_nothing() {
+    let Some(bind) = Bind::start("@ MX 1 ns\n* TXT wild\n* A 192.0.2.99").await else { return };
+    let records = ["@ HTTPS 1 . alpn=h2", "_s._tcp SRV 0 5 443 www.shop.test", "old TXT bye"];
+    let first = zone(1, &records, &[host("www", &[("192.0.2.1", 3), ("192.0.2.2", 1)])]);
+    bind.publisher.publish(&first).await.unwrap();
+    says(&bind.all().await, &["5 IN A 192.0.2.1", "5 IN A 192.0.2.2", "alpn=\"h2\"", "443 www.shop.test.", "bye"]);
+    assert_eq!(short(bind.at, "_tercet", "TXT").await, "\"serial=1 HTTPS:@ SRV:_s._tcp TXT:old A:www\"");
+
+    bind.publisher.publish(&zone(2, &[], &[host("www", &[("a.test", 1), ("b.test", 2)])])).await.unwrap();
+    let second = bind.all().await;
+    says(&second, &["CNAME b.test.", "MX 1", "wild", "me.shop.test. 3 "]);
+    assert_eq!(second.matches(" 5 IN ").count(), 2, "only the marker and the host: {second}");
+
+    for stale in [first, zone(2, &[], &[])] {
+        bind.publisher.publish(&stale).await.unwrap();
+        assert_eq!(bind.all().await, second);
+    }
+}
+
+#[tokio::test]
+async fn of_three_publishers_at_once_the_newest_stays_and_nothing_of_the_others() {
+    let Some(bind) = Bind::start("").await else { return };
+    for newest in (3..30).step_by(3) {
+        let zones =
+            [newest, newest - 1, newest - 2].map(|serial| zone(serial, &[&format!("v{serial} A 192.0.2.1")], &[]));
+        futures::future::try_join_all(zones.iter().map(|zone| bind.publisher.publish(zone))).await.unwrap();
+        let all = bind.all().await;
+        assert!(all.contains(&format!("v{newest}.shop")) && all.matches("192.0.2.1").count() == 1, "{all}");
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_is_taken_stays_and_holds_up_no_other() {
+    let Some(bind) = Bind::start("a A 192.0.2.99\nb CNAME a\nc MX 1 ns").await else { return };
+    let wanted = zone(1, &["a A 192.0.2.1", "b TXT x", "c CNAME a.test", "d A 192.0.2.4"], &[]);
+    for _ in 0..2 {
+        says(
+            &bind.publisher.publish(&wanted).await.unwrap_err(),
+            &["a.shop.test A, b.shop.test TXT, c.shop.test CNAME:"],
+        );
+        says(&bind.all().await, &["192.0.2.4", "me.shop.test. 2 "]);
+    }
+    bind.publisher.publish(&zone(2, &[], &[])).await.unwrap();
+    assert_eq!(short(bind.at, "b", "A").await, "a.shop.test. 192.0.2.99");
+}
+
+#[tokio::test]
+async fn a_large_zone_goes_whole_or_not_at_all() {
+    let Some(bind) = Bind::start("").await else { return };
+    let hosts = Vec::from_iter((0..300).map(|n| host(&format!("a-rather-long-name-{n}"), &[("192.0.2.1", 1)])));
+    for serial in [1, 2] {
+        bind.publisher.publish(&zone(serial, &[], &hosts)).await.unwrap();
+    }
+    let long = format!("long TXT {}", "x".repeat(60_000));
+    says(&bind.publisher.publish(&zone(3, &[&long], &hosts)).await.unwrap_err(), &["does not fit"]);
+    assert_eq!(bind.all().await.matches("192.0.2.1").count(), 300);
+}
+
+#[tokio::test]
+async fn a_wrong_key_is_named_as_the_reason() {
+    let Some(bind) = Bind::start("").await else { return };
+    new_key(bind.folder.path());
+    says(&bind.publisher.publish(&zone(1, &[], &[])).await.unwrap_err(), &["does not accept the key"]);
+}

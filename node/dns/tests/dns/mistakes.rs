@@ -1,0 +1,66 @@
+use crate::server::serve;
+use crate::{host, says, zone};
+use std::net::SocketAddr;
+use tercet_dns::publishers;
+
+const KEY: &str = "# Ours.\nkey \"tercet\" { algorithm hmac-sha256; secret \"//8AAAAA\"; };";
+
+#[test]
+fn the_check_names_the_record_and_what_to_write() {
+    let hosts = [host("www", &[("lb.cloud.test", 1)])];
+    assert_eq!(zone(1, &["a TXT x", "www A 192.0.2.1"], &hosts).check(), Ok(()));
+    for (record, advice) in [
+        ("b A 2001:db8::1", "an IPv4 address"),
+        ("b MX 1 a.test", "write A, AAAA"),
+        ("b SRV 1 2 3 a.test more", "priority, weight"),
+        ("b HTTPS 1 . port=1 port=2", "priority, host"),
+        ("b HTTPS 1 . alpn=\"", "priority, host"),
+        ("b CNAME 192.0.2.1", "a host name"),
+        ("@ CNAME a.test", "write A or AAAA"),
+        ("a CNAME a.test", "the only record"),
+        ("www TXT x", "another name"),
+        ("_tercet TXT x", "another name"),
+        ("* A 192.0.2.1", "is no name"),
+        ("b. A 192.0.2.1", "is no name"),
+    ] {
+        let zone = zone(1, &["a TXT x", record], &hosts);
+        says(&zone.check().expect_err(record), &[&zone.records[1].name, advice]);
+    }
+    says(&zone(1, &[], &[host("@", &[("lb.cloud.test", 1)])]).check().unwrap_err(), &["endpoint aws", "IP address"]);
+}
+
+#[test]
+fn a_mistake_in_the_settings_is_told_at_once_without_the_secret() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("key"), KEY).unwrap();
+    let bind = "[[rfc2136]]\nzone = 'shop.test'\nserver = '127.0.0.1:0'";
+    let aws = "[[route53]]\nzone = 'shop.test'\nhosted_zone_id = 'Z1'\ncredentials_file = 'key'";
+    for (entry, more, advice) in [
+        (bind, "key_file = 'gone'", "cannot read"),
+        (bind, "key_file = 'key'\nkey_name = 'other'", "tsig-keygen other"),
+        (bind, "secret = '//8AAAAA'", "line 4: unknown field"),
+        (aws, "endpoint = 'ftp://127.0.0.1:0'", "https://HOST"),
+        (aws, "endpoint = 'http://127.0.0.1:0'", "no aws_access_key_id in [default]"),
+    ] {
+        let why = publishers(&format!("{entry}\n{more}"), folder.path()).err().unwrap();
+        assert!(why.contains(advice) && !why.contains("AAAAA"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_reply_without_a_signature_is_not_believed() {
+    says(&failure(serve(zone(1, &[], &[])).await.0).await, &["not signed"]);
+}
+
+#[tokio::test]
+async fn a_silent_server_is_given_up() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    says(&failure(silent.local_addr().unwrap()).await, &["no answer in 10s"]);
+}
+
+async fn failure(at: SocketAddr) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("key"), KEY).unwrap();
+    let text = format!("[[rfc2136]]\nzone = 'shop.test'\nserver = '{at}'\nkey_file = 'key'");
+    publishers(&text, folder.path()).unwrap()[0].publish(&zone(1, &[], &[])).await.unwrap_err()
+}

@@ -1,0 +1,124 @@
+use crate::{PATIENCE, Process, host, says, zone};
+use reqwest::{Client, Method};
+use std::path::Path;
+use std::process::Command;
+use tempfile::TempDir;
+use tercet_dns::{Zone, publishers};
+
+const POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Resource":"*",
+    "Action":["route53:ListResourceRecordSets","route53:ChangeResourceRecordSets"]}]}"#;
+const ZONES: &str = "2013-04-01/hostedzone";
+const XMLNS: &str = r#"xmlns="https://route53.amazonaws.com/doc/2013-04-01/""#;
+
+struct Moto {
+    _process: Process,
+    folder: TempDir,
+    url: String,
+    zone_id: String,
+}
+
+impl Moto {
+    async fn start() -> Option<Self> {
+        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../python/bin/moto_server");
+        if !program.exists() {
+            eprintln!("skipped: no moto here; .ci/setup installs it");
+            return None;
+        }
+        let (folder, mut command) = (tempfile::tempdir().unwrap(), Command::new(program));
+        command
+            .args(["-H", "127.0.0.1", "-p", "0"])
+            .env("HOME", folder.path())
+            .env("AWS_EC2_METADATA_DISABLED", "true");
+        let (_process, line) = Process::start(&mut command, |line| line.contains("Running on http"));
+        let mut moto = Self { _process, folder, url: line.rsplit(' ').next().unwrap().into(), zone_id: String::new() };
+        let mut key = String::new();
+        for action in ["CreateUser", &format!("PutUserPolicy&PolicyName=p&PolicyDocument={POLICY}"), "CreateAccessKey"]
+        {
+            key = moto.call("iam", "", &format!("Action={action}&UserName=tercet&Version=2010-05-08")).await;
+        }
+        let (id, secret) = (field(&key, "AccessKeyId"), field(&key, "SecretAccessKey"));
+        let profile = |name, secret| format!("[{name}]\naws_access_key_id = {id}\naws_secret_access_key = {secret}\n");
+        std::fs::write(moto.folder.path().join("aws"), profile("wrong", "x") + &profile("default", secret)).unwrap();
+        let new = "<Name>shop.test</Name><CallerReference>1</CallerReference>";
+        let new = format!("<CreateHostedZoneRequest {XMLNS}>{new}</CreateHostedZoneRequest>");
+        moto.zone_id = field(&moto.call("route53", ZONES, &new).await, "Id").replace("/hostedzone/", "");
+        Some(moto)
+    }
+
+    /// Signatures and rights are checked for as long as this takes.
+    async fn publish(&self, profile: &str, zone: &Zone) -> Result<(), String> {
+        let Self { url, zone_id, .. } = self;
+        let text = format!(
+            "[[route53]]\nzone = 'shop.test'\nhosted_zone_id = '{zone_id}'\n\
+             credentials_file = 'aws'\nprofile = '{profile}'\nendpoint = '{url}'"
+        );
+        self.call("", "moto-api/reset-auth", "0").await;
+        let result = publishers(&text, self.folder.path()).unwrap()[0].publish(zone).await;
+        self.call("", "moto-api/reset-auth", "inf").await;
+        result
+    }
+
+    async fn all(&self) -> String {
+        let xml = self.call("route53", &format!("{ZONES}/{}/rrset?maxitems=1000", self.zone_id), "").await;
+        field(&xml, "ResourceRecordSets").replace("&quot;", "\"")
+    }
+
+    async fn by_hand(&self, action: &str) {
+        let batch = format!(
+            "<ChangeResourceRecordSetsRequest {XMLNS}><ChangeBatch><Changes><Change><Action>{action}</Action>\
+             <ResourceRecordSet><Name>taken.shop.test.</Name><Type>A</Type><TTL>60</TTL><ResourceRecords>\
+             <ResourceRecord><Value>192.0.2.99</Value></ResourceRecord></ResourceRecords></ResourceRecordSet>\
+             </Change></Changes></ChangeBatch></ChangeResourceRecordSetsRequest>"
+        );
+        self.call("route53", &format!("{ZONES}/{}/rrset", self.zone_id), &batch).await;
+    }
+
+    async fn call(&self, service: &str, path: &str, body: &str) -> String {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let client = Client::builder().tls_certs_only([]).no_proxy().timeout(PATIENCE).build().unwrap();
+        let method = if body.is_empty() { Method::GET } else { Method::POST };
+        let kind = if service == "iam" { "application/x-www-form-urlencoded" } else { "application/xml" };
+        // By this moto knows which service is meant.
+        let scope = format!("AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/{service}/aws4_request, Signature=0");
+        let request = client.request(method, format!("{}/{path}", self.url)).body(body.to_owned());
+        let reply = request.header("content-type", kind).header("authorization", scope).send().await.unwrap();
+        reply.error_for_status().unwrap().text().await.unwrap()
+    }
+}
+
+fn field<'a>(xml: &'a str, tag: &str) -> &'a str {
+    xml.split_once(&format!("<{tag}>")).and_then(|(_, rest)| rest.split_once(&format!("</{tag}>"))).expect(xml).0
+}
+
+#[tokio::test]
+async fn route_53_follows_with_weights_and_a_stale_or_wrongly_signed_zone_changes_nothing() {
+    let Some(moto) = Moto::start().await else { return };
+    let first = zone(1, &["old TXT <é> \"&"], &[host("www", &[("192.0.2.1", 900), ("192.0.2.2", 300)])]);
+    moto.publish("default", &first).await.unwrap();
+    says(&moto.all().await, &["<Weight>255<", "<Weight>85<", r#""&lt;\303\251&gt; \"&amp;""#]);
+
+    moto.publish("default", &zone(2, &[], &[host("www", &[("a.test", 7), ("b.test", 3)])])).await.unwrap();
+    let second = moto.all().await;
+    says(&second, &["<Weight>7<", ">b.test<", "\"serial=2 CNAME:www\"", "SOA"]);
+    assert_eq!(second.matches("<TTL>5<").count(), 3, "only the marker and the host: {second}");
+
+    moto.publish("default", &first).await.unwrap();
+    moto.publish("default", &zone(2, &[], &[])).await.unwrap();
+    says(&moto.publish("wrong", &zone(3, &[], &[])).await.unwrap_err(), &["SignatureDoesNotMatch"]);
+    assert_eq!(moto.all().await, second);
+}
+
+#[tokio::test]
+async fn a_name_that_is_taken_on_a_later_page_is_published_once_it_is_free() {
+    let Some(moto) = Moto::start().await else { return };
+    moto.by_hand("CREATE").await;
+    let hosts = Vec::from_iter((0..300).map(|n| host(&format!("a-rather-long-name-{n}"), &[("192.0.2.1", 1)])));
+    moto.publish("default", &zone(1, &[], &hosts)).await.unwrap();
+    let second = zone(2, &["taken A 192.0.2.2"], &[]);
+    says(&moto.publish("default", &second).await.unwrap_err(), &["all but taken.shop.test A"]);
+    let all = moto.all().await;
+    assert!(all.contains("192.0.2.99") && all.matches("192.0.2.").count() == 1, "{all}");
+    moto.by_hand("DELETE").await;
+    moto.publish("default", &second).await.unwrap();
+    says(&moto.all().await, &["192.0.2.2"]);
+}

@@ -1,0 +1,151 @@
+use crate::{PATIENCE, dig, host, installed, says, short, zone};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tercet_dns::{Near, Server, Zone, ask};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::watch;
+
+pub async fn serve(zone: Zone) -> (SocketAddr, watch::Sender<Arc<Vec<Zone>>>) {
+    let server = Server::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let (at, (sender, zones)) = (server.address(), watch::channel(Arc::new(vec![zone])));
+    tokio::spawn(server.run(zones));
+    (at, sender)
+}
+
+async fn for_dig(zone: Zone) -> Option<SocketAddr> {
+    if installed("dig") { Some(serve(zone).await.0) } else { None }
+}
+
+#[tokio::test]
+async fn every_kind_is_served_over_udp_and_tcp_in_any_case_and_a_bad_record_is_left_out() {
+    let records = [
+        "a A nonsense",
+        "a A 192.0.2.1",
+        "a AAAA 2001:db8::1",
+        "c CNAME a.shop.test",
+        "@ TXT say \"hi\"; ok",
+        "e TXT ",
+        "_s._tcp SRV 0 5 443 a.shop.test",
+        "@ HTTPS 1 . port=8443 alpn=\"h2,h3\"",
+        "loop CNAME loop.shop.test",
+    ];
+    let Some(at) = for_dig(zone(7, &records, &[])).await else { return };
+    for (label, kind, expected) in [
+        ("a", "A", "192.0.2.1"),
+        ("a", "ANY", "192.0.2.1"),
+        ("a", "AAAA +tcp", "2001:db8::1"),
+        ("c", "A", "a.shop.test. 192.0.2.1"),
+        ("loop", "A", "loop.shop.test."),
+        ("@", "TXT", r#""say \"hi\"; ok""#),
+        ("e", "TXT", r#""""#),
+        ("_s._tcp", "SRV", "0 5 443 a.shop.test."),
+        ("@", "HTTPS", r#"1 . alpn="h2,h3" port=8443"#),
+        ("@", "NS", "ns.shop.test."),
+        ("@", "SOA", "ns.shop.test. hostmaster.shop.test. 7 3600 600 604800 5"),
+    ] {
+        assert_eq!(short(at, label, kind).await, expected);
+    }
+    says(&dig(at, "A.sHoP.TEST").await, &["flags: qr aa rd;", ";A.sHoP.TEST. IN A", "5 IN A 192.0.2.1"]);
+}
+
+#[tokio::test]
+async fn a_missing_name_is_told_from_a_missing_record() {
+    let Some(at) = for_dig(zone(1, &["a.b A 192.0.2.1", "www A 192.0.2.2"], &[host("www", &[])])).await else { return };
+    for (question, status) in [
+        ("x.shop.test", "NXDOMAIN"),
+        ("x.a.b.shop.test", "NXDOMAIN"),
+        ("a.b.shop.test MX", "NOERROR"),
+        ("b.shop.test", "NOERROR"),
+        ("www.shop.test", "NOERROR"),
+    ] {
+        says(&dig(at, question).await, &[status, "qr aa", "ANSWER: 0", " shop.test. 5 IN SOA"]);
+    }
+}
+
+#[tokio::test]
+async fn other_zones_transfers_and_updates_are_refused() {
+    let Some(at) = for_dig(zone(1, &[], &[])).await else { return };
+    for question in ["myshop.test", "shop.test AXFR +comments", "shop.test SOA +opcode=update", "shop.test CH TXT"] {
+        says(&dig(at, question).await, &["REFUSED"]);
+    }
+    says(&dig(at, "shop.test +edns=1 +noednsneg").await, &["BADVERS"]);
+}
+
+#[tokio::test]
+async fn what_is_too_long_for_udp_comes_over_tcp() {
+    let (some, much) = (format!("some TXT {}", "x".repeat(600)), format!("much TXT {}", "x".repeat(64_000)));
+    let Some(at) = for_dig(zone(1, &[&some, &much], &[])).await else { return };
+    says(&dig(at, "some.shop.test TXT +ignore").await, &["ANSWER: 1"]);
+    says(&dig(at, "some.shop.test TXT +ignore +noedns").await, &[" tc ", "ANSWER: 0"]);
+    assert_eq!(short(at, "much", "TXT").await.matches('x').count(), 64_000);
+}
+
+#[tokio::test]
+async fn the_narrowest_range_answers_and_the_scope_covers_no_other() {
+    let mut www = host("www", &[("192.0.2.1", 1)]);
+    for (first, bits, last) in [("10.1.0.0", 16, 3), ("10.0.0.0", 8, 2), ("127.0.0.0", 8, 4), ("2001:db8::", 32, 5)] {
+        let answers = host("www", &[(&format!("192.0.2.{last}"), 1)]).answers;
+        www.near.push(Near { first: first.parse().unwrap(), bits, answers });
+    }
+    let Some(at) = for_dig(zone(1, &[], &[www])).await else { return };
+    for (subnet, scope, last) in [
+        ("10.1.2.0/24", 16, 3),
+        ("10.2.0.0/24", 15, 2),
+        ("11.0.0.0/24", 8, 1),
+        ("2001:db8::/56", 32, 5),
+        ("0.0.0.0/0", 0, 4),
+    ] {
+        let reply = dig(at, &format!("www.shop.test +subnet={subnet}")).await;
+        says(&reply, &[&format!("{subnet}/{scope} "), &format!("A 192.0.2.{last}")]);
+    }
+    assert_eq!(short(at, "www", "A").await, "192.0.2.4");
+    says(&dig(at, "shop.test NS +subnet=10.1.2.0/24").await, &["10.1.2.0/24/0"]);
+}
+
+#[tokio::test]
+async fn answers_follow_their_weights_however_often_the_zone_is_given() {
+    let targets = [("192.0.2.1", 140), ("192.0.2.2", 40), ("lb.cloud.test", 20)];
+    let given = zone(1, &[], &[host("www", &targets)]);
+    let ((at, zones), mut seen) = (serve(given.clone()).await, Vec::new());
+    for _ in 0..200 {
+        zones.send_replace(Arc::new(vec![given.clone()]));
+        seen.extend(ask(at, "www.shop.test", PATIENCE).await.unwrap());
+    }
+    for (target, weight) in targets {
+        assert!(seen.iter().filter(|seen| *seen == target).count().abs_diff(weight as usize) <= 3, "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_next_query_sees_a_new_zone() {
+    let (at, zones) = serve(zone(1, &[], &[host("www", &[("192.0.2.1", 1)])])).await;
+    assert_eq!(ask(at, "www.shop.test", PATIENCE).await.unwrap(), ["192.0.2.1"]);
+    zones.send_replace(Arc::new(vec![zone(2, &[], &[host("www", &[("2001:db8::1", 1)])])]));
+    assert_eq!(ask(at, "www.shop.test", PATIENCE).await.unwrap(), ["2001:db8::1"]);
+    zones.send_replace(Arc::default());
+    says(&ask(at, "www.shop.test", PATIENCE).await.unwrap_err(), &["Refused"]);
+}
+
+#[tokio::test]
+async fn a_broken_query_is_told_so_and_a_reply_gets_none() {
+    let ((at, _), socket) = (serve(zone(1, &[], &[])).await, UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    for bytes in [&[1][..], &[0, 2, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0], &[0, 3, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 9]] {
+        socket.send_to(bytes, at).await.unwrap();
+    }
+    let mut reply = [0; 12];
+    tokio::time::timeout(PATIENCE, socket.recv(&mut reply)).await.unwrap().unwrap();
+    assert_eq!(reply[..4], [0, 3, 0x80, 1]);
+}
+
+#[tokio::test]
+async fn idle_connections_make_room_for_one_that_asks() {
+    let Some(at) = for_dig(zone(1, &["a A 192.0.2.1"], &[])).await else { return };
+    let mut idle = Vec::new();
+    for _ in 0..40 {
+        idle.push(TcpStream::connect(at).await.unwrap());
+    }
+    assert_eq!(short(at, "a", "A +tcp").await, "192.0.2.1");
+    for oldest in idle.drain(..9) {
+        assert_eq!(oldest.into_std().unwrap().peek(&mut [0]).unwrap(), 0, "closed already");
+    }
+}
