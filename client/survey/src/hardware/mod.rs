@@ -1,0 +1,180 @@
+//! Trusted hardware: whether evidence comes from a chip of AMD, Intel or Arm, and from which one.
+//!
+//! Signatures are checked over the bytes as they came, up to a root that is built in or that the operator pinned. A root that comes
+//! with the evidence is never trusted for that. What software the machine runs is not judged.
+
+mod amd;
+mod arm;
+mod certificates;
+mod files;
+mod intel;
+mod trial;
+
+use crate::{require, short_name};
+use certificates::Algorithm;
+use files::{Contents, Evidence};
+use sha2::{Digest, Sha256};
+
+/// Of one device, or of one root.
+pub const MAX_FILES: usize = 16;
+pub const MAX_FILE_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Vendor {
+    Amd,
+    Arm,
+    Intel,
+}
+
+impl Vendor {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Amd => "amd",
+            Self::Arm => "arm",
+            Self::Intel => "intel",
+        }
+    }
+}
+
+/// What an operator pins beside the built-in roots of AMD and Intel.
+#[derive(Debug, Clone)]
+pub struct Root {
+    pub name: String,
+    /// Root certificates or chains, AMD's revocation lists, Arm anchors, the public half of a test key.
+    pub files: Vec<Vec<u8>>,
+    pub test: bool,
+    /// AMD's boot loader, TEE, SNP and microcode. It holds under each ARK whose certificate or revocation list is among the files,
+    /// and under all where there are no files.
+    pub least_tcb: Option<[u8; 4]>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Policy<'a> {
+    pub roots: &'a [Root],
+    pub now_ms: u64,
+    /// The 64 bytes of report data or challenge must be these and then zeros. Without it they are not compared.
+    pub nonce: Option<[u8; 32]>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verdict {
+    pub vendor: Vendor,
+    /// A hash of the chip's own id, unless nothing in the evidence tells it.
+    pub hardware: Option<[u8; 32]>,
+    /// Such as `AMD ARK-Milan`, or the name of a [`Root`].
+    pub root: String,
+    pub test: bool,
+    /// The earliest end of anything it rests on, or `u64::MAX`. From then on the same files are refused.
+    pub expires_ms: u64,
+    pub remarks: Vec<String>,
+}
+
+/// Judges one report, quote or token with what goes with it. Files are recognised by their content, in any order.
+pub fn verify(files: &[Vec<u8>], policy: &Policy<'_>) -> Result<Verdict, String> {
+    let given = Contents::read(files)?;
+    let mut pins: Vec<Pin<'_>> = policy.roots.iter().map(Pin::read).collect();
+    // A key that is pinned twice is a test key if either root says so.
+    pins.sort_by_key(|pin| (!pin.root.test, &pin.root.name));
+    let mut verdict = match given.evidence.as_slice() {
+        [Evidence::Amd(report)] => amd::verify(report, &given, &pins, policy),
+        [Evidence::Arm(token)] => arm::verify(token, &pins, policy),
+        [Evidence::Intel(quote)] => intel::verify(quote, &given, &pins, policy),
+        [Evidence::Trial(statement)] => statement.verify(&pins, policy),
+        [] => Err("there is no evidence among the files: add the SEV-SNP report, TDX quote or CCA token".into()),
+        _ => Err("there is more than one report, quote or token: give that of this device alone".into()),
+    }?;
+    if let Some(pin) = pins.iter().find(|pin| !pin.understood) {
+        verdict.remarks.push(format!("a file of the root {} is not understood and was left out", pin.name()));
+    }
+    Ok(verdict)
+}
+
+/// The file to pin for trying things out without trusted hardware. It holds the public half of the key alone.
+pub fn test_root(seed: &[u8; 32]) -> Vec<u8> {
+    trial::root(seed)
+}
+
+/// Evidence under [`test_root`] of the same seed. Its verdict always says that it is a test.
+pub fn test_evidence(seed: &[u8; 32], vendor: Vendor, machine: &str, nonce: &[u8; 32]) -> Vec<u8> {
+    trial::evidence(seed, vendor, machine, nonce)
+}
+
+impl Root {
+    /// Whether every file is understood and of use in a root.
+    pub fn check(&self) -> Result<(), String> {
+        let Contents { evidence, collateral, certificates, lists, .. } = Contents::read(&self.files)?;
+        require(
+            !self.files.is_empty() || self.least_tcb.is_some(),
+            "the root is empty: give it a root certificate, a revocation list, Arm anchors or a test key",
+        )?;
+        require(
+            evidence.is_empty() && collateral.is_empty(),
+            "a file is a device's evidence or collateral, not a root: give it with the device",
+        )?;
+        let roots: Vec<_> = certificates.iter().filter(|certificate| certificate.is_root()).collect();
+        require(
+            certificates.iter().all(|one| one.is_authority && roots.iter().any(|root| root.issued(&one.signed))),
+            "a certificate is neither a root nor an authority right under one given here: pin the self-signed root",
+        )?;
+        for list in &lists {
+            require(
+                list.signed.algorithm != Algorithm::P256,
+                "a revocation list is not AMD's: leave it out, Intel's come with each device's collateral",
+            )?;
+            let named = roots.iter().any(|root| root.subject == list.signed.issuer);
+            require(
+                if named { roots.iter().any(|root| root.issued(&list.signed)) } else { amd::names_built_in_root(list) },
+                "a revocation list is not signed by a root given here or built in: fetch it again, or add its root",
+            )?;
+        }
+        let of_amd = !lists.is_empty() || roots.iter().any(|root| root.signed.algorithm != Algorithm::P256);
+        require(
+            self.least_tcb.is_none() || self.files.is_empty() || of_amd,
+            "a least TCB holds for AMD alone: add the ARK that it is meant for, or leave it out",
+        )
+    }
+}
+
+impl Policy<'_> {
+    fn check_nonce(&self, data: &[u8]) -> Result<(), String> {
+        require(
+            self.nonce.is_none_or(|nonce| data == [nonce, [0; 32]].as_flattened()),
+            "the evidence was made for another nonce: make it again with this device's nonce followed by 32 zero bytes",
+        )
+    }
+}
+
+/// A root, read.
+struct Pin<'a> {
+    root: &'a Root,
+    contents: Contents,
+    understood: bool,
+}
+
+impl<'a> Pin<'a> {
+    /// One bad file must not take the verdicts of a whole fleet with it, so the others still count.
+    fn read(root: &'a Root) -> Self {
+        let mut contents = Contents::default();
+        let read = root.files.iter().take(MAX_FILES).filter(|file| contents.add(file).is_ok()).count();
+        Self { root, contents, understood: read == root.files.len() }
+    }
+
+    fn name(&self) -> String {
+        short_name(&self.root.name)
+    }
+
+    fn verdict(&self, vendor: Vendor) -> Verdict {
+        Verdict { test: self.root.test, ..Verdict::under(&self.root.name, vendor) }
+    }
+}
+
+impl Verdict {
+    fn under(root: &str, vendor: Vendor) -> Self {
+        Self { vendor, hardware: None, root: root.to_owned(), test: false, expires_ms: u64::MAX, remarks: Vec::new() }
+    }
+}
+
+/// Verdicts are kept, so this never changes.
+fn hardware_id(maker: &str, id: &[u8]) -> [u8; 32] {
+    Sha256::digest([b"tercet hardware\0", maker.as_bytes(), b"\0", id].concat()).into()
+}
