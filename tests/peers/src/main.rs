@@ -4,16 +4,15 @@
 mod etcd;
 mod grow;
 mod nine;
-mod plot;
 mod rejoin;
 mod stretch;
 mod table;
 mod tercet;
 
 use ::tercet::load::Load;
+use ::tercet::plot::{self, Axis};
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
-use plot::Axis;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

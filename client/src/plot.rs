@@ -1,4 +1,4 @@
-//! A plot, as SVG.
+//! The plots of the benchmarks, as SVG.
 
 const WIDTH: f64 = 780.0;
 const HEIGHT: f64 = 440.0;
@@ -53,6 +53,7 @@ impl Scale {
     }
 }
 
+/// Named lines over two named axes. Texts go into the SVG as they are.
 pub fn draw(title: &str, x: (&str, Axis), y: (&str, Axis), lines: &[(String, Vec<(f64, f64)>)]) -> String {
     let all: Vec<(f64, f64)> = lines.iter().flat_map(|(_, points)| points).copied().collect();
     let xs = Scale::over(x.1, all.iter().map(|point| point.0));
