@@ -129,16 +129,25 @@ impl SignArgs {
 
 /// Reads a file, or stdin if it is called `-`.
 pub fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
+    read_at_most(path, MAX_FILE_BYTES)
+}
+
+/// The same with a limit of its own.
+pub fn read_at_most(path: &Path, max_bytes: u64) -> Result<Vec<u8>, Failure> {
     use std::io::Read;
     let why = |error: std::io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let mut bytes = Vec::new();
     let read = if path == Path::new("-") {
-        std::io::stdin().lock().take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
+        std::io::stdin().lock().take(max_bytes + 1).read_to_end(&mut bytes)
     } else {
-        std::fs::File::open(path).map_err(why)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
+        std::fs::File::open(path).map_err(why)?.take(max_bytes + 1).read_to_end(&mut bytes)
     };
-    if read.map_err(why)? as u64 > MAX_FILE_BYTES {
-        return Err(Failure::usage(format!("{} is larger than {MAX_FILE_BYTES} bytes", path.display())));
+    if read.map_err(why)? as u64 > max_bytes {
+        return Err(Failure::usage(format!(
+            "{} is larger than {} MiB, the most that is read",
+            path.display(),
+            max_bytes >> 20
+        )));
     }
     Ok(bytes)
 }

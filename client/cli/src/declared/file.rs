@@ -3,16 +3,19 @@
 
 use super::kinds::{ADMINISTRATORS, CLUSTER, kind_of};
 use crate::exit::{Failure, USAGE};
-use crate::session::read_file;
+use crate::session::read_at_most;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
-use tercet_core::canonical;
+use tercet_core::canonical::{self, Problem};
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::shown;
 use tercet_core::text::decode;
 use toml::de::{DeTable, DeValue};
+
+/// The largest file: about half a million devices.
+const MAX_BYTES: u64 = 128 << 20;
 
 /// What is wrong, and in which line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +55,7 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, Failure> {
 
 /// What a file says, in whatever encoding it was saved.
 pub fn text_of(path: &Path) -> Result<String, Failure> {
-    let bytes = read_file(path)?;
+    let bytes = read_at_most(path, MAX_BYTES)?;
     let text = decode(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
     Ok(text.into_owned())
 }
@@ -88,23 +91,30 @@ pub fn line_of(text: &str, at: usize) -> usize {
     1 + text.as_bytes()[..at.min(text.len())].iter().filter(|byte| **byte == b'\n').count()
 }
 
+/// The same for many places of one text, which is gone through only once.
+fn lines_of(text: &str) -> impl Fn(usize) -> usize {
+    let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+    move |at| 1 + ends.partition_point(|end| *end < at)
+}
+
 fn from_toml(text: &str) -> Result<Vec<Entry>, Wrong> {
+    let line_at = lines_of(text);
     let root = DeTable::parse(text).map_err(|error| {
-        let line = error.span().map_or(1, |span| line_of(text, span.start));
+        let line = error.span().map_or(1, |span| line_at(span.start));
         Wrong::new(line, format!("{} (read as TOML; JSON begins with `{{`)", error.message()))
     })?;
     let mut entries = Vec::new();
     for (kind, value) in root.get_ref() {
-        let line = line_of(text, kind.span().start);
+        let line = line_at(kind.span().start);
         let mut add = |value: &toml::Spanned<DeValue<'_>>| {
             let DeValue::Table(table) = value.get_ref() else { return Err(no_object(kind.get_ref(), line)) };
             let fields = table.iter().map(|(name, value)| {
-                let line = line_of(text, name.span().start);
+                let line = line_at(name.span().start);
                 let value = toml_value(value.get_ref()).map_err(|why| Wrong::new(line, why))?;
                 Ok((name.get_ref().to_string(), Field { line, value }))
             });
             let fields: BTreeMap<_, _> = fields.collect::<Result<_, Wrong>>()?;
-            let begin = line_of(text, value.span().start);
+            let begin = line_at(value.span().start);
             let line = fields.values().map(|field| field.line).chain([begin]).min().unwrap_or(begin);
             entries.push(entry(kind.get_ref(), line, fields)?);
             Ok(())
@@ -143,10 +153,10 @@ fn toml_value(value: &DeValue<'_>) -> Result<Value, String> {
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
-    // It says more than serde_json, and refuses a name that stands twice.
-    canonical::parse(text.as_bytes())
-        .map_err(|error| Wrong::new(line_of(text, error.at), error.problem.to_string()))?;
-    let line = |raw: &RawValue| line_of(text, raw.get().as_ptr() as usize - text.as_ptr() as usize);
+    // Objects stand in a list, which stands under its kind.
+    check_json(text, text, 2)?;
+    let line_at = lines_of(text);
+    let line = |raw: &RawValue| line_at(offset(text, raw.get()));
     let root: &RawValue = read_json(text, 1)?;
     if root.get().starts_with('[') {
         return list(root, 1)?.into_iter().map(|raw| printed(raw, &line)).collect();
@@ -169,6 +179,36 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
         }
     }
     Ok(entries)
+}
+
+/// The canonical reader says more than serde_json, and refuses a name that stands twice. What has too many values for it
+/// is checked in pieces, so many levels down.
+fn check_json(text: &str, part: &str, levels: u8) -> Result<(), Wrong> {
+    let line = |at| line_of(text, offset(text, part) + at);
+    let wrong = |error: canonical::JsonError| Wrong::new(line(error.at), error.problem.to_string());
+    match canonical::parse(part.as_bytes()) {
+        Err(error) if error.problem == Problem::TooManyValues && levels > 0 => {}
+        read => return read.map(drop).map_err(wrong),
+    }
+    let pieces: Result<Vec<&RawValue>, _> = if part.trim_start().starts_with('[') {
+        serde_json::from_str(part)
+    } else {
+        serde_json::from_str(part).map(|members: Members<'_>| members.into_values().collect())
+    };
+    // What is around the pieces is checked with a 0 for each.
+    let mut frame = part.as_bytes().to_vec();
+    for piece in pieces.map_err(|error| Wrong::new(line(0) + error.line() - 1, error.to_string()))? {
+        check_json(text, piece.get(), levels - 1)?;
+        let hole = &mut frame[offset(part, piece.get())..][..piece.get().len()];
+        hole.fill(b' ');
+        hole[0] = b'0';
+    }
+    canonical::parse(&frame).map(drop).map_err(wrong)
+}
+
+/// Where a part of a text begins in it.
+fn offset(text: &str, part: &str) -> usize {
+    part.as_ptr() as usize - text.as_ptr() as usize
 }
 
 fn read_json<'a, T: serde::Deserialize<'a>>(text: &'a str, line: usize) -> Result<T, Wrong> {
@@ -291,6 +331,18 @@ accounts = ["ann"]
                 (Some(3), vec![("role shop/primary".into(), json!({"leaseMs": 3000}))])
             );
         }
+    }
+
+    #[test]
+    fn json_with_more_values_than_an_event_may_have_is_checked_all_the_same() {
+        let many = format!("[{}true],\n", "true,".repeat(1_023)).repeat(canonical::MAX_VALUES / 1_024);
+        let check = |first: &str, last: &str| {
+            let text = format!("{{\"{first}\": [], \"device\": [{many}{last}]}}");
+            check_json(&text, &text, 2).map_err(|wrong| wrong.line)
+        };
+        assert_eq!(check("tier", "{}"), Ok(()));
+        assert_eq!(check("tier", r#"{"a": 1, "a": 2}"#), Err(1_025));
+        assert_eq!(check("device", "{}"), Err(1));
     }
 
     #[test]

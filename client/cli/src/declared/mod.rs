@@ -15,21 +15,27 @@ mod send;
 pub use send::{carry_out, in_force, send_one};
 
 use crate::exit::{Failure, REFUSED};
+use crate::output::grouped;
 use crate::session::Globals;
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use plan::Step;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tercet::Client;
 use tercet::context::Context;
 use tercet::objects::Author;
-use tercet_api::objects::Object;
+use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_core::declared::ObjectId;
 use tercet_core::leases::Asked;
 
 /// So many objects are asked for at a time.
 const AT_ONCE: usize = 32;
+/// With more objects of one kind in a file, the kind is read in pages.
+const MAX_ASKED_SINGLY: usize = 256;
+/// So many things that are wrong are told.
+const MAX_TOLD: usize = 20;
 
 /// Who signs a change.
 #[derive(Debug, Clone, Args)]
@@ -112,8 +118,7 @@ impl<'a> Cluster<'a> {
     pub async fn compare(&self, path: &Path) -> Result<Plan, Failure> {
         let entries = file::read(path)?;
         let after = self.height().await?;
-        let there = iter(&entries).map(|entry| self.object(&entry.id)).buffered(AT_ONCE);
-        let there: Vec<Option<Object>> = there.try_collect().await?;
+        let there = self.objects_of(&entries).await?;
         let (mut steps, mut wrong, mut code) = (Vec::new(), Vec::new(), REFUSED);
         for (entry, before) in entries.iter().zip(there) {
             match Step::put(entry, before) {
@@ -125,9 +130,38 @@ impl<'a> Cluster<'a> {
             }
         }
         if !wrong.is_empty() {
-            return Err(Failure::new(code, wrong.join("\n")));
+            return Err(Failure::new(code, first_of(wrong)));
         }
         Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(path.to_owned()), left: None })
+    }
+
+    /// What the clouds have for each entry.
+    async fn objects_of(&self, entries: &[file::Entry]) -> Result<Vec<Option<Object>>, Failure> {
+        let mut kinds: BTreeMap<&str, BTreeMap<&str, usize>> = BTreeMap::new();
+        for (at, entry) in entries.iter().enumerate() {
+            kinds.entry(&entry.id.kind).or_default().insert(&entry.id.name, at);
+        }
+        let (route, mut there) = (self.globals.reading(), vec![None; entries.len()]);
+        for (kind, names) in kinds {
+            let mut keep = |object: Object| {
+                if let Some(at) = names.get(object.name.as_str()) {
+                    there[*at] = Some(object);
+                }
+            };
+            if names.len() <= MAX_ASKED_SINGLY {
+                let asked = iter(names.values()).map(|at| self.object(&entries[*at].id)).buffered(AT_ONCE);
+                asked.try_collect::<Vec<_>>().await?.into_iter().flatten().for_each(keep);
+                continue;
+            }
+            let mut after = None;
+            loop {
+                let page = self.client.page_of_objects(&route, Some(kind), true, after.as_deref(), MAX_OBJECTS).await?;
+                page.objects.into_iter().for_each(&mut keep);
+                let Some(next) = page.next else { break };
+                after = Some(next);
+            }
+        }
+        Ok(there)
     }
 
     /// An object as people name it on the command line: a role or an agent of the context's tenant needs no `TENANT/`.
@@ -143,4 +177,13 @@ impl<'a> Cluster<'a> {
         };
         Ok(ObjectId::new(kind, name))
     }
+}
+
+/// One complaint a line, and not all of them: a generated file has its mistake in every object.
+fn first_of(mut complaints: Vec<String>) -> String {
+    if complaints.len() > MAX_TOLD {
+        let more = complaints.split_off(MAX_TOLD).len();
+        complaints.push(format!("... and {} more", grouped(more as u64)));
+    }
+    complaints.join("\n")
 }

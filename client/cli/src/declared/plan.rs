@@ -6,8 +6,12 @@ use crate::exit::REFUSED;
 use crate::output::{self, Colour, paint};
 use serde::Serialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
+
+/// So many objects of one kind are shown to people as created, and as many as changed and as deleted.
+const MAX_SHOWN: u64 = 50;
 
 /// One object that changes.
 #[derive(Debug, Clone)]
@@ -23,12 +27,22 @@ pub struct Step {
     pub makes: Vec<&'static str>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum What {
     Create,
     Change,
     Delete,
+}
+
+impl What {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Create => "to create",
+            Self::Change => "to change",
+            Self::Delete => "to delete",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -196,9 +210,20 @@ fn overtaken(wanted: u64, there: &Object) -> String {
     )
 }
 
-/// The plan as people read it, with its sum.
+/// The plan as people read it, with its sum. Each kind is cut short by itself, so that a fleet hides no account.
 pub fn text(steps: &[Step], unchanged: usize) -> String {
-    let mut out: Vec<String> = steps.iter().map(Step::text).collect();
+    let (mut out, mut counts) = (Vec::new(), BTreeMap::new());
+    for step in steps {
+        let count = counts.entry((&step.id.kind, step.what())).or_insert(0);
+        *count += 1;
+        if *count <= MAX_SHOWN {
+            out.push(step.text());
+        }
+    }
+    for ((kind, what), count) in counts.into_iter().filter(|(_, count)| *count > MAX_SHOWN) {
+        let more = output::grouped(count - MAX_SHOWN);
+        out.push(format!("... and {more} more of kind {kind} {}; -o json lists all", what.text()));
+    }
     out.push(sum(steps, unchanged));
     out.join("\n")
 }
@@ -213,8 +238,8 @@ fn sum(steps: &[Step], unchanged: usize) -> String {
         };
     }
     let count = |what| steps.iter().filter(|step| step.what() == what).count();
-    let all = [(What::Create, "to create"), (What::Change, "to change"), (What::Delete, "to delete")];
-    let counted = all.map(|(what, text)| (count(what), text)).into_iter().chain([(unchanged, "as they should be")]);
+    let all = [What::Create, What::Change, What::Delete];
+    let counted = all.map(|what| (count(what), what.text())).into_iter().chain([(unchanged, "as they should be")]);
     let parts: Vec<String> = counted
         .filter(|(count, _)| *count > 0)
         .map(|(count, text)| format!("{} {text}", output::grouped(count as u64)))
@@ -300,6 +325,15 @@ mod tests {
             let wrong = put(text, None).expect_err(text);
             assert!(wrong.line == 1 && wrong.why.contains(why), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_long_plan_is_cut_short_and_hides_no_other_kind() {
+        let roles = (0..80).map(|at| format!("[[role]]\nname = \"shop/r{at}\"\n"));
+        let steps: Vec<Step> = roles.chain([ANN.into()]).filter_map(|one| put(&one, None).unwrap()).collect();
+        let text = text(&steps, 0);
+        assert_eq!((text.matches("+ role").count(), text.matches("+ account ann").count()), (50, 1));
+        assert!(text.ends_with("30 more of kind role to create; -o json lists all\n81 to create"), "{text}");
     }
 
     #[test]

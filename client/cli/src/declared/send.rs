@@ -6,9 +6,9 @@ use super::kinds::TENANT;
 use super::make::Made;
 use super::one::no_secret;
 use super::plan::{self, Shown, Step};
-use super::{ChangeArgs, Cluster, Plan, file};
+use super::{ChangeArgs, Cluster, Plan, file, first_of};
 use crate::exit::{Failure, REFUSED, WAITING};
-use crate::output::{self, Colour, paint};
+use crate::output::{self, Colour, grouped, paint};
 use futures::future::join_all;
 use futures::stream::{StreamExt, iter};
 use serde::Serialize;
@@ -39,6 +39,8 @@ const OPERATION_BYTES: usize = 512;
 const LOOK: Duration = Duration::from_secs(1);
 /// The pause between two looks whether every cloud has seen a change.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The least time between two lines that tell how far a large file is.
+const TELL: Duration = Duration::from_secs(2);
 
 /// A change that clouds took.
 #[derive(Debug, Serialize)]
@@ -74,30 +76,38 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         }
     }
     let shown = |steps: &[Step], sent: &[Sent]| {
+        if !globals.is_json() {
+            return Ok(());
+        }
         let objects: Vec<Shown<'_>> = steps.iter().map(Step::shown).collect();
         let mut value =
             serde_json::json!({ "objects": objects, "unchanged": unchanged, "planned": args.plan, "changes": sent });
         if let Some(left) = &left {
             value["left"] = serde_json::json!(left);
         }
-        if globals.is_json() { output::json(&value) } else { Ok(()) }
+        output::json(&value)
     };
     if args.plan || steps.is_empty() {
         return shown(&steps, &[]);
     }
     let author = args.account.author(&cluster.context)?;
     let sender = Sender { cluster, author, why, after, file: file.as_deref(), begun: Instant::now() };
-    let changes = iter(split(steps)?).map(|steps| sender.send(steps)).buffered(AT_ONCE);
-    let done: Vec<(Vec<Step>, Result<Sent, Failure>)> = changes.collect().await;
+    let (total, mut done, mut told) = (steps.len() as u64, 0, Instant::now());
+    let mut changes = iter(split(steps)?).map(|steps| sender.send(steps)).buffered(AT_ONCE);
 
     let (mut applied, mut sent, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for (steps, result) in done {
+    while let Some((steps, result)) = changes.next().await {
+        done += steps.len() as u64;
         match result {
             Ok(one) => {
                 applied.extend(steps);
                 sent.push(one);
             }
             Err(failure) => failures.push(failure),
+        }
+        if done < total && told.elapsed() >= TELL {
+            told = Instant::now();
+            tercet::tell!("the clouds took {} of {} objects", grouped(applied.len() as u64), grouped(total));
         }
     }
     shown(&applied, &sent)?;
@@ -111,8 +121,8 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     }
     let all = failures.len() + sent.len();
     let Some(mut worst) = failures.pop() else { return waiting.map_or(Ok(()), Err) };
-    for failure in &failures {
-        tercet::tell!("{}", failure.message);
+    if !failures.is_empty() {
+        tercet::tell!("{}", first_of(failures.iter().map(|failure| failure.message.clone()).collect()));
     }
     if all > 1 {
         worst.message +=
@@ -294,14 +304,18 @@ async fn missing(client: &Client, change: &Hash) -> Vec<CloudId> {
 
 /// Changes that are within the limits. Steps that name each other stay together.
 fn split(steps: Vec<Step>) -> Result<Vec<Vec<Step>>, Failure> {
-    let size = |steps: &[Step]| steps.iter().map(bytes).sum::<usize>() + HEAD_BYTES;
-    let fits = |count: usize, bytes: usize| count <= MAX_OPERATIONS && bytes <= MAX_PAYLOAD_BYTES;
+    let size = |steps: &[Step]| steps.iter().map(bytes).sum::<usize>();
+    let fits = |count: usize, bytes: usize| count <= MAX_OPERATIONS && HEAD_BYTES + bytes <= MAX_PAYLOAD_BYTES;
     if fits(steps.len(), size(&steps)) {
         return Ok(vec![steps]);
     }
     let mut changes: Vec<Vec<Step>> = Vec::new();
-    for group in groups(steps) {
-        if !fits(group.len(), size(&group)) {
+    let (mut groups, mut last_bytes) = (groups(steps), 0);
+    // To list a page of objects a node reads each change that made one of them, so neighbours go into the same.
+    groups.sort_by(|a, b| a[0].id.cmp(&b[0].id));
+    for group in groups {
+        let group_bytes = size(&group);
+        if !fits(group.len(), group_bytes) {
             return Err(Failure::usage(format!(
                 "{} objects name each other, from {} on, and are too much for one change (at most {MAX_OPERATIONS} objects and \
                  {MAX_PAYLOAD_BYTES} bytes); apply first a file with those that the others name",
@@ -309,9 +323,13 @@ fn split(steps: Vec<Step>) -> Result<Vec<Vec<Step>>, Failure> {
                 group[0].id
             )));
         }
-        match changes.last_mut().filter(|last| fits(last.len() + group.len(), size(last) + size(&group))) {
+        last_bytes += group_bytes;
+        match changes.last_mut().filter(|last| fits(last.len() + group.len(), last_bytes)) {
             Some(last) => last.extend(group),
-            None => changes.push(group),
+            None => {
+                changes.push(group);
+                last_bytes = group_bytes;
+            }
         }
     }
     Ok(changes)
