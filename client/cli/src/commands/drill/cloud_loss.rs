@@ -1,0 +1,263 @@
+//! `tercet drill cloud-loss`. The cloud's nodes are stopped, not ended: to the others that is a network that went silent, and nothing
+//! has to be started again.
+
+use super::{HistoryArgs, new_run};
+use crate::exit::{Failure, OTHER, REFUSED};
+use crate::output;
+use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs, parse_cloud};
+use clap::Args;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use tercet::Client;
+use tercet::client::{Patience, Route};
+use tercet::events::{Draft, Payload, Wait};
+use tercet::sign::Signer;
+use tercet::status::NodeLine;
+use tercet_core::ids::{CloudId, EventKey};
+use tercet_drill::history;
+use tokio::time::{Instant, sleep, timeout};
+
+pub const DRILL: &str = "cloud-loss";
+/// Between two looks, and how long one may take.
+const PAUSE: Duration = Duration::from_millis(50);
+const LOOK: Duration = Duration::from_secs(2);
+/// How long the cloud may take to be back.
+const RETURN: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet drill cloud-loss azure
+  tercet drill cloud-loss azure --for 30s --yes -o json
+
+Only a cloud whose nodes all run on this machine, on loopback and under this user, is cut off, and only while all three are ready. It is put \
+back also if this command is killed. A gap is the longest time between two looks, 50 ms apart, at which all was well. Code 1: something did \
+not come back.")]
+pub struct CloudLoss {
+    /// The cloud to cut off
+    #[arg(value_name = "CLOUD", value_parser = parse_cloud)]
+    lost: CloudId,
+    /// For how long
+    #[arg(long = "for", value_name = "DURATION", default_value = "15s", value_parser = |text: &str| tercet::duration::parse_at_least(text, LOOK))]
+    duration: Duration,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    sign: SignArgs,
+    #[command(flatten)]
+    history: HistoryArgs,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    id: String,
+    started_at: String,
+    cloud: CloudId,
+    /// Of events, roles, services and DNS, as far as there are any.
+    gaps: BTreeMap<String, Gap>,
+    /// From when it was put back until an event was SEALED.
+    back_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Gap {
+    ms: u64,
+    /// Whether it worked in the end, without that cloud.
+    ended: bool,
+}
+
+/// A cloud that stays, from which all is watched.
+struct Lookout {
+    client: Client,
+    cloud: CloudId,
+    address: Option<IpAddr>,
+    signer: Signer,
+    run: String,
+}
+
+pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> {
+    let (CloudLoss { lost, duration, .. }, (context, client)) = (command, globals.asking()?);
+    client.cloud(lost)?;
+    let (status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
+    let unwell = status.clouds.iter().find(|it| !it.ready || it.flagged || it.is_cut_off(&status.clouds));
+    let (None, Some(stays)) = (unwell, status.clouds.iter().find(|it| it.cloud != *lost)) else {
+        return Err(Failure::new(REFUSED, "not all clouds are ready, and another one must not go; see `tercet status`"));
+    };
+    let nodes = status.clouds.iter().filter(|it| it.cloud == *lost).flat_map(|cloud| &cloud.nodes);
+    let pids = nodes.map(own_process).collect::<Result<Vec<Pid>, _>>()?;
+    let lookout = Lookout {
+        client: Client::new(&context, Some(&stays.cloud), Patience::interactive(DEFAULT_TIMEOUT))?,
+        cloud: stays.cloud.clone(),
+        address: stays.nodes.iter().find_map(address),
+        signer: command.sign.signer(&context)?,
+        run: id.clone(),
+    };
+    tercet::tell!(
+        "this stops every node of {lost} for {duration:?}, and submits up to 20 events a second for tenant {}, which stay.\n\
+         Its endpoints leave the DNS answers, and return as after any outage.",
+        lookout.signer.tenant()
+    );
+    if !command.yes {
+        ask()?;
+    }
+    let gaps = lookout.watch(lost, &pids, *duration).await?;
+    tercet::tell!("{lost} runs again; waiting until events are SEALED");
+    let report = Report { id, started_at, cloud: lost.clone(), gaps, back_ms: lookout.back().await };
+    if let Err(error) = history::keep(&folder, DRILL, &report.id, &report) {
+        tercet::tell!("note: cannot keep the report in {}: {error}", folder.display());
+    }
+    if globals.is_json() { output::json(&report) } else { output::print(&table(std::slice::from_ref(&report))) }?;
+    match report.back_ms.is_some() && report.gaps.values().all(|gap| gap.ended) {
+        true => Ok(()),
+        false => Err(Failure::new(OTHER, "something did not come back in time; see `tercet alert list`, or try a longer --for")),
+    }
+}
+
+pub fn table(reports: &[Report]) -> String {
+    let rows = reports.iter().map(|report| {
+        let gap = |of| match report.gaps.get(of) {
+            Some(Gap { ms, ended }) => format!("{ms} ms{}", if *ended { "" } else { ", NOT OVER" }),
+            None => "none there".into(),
+        };
+        let back = report.back_ms.map_or("NOT BACK".into(), |ms| format!("{ms} ms"));
+        vec![report.started_at.clone(), report.cloud.to_string(), gap("events"), gap("roles"), gap("services"), gap("dns"), back]
+    });
+    output::table(&["started", "lost", "events", "roles", "services", "DNS", "SEALED again"], rows)
+}
+
+impl Lookout {
+    async fn watch(&self, lost: &CloudId, pids: &[Pid], time: Duration) -> Result<BTreeMap<String, Gap>, Failure> {
+        let (roles, services) = (self.held().await?, self.running().await?);
+        let hosts = self.client.routes(&self.route(), None, None).await?.hosts;
+        let has_all = |before: &[String], now: Result<Vec<String>, Failure>| now.is_ok_and(|now| before.iter().all(|it| now.contains(it)));
+        let _stopped = Stopped::new(pids)?;
+        tercet::tell!("{lost} is cut off");
+        let (events, roles, services, dns) = tokio::join!(
+            gap(true, time, async || self.reaches(Wait::Final).await),
+            gap(!roles.is_empty(), time, async || has_all(&roles, self.held().await)),
+            gap(!services.is_empty(), time, async || has_all(&services, self.running().await)),
+            gap(!hosts.is_empty(), time, async || self.avoids(lost).await == Some(true)),
+        );
+        let all = [("events", events), ("roles", roles), ("services", services), ("dns", dns)];
+        Ok(all.into_iter().filter_map(|(of, gap)| Some((of.to_owned(), gap?))).collect())
+    }
+
+    async fn back(&self) -> Option<u64> {
+        let begun = Instant::now();
+        while begun.elapsed() < RETURN {
+            if self.reaches(Wait::Sealed).await {
+                return Some(begun.elapsed().as_millis() as u64);
+            }
+            sleep(PAUSE).await;
+        }
+        None
+    }
+
+    async fn reaches(&self, level: Wait) -> bool {
+        let Ok(key) = EventKey::new("/drills/cloud-loss", format!("{}-{}", self.run, tercet::clock::now().0)) else { return false };
+        let draft = Draft { key, content_type: "application/json".into(), payload: Payload::None, supersedes: None };
+        let receipt = self.client.submit_and_wait(&self.route(), &self.signer, &draft, (level, LOOK)).await;
+        receipt.is_ok_and(|receipt| level.is_met_by(receipt.level))
+    }
+
+    /// The tenant's roles that have a holder.
+    async fn held(&self) -> Result<Vec<String>, Failure> {
+        let leases = self.client.leases(&self.cloud, self.signer.tenant()).await?;
+        Ok(leases.into_iter().filter(|lease| lease.holder_identity.is_some()).map(|lease| lease.name.to_string()).collect())
+    }
+
+    /// Services of which a quorum runs.
+    async fn running(&self) -> Result<Vec<String>, Failure> {
+        let services = self.client.services(&self.route()).await?;
+        Ok(services.into_iter().filter(|service| service.has_quorum).map(|service| service.name).collect())
+    }
+
+    /// Whether no host sends anybody to that cloud, and the DNS answers so.
+    async fn avoids(&self, lost: &CloudId) -> Option<bool> {
+        for host in self.client.routes(&self.route(), None, None).await.ok()?.hosts {
+            let answered = || host.shares.iter().filter(|share| share.permille > 0);
+            let mut told = Vec::new();
+            if let Some(address) = self.address.filter(|_| host.port > 0) {
+                told = tercet_dns::ask(SocketAddr::new(address, host.port), &host.host, LOOK).await.ok()?;
+            }
+            if answered().any(|it| it.cloud == *lost) || !told.iter().all(|told| answered().any(|it| it.address == *told)) {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
+    fn route(&self) -> Route {
+        Route::Only(self.cloud.clone())
+    }
+}
+
+async fn gap(is_there: bool, time: Duration, is_well: impl AsyncFn() -> bool) -> Option<Gap> {
+    let begun = is_there.then(Instant::now)?;
+    let (mut well, mut longest, mut ended) = (begun, Duration::ZERO, false);
+    while begun.elapsed() < time {
+        ended = timeout(LOOK, is_well()).await.unwrap_or(false);
+        longest = longest.max(well.elapsed());
+        if ended {
+            well = Instant::now();
+        }
+        sleep(PAUSE).await;
+    }
+    Some(Gap { ms: longest.as_millis() as u64, ended })
+}
+
+/// A shell that lets the nodes go on when its input ends, so also when this process is killed.
+struct Stopped(Child);
+
+impl Stopped {
+    fn new(pids: &[Pid]) -> Result<Self, Failure> {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "trap '' HUP INT TERM; read _; kill -CONT \"$@\"", "sh"]).args(pids.iter().map(Pid::to_string));
+        let failed = |error: std::io::Error| Failure::new(OTHER, format!("cannot stop the nodes: {error}"));
+        let this = Self(shell.stdin(Stdio::piped()).process_group(0).spawn().map_err(failed)?);
+        pids.iter().try_for_each(|pid| kill(*pid, Signal::SIGSTOP)).map_err(|error| failed(error.into()))?;
+        Ok(this)
+    }
+}
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        // This closes its input first.
+        let _ = self.0.wait();
+    }
+}
+
+fn address(node: &NodeLine) -> Option<IpAddr> {
+    let address = node.address.trim_start_matches("https://").trim_end_matches('/');
+    address.parse::<SocketAddr>().ok().map(|address| address.ip())
+}
+
+/// The number that a node tells is that of some other process here, if the node runs elsewhere.
+fn own_process(node: &NodeLine) -> Result<Pid, Failure> {
+    let own = || {
+        let pid = Pid::from_raw(node.pid?.try_into().ok()?);
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        let mut words = line.split(['\0', '=']);
+        let is_that_node = words.next()?.ends_with("tercetd") && words.any(|word| word == node.id.as_str());
+        (is_that_node && address(node)?.is_loopback() && kill(pid, None).is_ok()).then_some(pid)
+    };
+    own().ok_or_else(|| Failure::new(REFUSED, format!("{} is no process of this machine that this user may stop", node.id)))
+}
+
+fn ask() -> Result<(), Failure> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Failure::usage("nothing was done: nobody can be asked here; say --yes"));
+    }
+    tercet::tell!("type yes to go on:");
+    let said = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    if said.trim().eq_ignore_ascii_case("yes") { Ok(()) } else { Err(Failure::new(REFUSED, "nothing was done")) }
+}

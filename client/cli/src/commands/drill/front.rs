@@ -1,0 +1,28 @@
+//! `tercet drill front`.
+
+use super::PartArgs;
+use crate::exit::Failure;
+use crate::session::Globals;
+use clap::Args;
+use std::net::SocketAddr;
+use tercet_drill::failover::{FRONTS, HUBS};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet drill front
+  tercet drill front --listen 127.0.0.1:8001 --hub 127.0.0.1:8101
+
+Its port is 8000. It passes on the SHA-256 of the body and the headers X-Verification-Context and X-Domain.
+The answer is always an empty 204, also when the hub is gone.")]
+pub struct Front {
+    /// The hub of its region
+    #[arg(long, value_name = "IP:PORT", default_value_t = HUBS[0])]
+    hub: SocketAddr,
+    #[command(flatten)]
+    part: PartArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Front) -> Result<(), Failure> {
+    tercet_drill::relay::front(command.part.listen(globals, FRONTS[0]).await?, command.hub).await;
+    Ok(())
+}

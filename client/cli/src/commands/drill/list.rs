@@ -1,0 +1,47 @@
+//! `tercet drill list`.
+
+use super::HistoryArgs;
+use crate::exit::Failure;
+use crate::output::{self, grouped};
+use crate::session::Globals;
+use clap::Args;
+use tercet_drill::history;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet drill list
+  tercet drill list -o json
+
+The last 100 are kept. The newest stands first.")]
+pub struct List {
+    #[command(flatten)]
+    history: HistoryArgs,
+}
+
+pub fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
+    let folder = command.history.folder()?;
+    let why = |error| Failure::usage(format!("cannot read {}: {error}", folder.display()));
+    let mut reports = Vec::new();
+    for file in history::files(&folder).map_err(why)? {
+        match history::read(&file) {
+            Ok(report) => reports.push(report),
+            Err(error) => tercet::tell!("note: {} is left out: {error}", file.display()),
+        }
+    }
+    if globals.is_json() {
+        return output::json(&serde_json::json!({ "drills": reports }));
+    }
+    if reports.is_empty() {
+        tercet::tell!("no report is in {}; `tercet drill region-failover` makes one", folder.display());
+    }
+    let rows = reports.into_iter().map(|report| {
+        let mut row = vec![report.started_at, report.plan.seed.to_string(), report.plan.quorum.to_string()];
+        row.extend(
+            [report.counts.total, report.counts.successes, report.counts.failures, report.overturned].map(grouped),
+        );
+        row.push(format!("{:.2} s", report.total_ms / 1000.0));
+        row
+    });
+    let header = ["started", "seed", "quorum", "requests", "successes", "failures", "overturned", "time"];
+    output::print(&output::table(&header, rows))
+}

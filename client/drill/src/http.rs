@@ -1,0 +1,122 @@
+//! How the parts talk. A handler returns nothing, so no part can answer anything but an empty 204.
+//!
+//! A part answers when the next one has, or has had its time: no queue lies between them.
+
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::client::legacy::{Client, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// The longest message between two parts. Payloads are hashed as they arrive, and have no such limit.
+const MAX_MESSAGE_BYTES: usize = 16 << 10;
+/// The most connections that a part serves at a time; further ones wait.
+const MAX_CONNECTIONS: usize = 128;
+/// How long a part works on a request before it answers all the same.
+pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+/// How long a connection may be silent.
+const IDLE_LIMIT: Duration = Duration::from_secs(30);
+/// The pause after a connection could not be taken, as when no file descriptor is left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Listens at this address or, where it is taken, on a free port beside it.
+pub async fn listen_near(address: SocketAddr) -> io::Result<TcpListener> {
+    match TcpListener::bind(address).await {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => TcpListener::bind((address.ip(), 0)).await,
+        bound => bound,
+    }
+}
+
+/// Gives every request to `handle`, whatever its method and path. Never ends.
+pub(crate) async fn serve<S, F>(listener: TcpListener, state: Arc<S>, handle: fn(Arc<S>, Request<Incoming>) -> F)
+where
+    S: Send + Sync + 'static,
+    F: Future<Output = ()> + Send + 'static,
+{
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    while let Ok(place) = places.clone().acquire_owned().await {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let state = state.clone();
+        let service = service_fn(move |request| {
+            let work = timeout(REQUEST_LIMIT, handle(state.clone(), request));
+            async move {
+                let _ = work.await;
+                let mut nothing = Response::new(String::new());
+                *nothing.status_mut() = StatusCode::NO_CONTENT;
+                Ok::<_, Infallible>(nothing)
+            }
+        });
+        tokio::spawn(async move {
+            let mut server = http1::Builder::new();
+            // Without a date all answers are the same, byte for byte.
+            server.auto_date_header(false).half_close(true).timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
+            let _ = server.serve_connection(TokioIo::new(stream), service).await;
+            drop(place);
+        });
+    }
+}
+
+/// Shows a body piece by piece. `None` if it breaks off.
+pub(crate) async fn read(mut body: Incoming, mut piece: impl FnMut(&[u8])) -> Option<()> {
+    while let Some(frame) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        if let Some(bytes) = frame.ok()?.data_ref() {
+            piece(bytes);
+        }
+    }
+    Some(())
+}
+
+/// What another part sent. One that is too long is still read to its end, or the sender would miss its 204.
+pub(crate) async fn message(request: Request<Incoming>) -> Option<String> {
+    let (mut bytes, mut fits) = (Vec::new(), true);
+    let keep = |piece: &[u8]| {
+        fits &= bytes.len() + piece.len() <= MAX_MESSAGE_BYTES;
+        if fits {
+            bytes.extend_from_slice(piece);
+        }
+    };
+    read(request.into_body(), keep).await?;
+    String::from_utf8(bytes).ok().filter(|_| fits)
+}
+
+/// The way to the next part.
+pub(crate) struct Link {
+    url: String,
+    client: Client<HttpConnector, String>,
+}
+
+impl Link {
+    pub fn to(address: SocketAddr) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        // The sender gives a silent connection up first, so that it never writes to one that is being closed.
+        let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(IDLE_LIMIT / 2).build(connector);
+        Self { url: format!("http://{address}/"), client }
+    }
+
+    /// Sends a message, and does not look at the answer.
+    pub async fn tell(&self, message: String) {
+        self.post(&[("content-type", "application/json")], message).await;
+    }
+
+    pub async fn post(&self, headers: &[(&str, &str)], body: String) -> Option<StatusCode> {
+        let mut request = Request::post(&self.url);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        Some(self.client.request(request.body(body).ok()?).await.ok()?.status())
+    }
+}

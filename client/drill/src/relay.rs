@@ -1,0 +1,72 @@
+//! Fronts and hubs. They are given addresses and nothing else: no key, no policy, no outcome.
+
+use crate::http::{self, Link};
+use futures::future::join_all;
+use hyper::Request;
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+pub(crate) const CONTEXT_HEADER: &str = "x-verification-context";
+pub(crate) const DOMAIN_HEADER: &str = "x-domain";
+
+/// All that is known of a request behind the front.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    /// The SHA-256 of the payload.
+    #[serde(with = "hex")]
+    pub request_repr: [u8; 32],
+    pub verification_context: String,
+    pub domain: String,
+}
+
+impl Notice {
+    pub fn json(&self) -> String {
+        serde_json::to_string(self).expect("texts are JSON")
+    }
+
+    /// Names the request: all three fields, however their JSON was spelled.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        Sha256::digest(self.json()).into()
+    }
+}
+
+/// Tells the hub of each request, without its payload. Never ends.
+pub async fn front(listener: TcpListener, hub: SocketAddr) {
+    http::serve(listener, Arc::new(Link::to(hub)), |hub, request| async move {
+        if let Some(notice) = notice(request).await {
+            hub.tell(notice.json()).await;
+        }
+    })
+    .await;
+}
+
+/// Passes each message to all providers, without parsing it. Never ends.
+pub async fn hub(listener: TcpListener, providers: Vec<SocketAddr>) {
+    let providers: Vec<Link> = providers.into_iter().map(Link::to).collect();
+    http::serve(listener, Arc::new(providers), |providers, request| async move {
+        if let Some(message) = http::message(request).await {
+            join_all(providers.iter().map(|provider| provider.tell(message.clone()))).await;
+        }
+    })
+    .await;
+}
+
+/// `None` for what cannot be passed on untouched: half a payload, or a header that is not UTF-8.
+async fn notice(request: Request<Incoming>) -> Option<Notice> {
+    let (head, body) = request.into_parts();
+    let mut hash = Sha256::new();
+    http::read(body, |piece| hash.update(piece)).await?;
+    let header = |name: &str| match head.headers.get(name) {
+        Some(value) => String::from_utf8(value.as_bytes().to_vec()).ok(),
+        None => Some(String::new()),
+    };
+    Some(Notice {
+        request_repr: hash.finalize().into(),
+        verification_context: header(CONTEXT_HEADER)?,
+        domain: header(DOMAIN_HEADER)?,
+    })
+}

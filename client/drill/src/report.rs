@@ -1,0 +1,120 @@
+//! What a drill has found, in a size that does not grow with its requests.
+
+use crate::PROVIDERS;
+use crate::auditor::Finding;
+use crate::plan::{Liar, Plan};
+use crate::provider::Provider;
+use serde::{Deserialize, Serialize};
+
+/// The most slices that a run is cut into for its picture.
+const MAX_SLICES: u64 = 50;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub id: String,
+    pub started_at: String,
+    pub plan: Plan,
+    pub liar: Liar,
+    pub counts: Counts,
+    /// Answers of the liar that were not its honest ones.
+    pub lies: u64,
+    /// Requests on which the two honest providers agreed.
+    pub agreed: u64,
+    /// Those of them whose result was the opposite.
+    pub overturned: u64,
+    /// While requests were under way: without starting processes, and without waiting for a federation.
+    pub total_ms: f64,
+    /// From sending a request to its 204.
+    pub mean_ms: f64,
+    /// The source of the events, if the findings were recorded.
+    pub recorded_as: Option<String>,
+    #[serde(skip)]
+    pub(crate) slices: Vec<Counts>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub total: u64,
+    pub initiations: [u64; PROVIDERS],
+    pub successes: u64,
+    pub failures: u64,
+}
+
+impl Report {
+    pub fn new(id: String, started_at: String, plan: Plan) -> Self {
+        Self {
+            id,
+            started_at,
+            plan,
+            liar: plan.liar(),
+            counts: Counts::default(),
+            lies: 0,
+            agreed: 0,
+            overturned: 0,
+            total_ms: 0.0,
+            mean_ms: 0.0,
+            recorded_as: None,
+            slices: vec![Counts::default(); plan.requests.min(MAX_SLICES) as usize],
+        }
+    }
+
+    /// Counts the finding on the plan's request with this index.
+    pub fn add(&mut self, index: u64, finding: &Finding) {
+        self.counts.add(finding);
+        let slice = index * self.slices.len() as u64 / self.plan.requests;
+        self.slices[slice as usize].add(finding);
+        let mut answers = finding.initiated;
+        answers.swap(0, self.liar.provider - 1);
+        let [liar, one, other] = answers;
+        let honest = Provider::new(self.plan.seed, self.liar.provider, None).honest_answer(&finding.notice);
+        self.lies += u64::from(liar == Some(!honest));
+        if one == other {
+            self.agreed += 1;
+            self.overturned += u64::from(one != Some(finding.success));
+        }
+    }
+
+    /// Names and values for people, the same on the terminal and on the page.
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let Self { plan, liar, .. } = self;
+        let failover = match plan.failover_at {
+            at if at < plan.requests => format!("at request {at}, from region A to B"),
+            _ => "none".into(),
+        };
+        let rate = self.counts.total as f64 * 1000.0 / self.total_ms;
+        let mut fields = self.counts.fields();
+        fields.extend([
+            ("quorum", format!("{} of {PROVIDERS}", plan.quorum)),
+            ("seed", plan.seed.to_string()),
+            ("failover", failover),
+            ("turned", format!("provider {} at request {}; answers flipped: {}", liar.provider, liar.from, self.lies)),
+            ("overturned", format!("{} of {} results on which the honest two agreed", self.overturned, self.agreed)),
+            ("total time", format!("{:.2} s, {rate:.0} requests/s", self.total_ms / 1000.0)),
+            ("mean time", format!("{:.2} ms from a request to its 204", self.mean_ms)),
+        ]);
+        fields.extend(self.recorded_as.iter().map(|source| ("recorded", format!("FINAL, with the source {source}"))));
+        fields
+    }
+}
+
+impl Counts {
+    pub fn add(&mut self, finding: &Finding) {
+        self.total += 1;
+        for (count, answer) in self.initiations.iter_mut().zip(finding.initiated) {
+            *count += u64::from(answer == Some(true));
+        }
+        self.successes += u64::from(finding.success);
+        self.failures += u64::from(!finding.success);
+    }
+
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let each = self.initiations.iter().zip(1..).map(|(count, number)| format!("{count} by provider {number}"));
+        vec![
+            ("requests", self.total.to_string()),
+            ("initiations", each.collect::<Vec<_>>().join(", ")),
+            ("successes", self.successes.to_string()),
+            ("failures", self.failures.to_string()),
+        ]
+    }
+}
