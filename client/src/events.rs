@@ -246,7 +246,9 @@ impl Client {
                     let view: EventView = answer.json()?;
                     // A level is about a content, which may still be on its way to this cloud.
                     let met = wait.is_met_by(view.level) && view.content_hash.is_some();
-                    if met || view.level == Level::Quarantined || over() {
+                    // Nothing is SEALED while a cloud is down.
+                    let is_best = view.level == Level::Final && view.content_hash.is_some();
+                    if met || view.level == Level::Quarantined || over() || (is_best && self.down().await.is_some()) {
                         return Ok(view);
                     }
                 }

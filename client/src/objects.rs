@@ -203,7 +203,7 @@ impl Client {
     }
 }
 
-fn waiting(call: Call, limit: Duration) -> Call {
+pub(crate) fn waiting(call: Call, limit: Duration) -> Call {
     call.query("timeoutMs", limit.as_millis()).attempt_timeout(limit + GRACE)
 }
 

@@ -848,9 +848,10 @@ def check_register(vectors, trust):
 
 
 def verify_change(change, link, trust):
-    """A change's certificate, and that of a link which names it."""
+    """The certificate of a change or a motion, and that of a link which names it."""
     said = []
-    for data, tenant, source in ((change, "system", "/changes"), (link, "system-links", "/register")):
+    made = ("system-links", "/motions") if read_certificate(change)[1]["key"][0] == "/motions" else ("system", "/changes")
+    for data, tenant, source in ((change, *made), (link, "system-links", "/register")):
         verify_certificate(data, trust)
         content = read_certificate(data)[1]
         require((content["tenant"], content["key"][0]) == (tenant, source), "a certificate is not of %s %s" % (tenant, source))

@@ -18,7 +18,7 @@ macro_rules! workloads {
     };
 }
 
-workloads!(events, leases, objects, placements);
+workloads!(events, leases, objects, placements, traffic);
 
 /// What an operator does at a cloud that knows the tenants.
 pub async fn prepare(port: &dyn Port, cloud: &str) -> Result<(), String> {

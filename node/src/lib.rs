@@ -2,8 +2,11 @@
 //! committed, exchanges logs with the other clouds, and serves the API.
 
 pub mod config;
+mod controllers;
+mod dns;
 pub mod env;
 pub mod federation;
+mod fleet;
 pub mod http;
 pub mod keys;
 pub mod log_file;
@@ -13,4 +16,6 @@ pub mod raft;
 mod service;
 mod shares;
 pub mod storage;
+mod table;
+mod traffic;
 pub mod up;

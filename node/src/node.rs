@@ -3,6 +3,7 @@
 //! simulation runs in the same way.
 
 use crate::config::{Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR};
+use crate::controllers::Controllers;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
@@ -30,11 +31,14 @@ use tokio_util::task::AbortOnDropHandle;
 /// How long a port may be in use: a process that was killed a moment ago still holds it.
 const PORT_PATIENCE: Duration = Duration::from_secs(5);
 const PORT_RETRY: Duration = Duration::from_millis(100);
+/// The folder beside cluster.toml with databases of addresses.
+const DATABASES_DIR: &str = "geo";
 
 /// Replica, federation and the server for peers: everything that agrees and signs.
 pub struct Core {
     pub replica: Replica,
     pub federation: Arc<Federation>,
+    controllers: AbortOnDropHandle<()>,
     _server: PeerServer,
 }
 
@@ -52,6 +56,17 @@ impl Core {
         log: Arc<dyn Log>,
         env: Env,
     ) -> Result<Self> {
+        Self::start_with(directory, key, config, log, env, None).await
+    }
+
+    async fn start_with(
+        directory: Arc<Directory>,
+        key: SigningKey,
+        config: ReplicaConfig,
+        log: Arc<dyn Log>,
+        env: Env,
+        databases: Option<PathBuf>,
+    ) -> Result<Self> {
         let node = config.node.clone();
         let mates = config.members.clone();
         let peers = PeerClient::new(env.clone());
@@ -60,12 +75,16 @@ impl Core {
         let mut methods = replica.methods();
         methods.extend(federation.methods());
         let same_cloud = Arc::new(move |peer: &NodeId| mates.contains(peer));
+        let controllers =
+            Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
+        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
         let server = PeerServer::start(env, same_cloud, methods, federation.streams());
-        Ok(Self { replica, federation, _server: server })
+        Ok(Self { replica, federation, controllers, _server: server })
     }
 
     /// Stops signing and pulling, then the replica. Peers are served until the end.
     pub async fn stop(&self) {
+        self.controllers.abort();
         self.federation.stop().await;
         self.replica.stop().await;
     }
@@ -95,7 +114,11 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     // A thread of its own: whoever applies a long log again looks at nothing else, and tasks that it wakes would wait for a worker.
     let mut starting = tokio::task::spawn_blocking({
         let (config, directory, env) = (config.clone(), directory.clone(), env.clone());
-        let start = async move { Core::start(directory, keys.signing, replica_config(&config).await?, env).await };
+        let start = async move {
+            let replica = replica_config(&config).await?;
+            let log = open_log(replica.log_dir.clone()).await?;
+            Core::start_with(directory, keys.signing, replica, log, env, Some(config.root.join(DATABASES_DIR))).await
+        };
         || Handle::current().block_on(start)
     });
     let mut stop = std::pin::pin!(stop);
@@ -106,6 +129,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
             return Ok(());
         }
     };
+    let dns = crate::dns::run(core.replica.clone(), client.host().to_string(), config.root.clone());
+    let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
     let api = Api {
         directory,
         node: config.node.clone(),

@@ -118,8 +118,22 @@ planted! {
 
     // ---- services ----
     PlacementNotJudged, Core, "state-machine/src/domains/services/declared.rs", "a placement is in force although it does not keep its tier";
+    DeadDevicesStay, Core, "state-machine/src/domains/services/rebalance.rs", "a service stays on a device that is dead";
+    SwitchedBeforeCaughtUp, Core, "state-machine/src/domains/services/rebalance.rs", "a service is switched to devices on which it does not run yet";
+    CountedTwice, Core, "state-machine/src/domains/services/measured.rs", "probes that a device tells again are counted again";
+    SilenceIsUptime, Core, "state-machine/src/domains/services/measured.rs", "a minute of which no device tells counts as up";
+    FewEventsAlarm, Core, "state-machine/src/domains/services/compliance.rs", "one bad probe among a few raises an alert";
+    OneWindowAlarms, Core, "state-machine/src/domains/services/compliance.rs", "an alert goes by its long window alone";
+    CreditedAgain, Core, "state-machine/src/domains/services/compliance.rs", "a month is credited a second time";
+
+    // ---- traffic ----
+    DeadCloudsStay, Core, "state-machine/src/domains/traffic/answers.rs", "the endpoints of a cloud that is down stay in the answers";
+    ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
+    MinorityAnswersForItself, Simulation, "node/src/http/traffic.rs", "a node leaves out the clouds that it does not hear itself";
 
     // ---- the register ----
+    MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
+    MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";
     LastWriterWins, Core, "state-machine/src/register/execute.rs", "a change is made although its object has another version by now";
     RightsNotChecked, Core, "state-machine/src/register/execute.rs", "an account changes what its rights do not cover";
     PassedOverCounts, Model, "state-machine/src/register/order.rs", "a link is in force through clouds that passed it over";

@@ -102,6 +102,7 @@ domains! {
     Leases: leases, Box<leases::Command>, Leases;
     Agents: agents, Box<agents::Command>, Leases;
     Register: register, register::Command, Clouds;
+    Services: services, services::Command, Clients;
 }
 
 macro_rules! kinds {
@@ -136,6 +137,7 @@ macro_rules! kinds {
             fn may_become(&self, id: &ObjectId, before: &[u8], new: Option<&[u8]>) -> Result<(), String> {
                 match id.kind.as_str() {
                     $(<$kept>::KIND => read::<$kept>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
+                    $(<$other>::KIND => read::<$other>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
                     _ => Ok(()),
                 }
             }
@@ -185,6 +187,21 @@ kinds! {
         services::TierSpec;
         services::ServiceSpec;
         services::PlacementSpec;
+        services::MoveSpec;
+        services::SurveySpec;
+        services::AttestationSpec;
+        services::HardwareRootSpec;
+        services::NetworkSpec;
+        services::GridSpec;
+        services::EnrolmentSpec;
+        services::CreditSpec;
+        alerts::AlertSpec;
+        alerts::AcknowledgementSpec;
+        alerts::SilenceSpec;
+        traffic::ZoneSpec;
+        traffic::EndpointSpec;
+        traffic::RouteSpec;
+        traffic::OutageSpec;
     }
 }
 

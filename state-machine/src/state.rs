@@ -105,6 +105,9 @@ impl State {
         for fact in &facts {
             follow(&mut tx, fact)?;
         }
+        if let Command::Register(command) = &entry.command {
+            self.register.take(&mut tx, command)?;
+        }
         epochs::finish_recovery(&mut tx)?;
         let mut effects = self.register.settle(&mut tx, &Declarable, wall_time(&entry.command), &mut facts)?;
         Declarable::sort(&mut effects);

@@ -13,13 +13,18 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// The image that every engine has.
 pub const IMAGE: &str = "tercet-test:1";
 
-/// Answers every HTTP request with its name and the fencing token that it sees.
+/// Answers every HTTP request with its name and the fencing token that it sees. With `SHARED` it waits for an address that is taken.
 const PROGRAM: &str = r#"
 use std::io::{Read, Write};
 fn main() {
     let address = std::env::var("ADDRESS").expect("ADDRESS is set");
     let name = std::env::var("NAME").expect("NAME is set");
-    let listener = std::net::TcpListener::bind(address).expect("the address is free");
+    let listener = loop {
+        match std::net::TcpListener::bind(&address) {
+            Err(_) if std::env::var("SHARED").is_ok() => std::thread::sleep(std::time::Duration::from_millis(20)),
+            bound => break bound.expect("the address is free"),
+        }
+    };
     for stream in listener.incoming() {
         let Ok(mut stream) = stream else { continue };
         let _ = stream.read(&mut [0; 4096]);

@@ -7,8 +7,17 @@ use std::process::{Command, Stdio};
 use tercet_tests::{Cluster, programs};
 
 /// Pages whose examples are for a cluster that runs.
-const PAGES: [&str; 6] =
-    ["README.md", "docs/events.md", "docs/roles.md", "docs/tenants.md", "docs/objects.md", "docs/services.md"];
+const PAGES: [&str; 9] = [
+    "README.md",
+    "docs/events.md",
+    "docs/roles.md",
+    "docs/tenants.md",
+    "docs/objects.md",
+    "docs/services.md",
+    "docs/devices.md",
+    "docs/alerts.md",
+    "docs/traffic.md",
+];
 /// Building, testing and installing is what the test itself is part of; the cluster is there already.
 const NOT_HERE: [&str; 4] = ["cargo ", "packaging/", "sudo ", "tercetd "];
 
@@ -21,6 +30,8 @@ fn the_examples_of_the_manual_run_as_typed() {
     let pages = PAGES.map(|page| std::fs::read_to_string(root().join(page)).unwrap());
     let blocks =
         pages.iter().flat_map(|page| page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()));
+    // That one needs a container engine and an image from outside; services.rs runs its file.
+    let blocks = blocks.filter(|block| !block.contains("docs/shop.toml"));
     let commands = blocks.flat_map(str::lines).filter(|line| !NOT_HERE.iter().any(|start| line.starts_with(start)));
     // Each command has to succeed.
     let script = format!("set -euo pipefail\n{}\n", commands.collect::<Vec<_>>().join("\n"));

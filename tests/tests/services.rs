@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use std::time::Duration;
+use tercet_tests::cli::Cli;
 use tercet_tests::engine::{Engine, IMAGE};
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
@@ -75,8 +76,10 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
     });
     assert!(engines[3].running().contains(&CONTAINER.to_owned()));
     let history = cli.json(&["history", "placement", "shop/checkout"]);
+    // The clouds may have been first.
+    let why = history["objects"][0]["why"].as_str().unwrap();
     assert!(
-        history["objects"][0]["version"].as_u64() > Some(1) && history["objects"][0]["why"] == "a test",
+        history["objects"][0]["version"].as_u64() > Some(1) && ["a test", "min-1 is silent"].contains(&why),
         "{history}"
     );
 
@@ -94,4 +97,112 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
     assert_eq!(running().len(), 3);
     cli.run(&["service", "place", "--without", "nyc-2"]).expect(2);
     assert!(cli.run(&["device", "list"]).text().contains("alive"));
+}
+
+/// The file of the README with Gold itself: addresses that are looked up, and hardware under a root for tests.
+#[test]
+fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
+    const SHOP: [(&str, &str, &str); 4] =
+        [("albany", "amd", "NY"), ("duluth", "intel", "MN"), ("tacoma", "arm", "WA"), ("austin", "intel", "TX")];
+    let Some(engines) = Engine::some::<4>() else { return };
+    let cluster = Cluster::small();
+    let (cli, path) = (cluster.cli(), |name: &str| cluster.scratch().join(name).to_str().unwrap().to_owned());
+    let apply = |cli: &Cli, text: &str| {
+        std::fs::write(path("file.toml"), text).unwrap();
+        cli.run(&["apply", "-f", &path("file.toml")])
+    };
+    let shop = include_str!("../../docs/shop.toml")
+        .replace("witness", "stale = '8s', witness")
+        .replace("tier = \"gold-as-declared", "tier = \"gold");
+    // These engines share one network: all probes reach the container that has the port.
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let shop = shop.replace("nginx:alpine", IMAGE).replace(":80/", &format!(":{port}/"));
+    let more = format!(
+        "network = 'host'\nenv = ['ADDRESS=127.0.0.1:{port}', 'NAME=web', 'SHARED=1']\nrole = 'lead'\n[[role]]\nname = 'default/lead'"
+    );
+    apply(&cli, &(shop + &more)).ok();
+    cli.run(&["device", "pin", "lab", "--test-key", &path("lab.key")]).ok();
+
+    // The fourth has keys for itself alone, and has to load the image.
+    cli.run(&["device", "enrol", "austin", "--in", "gcp", "--out", &path("austin")]).ok();
+    let own = Cli::with_context(path("austin/context.toml").into());
+    apply(&own, "[[device]]\nname = 'other'\ncloud = 'aws'").expect(3);
+    std::fs::create_dir(path("images")).unwrap();
+    engines[3].docker(&["save", "-o", &path("images/web.tar"), IMAGE]).unwrap();
+    engines[3].docker(&["rmi", IMAGE]).unwrap();
+    let mut agents = Vec::new();
+    for (at, (name, vendor, state)) in SHOP.into_iter().enumerate() {
+        let (by, socket) = (if at == 3 { &own } else { &cli }, engines[at].socket());
+        agents.push(by.start(&[
+            "device",
+            "run",
+            name,
+            "--engine",
+            socket.to_str().unwrap(),
+            "--images",
+            &path("images"),
+        ]));
+        apply(
+            &cli,
+            &format!(
+                "[[network]]\nname = '{name}'\nrange = '127.9.{at}.0/24'\nasn = {at}\ncountry = 'US'\nstate = '{state}'"
+            ),
+        )
+        .ok();
+        apply(by, &format!("[[device]]\nname = '{name}'\naddress = '127.9.{at}.1'")).ok();
+        by.run(&["device", "attest", name, "--test-key", &path("lab.key"), "--vendor", vendor]).ok();
+    }
+    let is_green_on = |wanted: [&str; 3]| {
+        eventually("three replicas run", LIMIT, || {
+            let shown = cli.json(&["service", "show"])["services"][0].clone();
+            let runs =
+                |at: usize| shown["devices"][at]["device"] == wanted[at] && shown["devices"][at]["state"] == "runs";
+            check((0..3).all(runs) && shown["alerts"][0].is_null(), || shown.to_string())
+        });
+    };
+    is_green_on(["albany", "duluth", "tacoma"]);
+    assert_eq!(engines.each_ref().map(|engine| engine.running().len()), [1, 1, 1, 0]);
+    assert!(cli.run(&["service", "show"]).text().contains("TEST root"));
+
+    drop(agents.remove(1));
+    engines[1].docker(&["rm", "-f", "default.web"]).unwrap();
+    is_green_on(["albany", "austin", "tacoma"]);
+    assert_eq!(engines.each_ref().map(|engine| engine.running().len()), [1, 0, 1, 1]);
+    cli.run(&["alert", "acknowledge", "duluth.silent"]).ok();
+    assert!(cli.run(&["alert", "list"]).text().contains("acknowledged by"));
+    let history = cli.json(&["history", "placement", "web", "--certificate", &path("moved.cert")]);
+    assert_eq!(history["objects"][0]["why"], "duluth is silent");
+    cli.run(&["verify", &path("moved.cert"), "--trust", cluster.data_dir().join("trust.json").to_str().unwrap()]).ok();
+
+    eventually("probes are counted, and one replica leads", LIMIT, || {
+        let measured = cli.json(&["service", "compliance", "web"]);
+        let leads = |(name, ..): &&(&str, &str, &str)| {
+            cluster.data_dir().join(format!("devices/{name}/default.web/lead/token")).exists()
+        };
+        let leaders = SHOP.iter().filter(leads).count();
+        check(measured["windows"][0]["good"].as_u64() > Some(0) && leaders == 1, || {
+            format!("{leaders} lead; {measured}")
+        })
+    });
+}
+
+#[test]
+fn nodes_look_addresses_up_in_the_databases_that_they_are_given() {
+    let database = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data/geo/GeoIP2-Enterprise-Test.mmdb");
+    let Ok(database) = std::fs::read(database) else { return eprintln!("skipped: ../shared is not there") };
+    let cluster = Cluster::small();
+    let (cli, folder, file) = (cluster.cli(), cluster.data_dir().join("geo"), cluster.scratch().join("device.toml"));
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("cut.mmdb"), &database[..100]).unwrap();
+    std::fs::write(folder.join("whole.mmdb"), database).unwrap();
+    for (address, asn, region) in
+        [("74.209.16.10", 14_671, "NPCC"), ("128.101.101.101", 2_313, "MRO"), ("216.160.83.56", 209, "WECC")]
+    {
+        std::fs::write(&file, format!("[[device]]\nname = 'a'\ncloud = 'aws'\naddress = '{address}'")).unwrap();
+        cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+        eventually("it is looked up", LIMIT, || {
+            let known = cli.json(&["device", "explain", "a"])["device"].clone();
+            check(known["network"]["value"] == asn && known["powerRegion"]["value"] == region, || known.to_string())
+        });
+    }
 }

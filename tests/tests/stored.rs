@@ -54,6 +54,9 @@ fn opens_whole(example: &Path) {
         for cloud in CLOUDS {
             assert_eq!(cli.json(&["--cloud", cloud, "get"])["objects"], said("objects.json")["objects"], "{cloud}");
         }
+        if said("objects.json").to_string().contains("shop/web") {
+            assert!(cli.json(&["--cloud", "aws", "service", "compliance", "shop/web"])["guarantees"].is_object());
+        }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
     }

@@ -3,6 +3,7 @@
 #[cfg(feature = "schemas")]
 use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tercet_core::ids::{CloudId, NodeId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,9 +33,23 @@ pub struct Check {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 pub struct Health {
-    /// `ok`, or `degraded` while this node is not ready.
+    /// `healthy`, or `degraded` while this node is not ready.
     pub status: String,
-    /// How full the queue of submissions is, 0 to 1.
+    /// What is wrong then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The median of the latest times from proposal to apply, in milliseconds.
+    #[serde(default)]
+    pub latency: f64,
+    /// On a leader, once a zone is declared: the milliseconds that a new connection to each other cloud takes.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = BTreeMap<String, f64>))]
+    pub probes: BTreeMap<CloudId, f64>,
+    /// Clouds that the other two see as down.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub down: Vec<CloudId>,
+    /// What is under way, over what may be: 0 to 1.
     pub load: f64,
     /// Mean time from proposal to apply, recently; 0 before the first.
     pub latency_ms: f64,

@@ -7,7 +7,9 @@
 //! What a protocol defines, such as a tenant's signature or a trust bundle, is a type of `tercet-core` and is used here as it is.
 
 pub mod agents;
+pub mod alerts;
 pub mod clouds;
+pub mod devices;
 pub mod events;
 pub mod evidence;
 pub mod health;
@@ -16,8 +18,10 @@ pub mod objects;
 pub mod problem;
 #[cfg(feature = "schemas")]
 pub mod schemas;
+pub mod services;
 pub mod status;
 pub mod tenants;
+pub mod traffic;
 pub mod watch;
 
 pub use problem::Problem;

@@ -35,6 +35,11 @@ pub fn print(text: &str) -> Result<(), Failure> {
     bytes(format!("{}\n", text.trim_end_matches('\n')).as_bytes())
 }
 
+/// `999_000` millionths as `99.9 %`.
+pub fn percent(ppm: u64) -> String {
+    format!("{} %", ppm as f64 / 10_000.0)
+}
+
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {

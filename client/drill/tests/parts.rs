@@ -139,11 +139,12 @@ fn the_history_forgets_its_oldest_report_and_no_other_file() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("0.json"), "mine").unwrap();
     for id in 0..=history::MAX_REPORTS {
-        history::keep(folder.path(), &Report::new(format!("{id:03}"), String::new(), PLAN)).unwrap();
+        let report = Report::new(format!("{id:03}"), String::new(), PLAN);
+        history::keep(folder.path(), history::REGION_FAILOVER, &report.id, &report).unwrap();
     }
-    let files = history::files(folder.path()).unwrap();
+    let files = history::files(folder.path(), history::REGION_FAILOVER).unwrap();
     assert_eq!(files.len(), history::MAX_REPORTS);
-    assert_eq!(history::read(files.last().unwrap()).unwrap().id, "001");
+    assert_eq!(history::read::<Report>(files.last().unwrap()).unwrap().id, "001");
     assert!(folder.path().join("0.json").exists());
 }
 

@@ -23,6 +23,8 @@ const MADE_FROM: &str = "tercet.made-from";
 const IMAGE: &str = "tercet.image";
 /// How long a container that is replaced may take to stop.
 const REPLACED: Duration = Duration::from_secs(10);
+/// How long an image may take to come.
+const FETCH: Duration = Duration::from_secs(1_800);
 
 pub struct Engine {
     socket: Socket,
@@ -126,14 +128,43 @@ impl Engine {
     }
 
     async fn has_image(&self, image: &str) -> Result<(), String> {
+        match self.lacks_image(image).await? {
+            true => Err(format!("its image {image} is not on this engine, and agents pull none")),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) async fn lacks_image(&self, image: &str) -> Result<bool, String> {
         let path: Vec<&str> = ["images"].into_iter().chain(image.split('/')).chain(["json"]).collect();
         match self.socket.call(Call::new(Method::GET, &path)).await {
-            Ok(_) => Ok(()),
-            Err(error) if error.is_status(&[404]) => {
-                Err(format!("its image {image} is not on this engine, and agents pull none"))
-            }
+            Ok(_) => Ok(false),
+            Err(error) if error.is_status(&[404]) => Ok(true),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Loads the archives of a folder until the image is there, the newest first; pulls it if there is no folder.
+    pub(super) async fn fetch(&self, image: &str, folder: Option<&Path>) -> Result<(), String> {
+        let Some(folder) = folder else {
+            // Without a tag all of them would be pulled.
+            let tag = if image.rsplit('/').next().is_some_and(|last| last.contains(':')) { "" } else { ":latest" };
+            let pull = Call::new(Method::POST, &["images", "create"]).query("fromImage", format!("{image}{tag}"));
+            self.socket.call(pull.within(FETCH)).await.map_err(|error| format!("cannot pull {image}: {error}"))?;
+            return self
+                .has_image(image)
+                .await
+                .map_err(|_| format!("the pull of {image} broke off; see the engine's log"));
+        };
+        let files = std::fs::read_dir(folder).map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
+        let mut files: Vec<_> = files.flatten().map(|file| file.path()).filter(|path| path.is_file()).collect();
+        files.sort_by_cached_key(|path| path.metadata().and_then(|file| file.modified()).ok());
+        for file in files.into_iter().rev() {
+            let load = Call::new(Method::POST, &["images", "load"]).archive(file).within(FETCH);
+            if self.socket.call(load).await.is_ok() && !self.lacks_image(image).await? {
+                return Ok(());
+            }
+        }
+        Err(format!("no archive in {} has its image {image}", folder.display()))
     }
 
     /// The container of this name, if there is one. It is left alone unless this agent made it for this role.
@@ -285,6 +316,7 @@ mod tests {
         speaks: u32,
         container: Option<Value>,
         made: u32,
+        pulled: Vec<String>,
     }
 
     impl Played {
@@ -317,6 +349,10 @@ mod tests {
                     }));
                     (StatusCode::CREATED, Json(json!({ "Id": format!("c{}", self.made), "Warnings": [] })))
                 }
+                ("POST", "/images/create") => {
+                    self.pulled.extend(uri.query().map(str::to_owned));
+                    (StatusCode::OK, Json(Value::Null))
+                }
                 ("GET", path) if path.starts_with("/images/") => (StatusCode::OK, Json(json!({ "Id": "i" }))),
                 _ => (StatusCode::NO_CONTENT, Json(Value::Null)),
             }
@@ -343,6 +379,17 @@ mod tests {
             agent: HolderId::new("web-1").unwrap(),
         };
         (belongs, toml::from_str("name = \"web\"\nimage = \"nginx:1\"").unwrap())
+    }
+
+    #[tokio::test]
+    async fn one_tag_is_pulled_and_nothing_where_a_folder_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let (played, engine) = play(folder.path(), 41).await;
+        for image in ["web:1", "host:5000/web"] {
+            engine.fetch(image, None).await.unwrap();
+        }
+        assert!(engine.fetch("web:2", Some(folder.path())).await.unwrap_err().contains("no archive"));
+        assert_eq!(played.lock().unwrap().pulled, ["fromImage=web%3A1", "fromImage=host%3A5000%2Fweb%3Alatest"]);
     }
 
     #[tokio::test]

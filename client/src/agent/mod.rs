@@ -3,16 +3,18 @@
 //!
 //! A role's way: stand by until it is won (`role.rs`), start what belongs to it (`engine.rs`, `hooks.rs`), keep it
 //! running while it is held, and stop it before its time is over (`tenure.rs`). On a device it runs the services that are placed
-//! there (`placed.rs`). `reporter.rs` tells the clouds how things
+//! there (`placed.rs`, `replica.rs`) and counts their probes (`counter.rs`). `reporter.rs` tells the clouds how things
 //! stand, `serve.rs` answers those who may only act on the leader, `watchdog.rs` ends the tenure of an agent that was killed.
 
 mod config;
+mod counter;
 mod engine;
 mod grant;
 mod hooks;
 mod placed;
 mod probe;
 mod progress;
+mod replica;
 mod reporter;
 mod role;
 mod serve;
@@ -23,8 +25,9 @@ mod wish;
 
 pub use config::{AgentKey, Config, ContainerConfig, RoleConfig, Standby};
 pub use engine::Engine;
-pub use placed::{Placed, standing_name};
+pub use placed::{Containers, Placed};
 pub use socket::Error as EngineError;
+pub use tercet_core::services::standing_name;
 
 use crate::client::{Client, Patience};
 use crate::error::Error;

@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tercet_core::services::Probe;
 
-/// An answer that takes longer is none.
-const LIMIT: Duration = Duration::from_secs(2);
+/// An answer that takes longer is none. It is more than Bronze allows, and less than a slot of uptime.
+const LIMIT: Duration = Duration::from_secs(4);
 
 pub struct Prober(reqwest::Client);
 

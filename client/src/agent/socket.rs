@@ -5,7 +5,7 @@ use crate::{http, lock};
 use reqwest::{Method, Url};
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -43,13 +43,14 @@ pub struct Call {
     path: Vec<String>,
     query: Vec<(&'static str, String)>,
     body: Option<Value>,
+    archive: Option<PathBuf>,
     timeout: Duration,
 }
 
 impl Call {
     pub fn new(method: Method, path: &[&str]) -> Self {
         let path = path.iter().map(|&part| part.to_owned()).collect();
-        Self { method, path, query: Vec::new(), body: None, timeout: CALL }
+        Self { method, path, query: Vec::new(), body: None, archive: None, timeout: CALL }
     }
 
     #[must_use]
@@ -61,6 +62,12 @@ impl Call {
     #[must_use]
     pub fn json(mut self, body: Value) -> Self {
         self.body = Some(body);
+        self
+    }
+
+    #[must_use]
+    pub fn archive(mut self, file: PathBuf) -> Self {
+        self.archive = Some(file);
         self
     }
 
@@ -125,6 +132,10 @@ impl Socket {
         let mut request = self.client.request(call.method.clone(), url).timeout(call.timeout);
         if let Some(body) = &call.body {
             request = request.json(body);
+        }
+        if let Some(archive) = &call.archive {
+            let file = tokio::fs::File::open(archive).await.map_err(|error| Error::Unreachable(error.to_string()))?;
+            request = request.header("content-type", "application/x-tar").body(file);
         }
         let response = request.send().await?;
         let status = response.status();

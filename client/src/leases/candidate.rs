@@ -42,6 +42,7 @@ pub struct Candidate {
     holder: HolderId,
     tenant: TenantId,
     lease: LeaseId,
+    is_strict: bool,
 }
 
 /// Why a candidate does not hold the lease yet.
@@ -100,6 +101,7 @@ impl Candidate {
         getrandom::fill(&mut seed).expect("the operating system has random bytes");
         let duration = Duration::from_millis(u64::from(spec.duration_ms));
         let (genesis, openings) = (trust.genesis.clone(), trust.openings.clone());
+        let is_strict = spec.scope == tercet_core::leases::Scope::Strict;
         let campaign = Campaign::new(genesis, openings, spec, holder.clone(), SigningKey::from_seed(&seed));
         let shared = Shared {
             client,
@@ -111,7 +113,7 @@ impl Candidate {
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
-        Ok(Self { shared: Arc::new(shared), waiting: watch::Sender::default(), holder, tenant, lease })
+        Ok(Self { shared: Arc::new(shared), waiting: watch::Sender::default(), holder, tenant, lease, is_strict })
     }
 
     /// What `acquire` waits for, while it does.
@@ -132,6 +134,11 @@ impl Candidate {
         match patience {
             None => self.win(&mut found).await,
             Some(patience) => {
+                if self.is_strict
+                    && let Some(down) = self.shared.client.down().await
+                {
+                    return Err(self.not_won(Some(Waiting::Clouds(format!("it is strict, and {down} is down")))));
+                }
                 if timeout(patience, self.win(&mut found)).await.is_err() {
                     self.withdraw().await;
                     return Err(self.not_won(found));

@@ -179,6 +179,8 @@ fn died(seed: u64, why: String) -> Summary {
         tenures: 0,
         refused_writes: 0,
         changes: 0,
+        rebalances: 0,
+        outages: 0,
         liar: None,
         convictions: 0,
         conflicts: 0,
@@ -234,6 +236,8 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             "tenures": sum(|summary| summary.tenures),
             "refusedWrites": sum(|summary| summary.refused_writes),
             "changes": sum(|summary| summary.changes),
+            "rebalances": sum(|summary| summary.rebalances),
+            "outages": sum(|summary| summary.outages),
             "convictions": sum(|summary| summary.convictions),
             "conflictingFinals": sum(|summary| summary.conflicts),
             "faults": faults,
@@ -261,6 +265,11 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             sum(|summary| summary.tenures),
             sum(|summary| summary.refused_writes),
             sum(|summary| summary.changes)
+        );
+        println!(
+            "the clouds moved a service {} times, and agreed on {} outages",
+            sum(|summary| summary.rebalances),
+            sum(|summary| summary.outages)
         );
         let faults: Vec<String> = faults.iter().map(|(fault, times)| format!("{fault} {times}")).collect();
         println!("faults: {}; {} more met nothing", faults.join(", "), sum(|summary| summary.missed));

@@ -5,7 +5,7 @@ use super::views::Checks;
 use crate::checker;
 use crate::history::What;
 use crate::workload::leases::tenures;
-use crate::workload::objects;
+use crate::workload::{objects, placements, traffic};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,9 @@ pub struct Summary {
     pub refused_writes: usize,
     /// Changes of declared objects that somebody was told are in force.
     pub changes: usize,
+    /// How often the clouds moved a service, and saw one of them as down.
+    pub rebalances: usize,
+    pub outages: usize,
     /// The cloud that lied, and how.
     pub liar: Option<String>,
     /// Pieces of evidence that honest clouds hold at the end.
@@ -83,6 +86,8 @@ impl Summary {
             tenures: tenures(&report.history).values().sum(),
             refused_writes,
             changes: objects::told(&report.history),
+            rebalances: placements::rebalances(&report.history),
+            outages: traffic::downs(&report.history),
             liar: report.swarm.liar.as_ref().map(|(cloud, lie)| format!("{cloud}: {}", lie.name())),
             convictions: convicted.len(),
             conflicts: report.conflicts,

@@ -104,9 +104,7 @@ impl Objects {
     /// Changes one object as it stands at this cloud. Whether that is known to be in force.
     async fn change(&self, world: &World, cloud: &str, random: &mut Random) -> bool {
         let Some((id, request)) = draft(world, cloud, random).await else { return false };
-        let call = Call::new(Method::POST, &["v1", "objects"]).query("timeoutMs", WAIT_MS).json(&request);
-        let answered = world.port.call(cloud, call).await;
-        let is_told = answered.is_ok_and(|answer| answer["standing"] == "in-force");
+        let is_told = send(world, cloud, &request).await;
         if is_told {
             world.note(NAME, &Note::Told { change: id, at: cloud.to_owned() });
             self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
@@ -138,7 +136,64 @@ async fn became(world: &World, cloud: &str, change: Hash) -> Result<Option<Strin
     }
 }
 
-pub(super) async fn objects(world: &World, cloud: &str) -> Result<Value, String> {
+/// What one cloud lists, and changes of that.
+pub(super) struct Listed<'a> {
+    world: &'a World,
+    cloud: &'a str,
+    all: Value,
+}
+
+impl<'a> Listed<'a> {
+    pub async fn at(world: &'a World, cloud: &'a str) -> Option<Self> {
+        Some(Self { world, cloud, all: objects(world, cloud).await.ok()? })
+    }
+
+    pub fn spec(&self, kind: &str, name: &str) -> Option<&Value> {
+        self.object(kind, name)?.get("spec")
+    }
+
+    /// `null` deletes it.
+    pub fn put(&self, kind: &str, name: &str, spec: &Value) -> Operation {
+        let replaces = self.object(kind, name).and_then(|object| object["hash"].as_str()?.parse().ok());
+        let spec = (!spec.is_null()).then(|| to_raw_value(spec).expect("it has string keys"));
+        Operation { kind: kind.into(), name: name.into(), replaces, spec }
+    }
+
+    /// Whether it is known to be in force. The same again, while the list stands still, is the same change.
+    pub async fn make(&self, operations: Vec<Operation>, secrets: &[[u8; 32]]) -> bool {
+        let after = self.all["height"].as_u64().unwrap_or(0);
+        let Some((_, request)) = request(self.world, after, RequestId([0; 16]), operations, secrets) else {
+            return false;
+        };
+        send(self.world, self.cloud, &request).await
+    }
+
+    fn object(&self, kind: &str, name: &str) -> Option<&Value> {
+        self.all["objects"].as_array()?.iter().find(|object| object["kind"] == kind && object["name"] == name)
+    }
+}
+
+async fn send(world: &World, cloud: &str, request: &Value) -> bool {
+    let call = Call::new(Method::POST, &["v1", "objects"]).query("timeoutMs", WAIT_MS).json(request);
+    world.port.call(cloud, call).await.is_ok_and(|answer| answer["standing"] == "in-force")
+}
+
+/// Tries until it holds, or time is over.
+pub(super) async fn until<F: Future<Output = bool>>(
+    end: &End<'_>,
+    otherwise: &str,
+    holds: impl Fn() -> F,
+) -> Result<(), String> {
+    while !holds().await {
+        if Instant::now() > end.deadline() {
+            return Err(otherwise.into());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+async fn objects(world: &World, cloud: &str) -> Result<Value, String> {
     world.port.call(cloud, Call::get(&["v1", "objects"]).query("limit", 1_000).query("deleted", true)).await
 }
 
@@ -165,7 +220,7 @@ pub(super) fn key() -> SigningKey {
 }
 
 /// A change that the root keys of all clouds want, with secrets that it names.
-pub(super) fn request(
+fn request(
     world: &World,
     after: u64,
     nonce: RequestId,

@@ -1,23 +1,22 @@
-//! Services that move: at each cloud somebody places one service anew, half of the time where its tier forbids it. Whatever is in
-//! force keeps the tier, at each step.
+//! Services that move: at each cloud somebody places one service anew, half of the time where its tier forbids it, or drains a device
+//! under it, so that the clouds move it. Whatever is in force keeps the tier, at each step.
 
-use super::objects::{key, objects, request};
+use super::objects::{Listed, key, until};
 use crate::history::run::{Invariant, Run};
+use crate::history::{Record, What};
 use crate::random::Random;
 use crate::verdict::Verdict;
 use crate::world::{Actor, End, POLL, Workload, World, patiently, pause};
-use axum::http::Method;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::http::Call;
-use tercet_core::ids::RequestId;
 use tercet_core::register::change::{Operation, secret_content};
+use tercet_core::register::motion;
 use tokio::time::Instant;
 
 const NAME: &str = "placements";
@@ -27,8 +26,6 @@ const ACCOUNT: &str = "mover";
 const SECRET: [u8; 32] = [7; 32];
 /// Between two moves at one cloud.
 const PAUSE: Duration = Duration::from_secs(8);
-/// How long one request waits until its change is in force.
-const WAIT_MS: u64 = 1_000;
 /// Network, trusted hardware and state of each device. No two states share a power region.
 const DEVICES: [(u32, &str, &str); 6] =
     [(1, "amd", "NY"), (1, "intel", "TX"), (2, "intel", "MN"), (3, "amd", "WA"), (4, "arm", "AK"), (5, "amd", "HI")];
@@ -38,6 +35,9 @@ const DEVICES: [(u32, &str, &str); 6] =
 struct Placed {
     at: String,
     devices: BTreeSet<usize>,
+    /// Its version, if the clouds moved the service there.
+    #[serde(default)]
+    rebalance: Option<u64>,
 }
 
 pub fn workload() -> Arc<dyn Workload> {
@@ -67,9 +67,10 @@ impl Workload for Placements {
                 }
                 tokio::time::sleep(POLL).await;
             }
+            until(end, "the service stays on a device that is drained", || rests(world, first)).await?;
             for cloud in &world.clouds {
-                for devices in patiently(|| history(world, cloud)).await? {
-                    world.note(NAME, &Placed { at: cloud.clone(), devices });
+                for placed in patiently(|| history(world, cloud)).await? {
+                    world.note(NAME, &placed);
                 }
             }
             Ok(())
@@ -92,53 +93,62 @@ async fn work(world: Arc<World>, cloud: String, number: u64) {
 
 /// Declares what is missing, or places the service anew. Whether a placement came into force.
 async fn move_on(world: &World, cloud: &str, random: &mut Random) -> bool {
-    let Ok(listed) = objects(world, cloud).await else { return false };
-    let there = |kind: &str, name: &str| {
-        let all = listed["objects"].as_array().into_iter().flatten();
-        all.into_iter().find(|object| object["kind"] == kind && object["name"] == name)
-    };
-    let put = |kind: &str, name: &str, spec: Value| Operation {
-        kind: kind.into(),
-        name: name.into(),
-        replaces: there(kind, name).and_then(|object| object["hash"].as_str()?.parse().ok()),
-        spec: Some(to_raw_value(&spec).expect("it has string keys")),
-    };
+    let Some(listed) = Listed::at(world, cloud).await else { return false };
     let (mut devices, mut secrets) = (BTreeSet::new(), Vec::new());
-    let operations = if there("account", ACCOUNT).is_none() {
-        vec![put("account", ACCOUNT, json!({ "keys": [key().public()] }))]
-    } else if there("service", SERVICE).is_none() {
+    let operations = if listed.spec("account", ACCOUNT).is_none() {
+        vec![listed.put("account", ACCOUNT, &json!({ "keys": [key().public()] }))]
+    } else if listed.spec("service", SERVICE).is_none() {
         secrets.push(SECRET);
         let tenant = json!({ "confirm": "auto", "keys": [key().public()], "maxPending": 10, "unsigned": false,
             "secret": secret_content(&SECRET).key.id() });
-        let device = |(at, (asn, tee, state)): (usize, &(u32, &str, &str))| {
-            let declared = json!({ "asn": asn, "tee": tee, "country": "US", "state": state });
-            put("device", &format!("d{at}"), json!({ "cloud": "aws", "declared": declared }))
-        };
-        let service = json!({ "tier": "trusting" });
-        let tier = json!({ "like": "gold", "evidence": "declared" });
-        let first = [put("tenant", "fleet", tenant), put("tier", "trusting", tier), put("service", SERVICE, service)];
-        first.into_iter().chain(DEVICES.iter().enumerate().map(device)).collect()
+        let service = listed.put("service", SERVICE, &json!({ "tier": "trusting" }));
+        let tier = listed.put("tier", "trusting", &json!({ "like": "gold", "evidence": "declared" }));
+        [listed.put("tenant", "fleet", &tenant), tier, service].into_iter().chain(drain(&listed, None)).collect()
+    } else if let Some(placed) = listed.spec("placement", SERVICE).filter(|_| random.below(2) == 0) {
+        drain(&listed, placed["devices"][random.below(3)].as_str())
     } else {
         while devices.len() < 3 {
             devices.insert(random.below(DEVICES.len()));
         }
         let names: Vec<String> = devices.iter().map(|at| format!("d{at}")).collect();
-        vec![put("placement", SERVICE, json!({ "devices": names }))]
+        vec![listed.put("placement", SERVICE, &json!({ "devices": names }))]
     };
-    let nonce = RequestId(*random.seed().first_chunk().expect("a seed is longer"));
-    let after = listed["height"].as_u64().unwrap_or(0);
-    let Some((_, request)) = request(world, after, nonce, operations, &secrets) else { return false };
-    let call = Call::new(Method::POST, &["v1", "objects"]).query("timeoutMs", WAIT_MS).json(&request);
-    let answered = world.port.call(cloud, call).await;
-    let is_placed = !devices.is_empty() && answered.is_ok_and(|answer| answer["standing"] == "in-force");
+    let is_placed = listed.make(operations, &secrets).await && !devices.is_empty();
     if is_placed {
-        world.note(NAME, &Placed { at: cloud.to_owned(), devices });
+        world.note(NAME, &Placed { at: cloud.to_owned(), devices, rebalance: None });
     }
     is_placed
 }
 
+/// All devices, of which this one alone is drained. The others always keep the tier.
+fn drain(listed: &Listed<'_>, drained: Option<&str>) -> Vec<Operation> {
+    let device = |(at, (asn, tee, state)): (usize, &(u32, &str, &str))| {
+        let (name, declared) = (format!("d{at}"), json!({ "asn": asn, "tee": tee, "country": "US", "state": state }));
+        listed.put("device", &name, &json!({ "cloud": "aws", "declared": declared, "drained": drained == Some(&name) }))
+    };
+    DEVICES.iter().enumerate().map(device).collect()
+}
+
+/// Whether the clouds have nothing left to do for the service.
+async fn rests(world: &World, cloud: &str) -> bool {
+    let Some(listed) = Listed::at(world, cloud).await else { return false };
+    let is_usable =
+        |name: &Value| name.as_str().and_then(|it| listed.spec("device", it)).is_some_and(|it| it["drained"] == false);
+    let placed = listed.spec("placement", SERVICE).and_then(|placed| placed["devices"].as_array());
+    placed.is_some_and(|placed| placed.iter().all(is_usable)) && listed.spec("move", SERVICE).is_none()
+}
+
+/// How often the clouds moved the service.
+pub fn rebalances(history: &[Record]) -> usize {
+    let version = |record: &Record| match &record.what {
+        What::Noted { workload, note } if workload == NAME => note["rebalance"].as_u64(),
+        _ => None,
+    };
+    history.iter().filter_map(version).collect::<BTreeSet<_>>().len()
+}
+
 /// All placements that a cloud ever had.
-async fn history(world: &World, cloud: &str) -> Result<Vec<BTreeSet<usize>>, String> {
+async fn history(world: &World, cloud: &str) -> Result<Vec<Placed>, String> {
     let call = Call::get(&["v1", "objects", "placement", SERVICE, "history"]).query("limit", 1_000);
     let told = world.port.call(cloud, call).await?;
     let versions = told["objects"].as_array().cloned().unwrap_or_default();
@@ -146,7 +156,8 @@ async fn history(world: &World, cloud: &str) -> Result<Vec<BTreeSet<usize>>, Str
         let names = version["spec"]["devices"].as_array().into_iter().flatten();
         names.filter_map(|name| name.as_str()?.strip_prefix('d')?.parse().ok()).collect()
     };
-    Ok(versions.iter().map(devices).collect())
+    let rebalance = |it: &Value| it["version"].as_u64().filter(|version| *version > 1 && it["by"] == motion::BY);
+    Ok(versions.iter().map(|it| Placed { at: cloud.into(), devices: devices(it), rebalance: rebalance(it) }).collect())
 }
 
 /// Three networks and two vendors; the power regions differ anyway.
@@ -163,7 +174,7 @@ fn check(run: &Run<'_>) -> Verdict {
         Err(why) => return Verdict::Unknown(why),
     };
     match notes.iter().find(|(_, placed)| !keeps_its_tier(&placed.devices)) {
-        Some((_, Placed { at, devices })) => {
+        Some((_, Placed { at, devices, .. })) => {
             Verdict::Broken(format!("{at} had the service on devices {devices:?}, which does not keep its tier"))
         }
         None => Verdict::Holds,

@@ -20,6 +20,7 @@ mod signers;
 mod testimony;
 #[cfg(test)]
 mod tests;
+mod upgraded;
 mod verify;
 
 pub use board::Stats;
@@ -32,7 +33,8 @@ use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
 use board::Board;
 use leases::LeaseQuestion;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
@@ -70,6 +72,8 @@ struct Shared {
     signed: watch::Sender<Option<Arc<SignedNote>>>,
     signers: signers::Signers,
     leases: leases::Clock,
+    upgraded: upgraded::Upgraded,
+    probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -143,6 +147,8 @@ impl Federation {
             signed: watch::Sender::new(None),
             signers: signers::Signers::default(),
             leases: leases::Clock::default(),
+            upgraded: upgraded::Upgraded::default(),
+            probes: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             directory,
@@ -157,7 +163,7 @@ impl Federation {
         let sign: Handler = Arc::new(move |from, request| Box::pin(sign::answer(notes.clone(), from, request)));
         let sign_lease: Handler = Arc::new(move |_, request| Box::pin(leases::sign(votes.clone(), request)));
         let ask_lease = leader::method::<LeaseQuestion>(self.shared.clone());
-        vec![(Method::Sign, sign), (Method::SignLease, sign_lease), ask_lease]
+        vec![(Method::Sign, sign), (Method::SignLease, sign_lease), ask_lease, upgraded::method()]
     }
 
     /// This cloud's signed vote on a claim, from its leader.
@@ -207,6 +213,22 @@ impl Federation {
         self.shared.board.peers()
     }
 
+    /// Whether all nodes of this cloud that answer can read every command of this program.
+    pub async fn is_upgraded(&self) -> bool {
+        upgraded::is_upgraded(&self.shared).await
+    }
+
+    /// How long the latest probe of each other cloud took, on a leader that probes them.
+    pub fn probes(&self) -> BTreeMap<CloudId, Duration> {
+        board::lock(&self.shared.probes).clone()
+    }
+
+    pub(crate) fn note_probe(&self, cloud: &CloudId, took: Option<Duration>) {
+        let mut probes = board::lock(&self.shared.probes);
+        probes.remove(cloud);
+        probes.extend(took.filter(|_| *cloud != self.shared.me).map(|took| (cloud.clone(), took)));
+    }
+
     pub fn stats(&self) -> &Stats {
         &self.shared.board.stats
     }
@@ -252,6 +274,7 @@ async fn follow_leadership(shared: Arc<Shared>) {
         work.shutdown().await;
         shared.signed.send_replace(None);
         shared.board.disconnect();
+        board::lock(&shared.probes).clear();
         shared.replica.refuse_events(false);
         if ended {
             return;

@@ -2,6 +2,7 @@
 //! as long as nobody declares anything.
 
 use super::Shared;
+use super::upgraded::is_upgraded;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::command::Command;
@@ -10,9 +11,12 @@ use tokio::time::sleep;
 
 /// The pause after each command: whatever could not follow from one rarely follows from the next at once.
 const PAUSE: Duration = Duration::from_millis(5);
+/// Between two looks whether all nodes of this cloud are upgraded.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn lead(shared: Arc<Shared>) {
     let mut due = shared.replica.register_due();
+    learn(&shared).await;
     loop {
         let at = *due.borrow_and_update();
         let wait = async {
@@ -28,9 +32,20 @@ pub(super) async fn lead(shared: Arc<Shared>) {
             },
             () = wait => {}
         }
+        learn(&shared).await;
         let go = Command::Register(register::Command::Go { at: shared.env.wall.now() });
         // Who leads no more need not know; whoever does now goes on.
         let _ = shared.replica.propose(None, &go).await;
         sleep(PAUSE).await;
+    }
+}
+
+/// A link of newer rules waits until this cloud's log says that it goes by them.
+async fn learn(shared: &Shared) {
+    let learn = Command::Register(register::Command::Learn { rules: register::RULES });
+    while shared.replica.read(|view| view.state.register().has_to_learn(view.records)).unwrap_or(false) {
+        if !is_upgraded(shared).await || shared.replica.propose(None, &learn).await.is_err() {
+            sleep(UPGRADE_PAUSE).await;
+        }
     }
 }

@@ -11,6 +11,7 @@ use tercet_core::mirrors::{LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES};
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::register;
+use tercet_core::register::motion::Motion;
 use tercet_core::tenants::Tenant;
 use tercet_core::transparency::SignedNote;
 use tercet_core::wire::Writer;
@@ -168,7 +169,7 @@ fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
         let is_past = time.0 <= shared.env.wall.now().0 + MAX_AHEAD_MS;
         return Ok(is_past || shared.replica.read(|view| register::is_agreed(view.state, view.records, &body.content))?);
     }
-    let Some(signature) = &body.signature else { return Ok(false) };
+    let Some(signature) = &body.signature else { return Ok(Motion::read(&body.content).is_some()) };
     shared
         .replica
         .read(|view| Ok(register::admits(view.records, view.state.genesis(), &body.content, signature.key())?.is_ok()))

@@ -111,6 +111,11 @@ impl Door {
         self.turns.acquire().await.expect("this semaphore is never closed")
     }
 
+    /// How much of the room is taken, 0 to 1.
+    pub fn load(&self) -> f64 {
+        self.inner().gate.load()
+    }
+
     pub fn wait(&self) -> Wait {
         let (inner, now) = (self.inner(), Instant::now());
         let refuses = inner.gate.refused.is_some_and(|at| now - at < REFUSES);

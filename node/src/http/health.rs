@@ -119,13 +119,18 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
 #[utoipa::path(get, path = "/health", tag = "health", security(()), responses((status = 200, body = Health)))]
 pub async fn health(State(context): State<Arc<Context>>) -> Result<Json<Health>, Problem> {
     // A cloud that may not sign still serves: what it holds can be read, and its operator is needed.
-    let ready = checks(&context).await?.iter().all(|check| check.ok || check.name == SIGNING);
+    let wrong = checks(&context).await?.into_iter().find(|check| !check.ok && check.name != SIGNING);
+    let probes = context.api.federation.probes().into_iter().map(|(cloud, took)| (cloud, took.as_secs_f64() * 1000.0));
     let replica = &context.api.replica;
     let epoch = replica.read(|view| Ok(view.state.head(&context.cloud).map(|head| head.epoch.to_string())))?;
     let is_leader = replica.leadership().borrow().is_leader;
     Ok(Json(Health {
-        status: if ready { "ok" } else { "degraded" }.to_owned(),
-        load: context.submits.load(),
+        status: if wrong.is_none() { "healthy" } else { "degraded" }.to_owned(),
+        why: wrong.map(|check| check.detail),
+        latency: context.submits.median_ms(),
+        probes: probes.collect(),
+        down: context.down(),
+        load: context.submits.load().max(context.door.load()),
         latency_ms: context.submits.latency_ms(),
         cloud: context.cloud.clone(),
         node: context.api.node.clone(),

@@ -32,11 +32,13 @@ macro_rules! domains {
 
 domains! {
     agents,
+    alerts,
     batch,
     certificates,
     clouds,
     contents,
     decisions,
+    devices,
     events,
     evidence,
     health,
@@ -45,8 +47,10 @@ domains! {
     metrics,
     objects,
     openapi,
+    services,
     status,
     tenants,
+    traffic,
     watch,
 }
 
@@ -120,6 +124,7 @@ pub(crate) struct Context {
     pub watchers: Arc<Semaphore>,
     pub feed: Arc<watch::Feed>,
     pub walks: listing::Walks,
+    committed: signal::Receiver<Arc<crate::traffic::Committed>>,
     bodies_kib: Semaphore,
 }
 
@@ -154,6 +159,7 @@ impl Context {
             watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
             feed: Arc::default(),
             walks: listing::Walks::default(),
+            committed: crate::traffic::follow(&api.replica),
             bodies_kib: Semaphore::new(MAX_BODIES_KIB),
             api,
         })

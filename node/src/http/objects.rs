@@ -77,6 +77,42 @@ pub struct TimeSearch {
     timeout_ms: Option<u64>,
 }
 
+impl TimeSearch {
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.timeout_ms.map_or(DEFAULT_WAIT, Duration::from_millis).min(MAX_WAIT)
+    }
+}
+
+/// `?after=`, of lists of one kind.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct AfterSearch {
+    /// The `next` of the answer before.
+    pub after: Option<String>,
+}
+
+impl AfterSearch {
+    /// The names of the next objects that are there and shown, and the last of them if more may follow.
+    pub fn page(
+        self,
+        context: &Context,
+        kind: &str,
+        shows: impl Fn(&ObjectId) -> bool,
+    ) -> Result<(Vec<String>, Option<String>), Broken> {
+        let (mut names, mut after) = (Vec::new(), self.after.map(|name| ObjectId::new(kind, name)));
+        while names.len() < DEFAULT_OBJECTS {
+            let read = |view: View<'_>| register::objects(view.records, Some(kind), after.as_ref(), DEFAULT_OBJECTS);
+            let page = context.api.replica.read(read)?;
+            let Some((last, _)) = page.last() else { return Ok((names, None)) };
+            after = Some(last.clone());
+            names.extend(page.into_iter().filter(|(id, it)| it.spec.is_some() && shows(id)).map(|(id, _)| id.name));
+        }
+        let next = names.last().cloned();
+        Ok((names, next))
+    }
+}
+
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -118,6 +154,11 @@ pub async fn put(
     body: Body,
 ) -> Result<(StatusCode, Json<ChangeAnswer>), Problem> {
     let request: ChangeRequest = read_json(&headers, body, MAX_SUBMIT_BODY_BYTES).await?;
+    let id = submit(&context, request).await?;
+    wait(&context, &stopping, id, search.deadline()).await
+}
+
+pub async fn submit(context: &Context, request: ChangeRequest) -> Result<Hash, Problem> {
     if request.secrets.len() > MAX_SECRETS {
         return Err(Problem::invalid(format!("a change comes with at most {MAX_SECRETS} secrets")));
     }
@@ -144,7 +185,7 @@ pub async fn put(
     }
     let receipts = context.submits.submit_alone(None, items).await.map_err(|error| context.refused(error))?;
     receipts.into_iter().collect::<Result<Vec<_>, _>>()?;
-    wait(&context, &stopping, id, search).await
+    Ok(id)
 }
 
 /// What became of a change.
@@ -162,7 +203,7 @@ pub async fn change(
     Params(id): Params<Hash>,
     Search(search): Search<TimeSearch>,
 ) -> Result<(StatusCode, Json<ChangeAnswer>), Problem> {
-    wait(&context, &stopping, id, search).await
+    wait(&context, &stopping, id, search.deadline()).await
 }
 
 /// Objects by kind and name, as far as the caller may see them.
@@ -223,7 +264,7 @@ pub async fn get(
     caller: Caller,
     Params((kind, name)): Params<(String, String)>,
 ) -> Result<Json<Shown>, Problem> {
-    let id = expect_seen(&caller, ObjectId::new(kind, name))?;
+    let id = expect_seen(&context, &caller, ObjectId::new(kind, name))?;
     let found = context.api.replica.read(|view| {
         let object = register::object(view.records, &id)?;
         object.map(|object| shown(&view, &mut Whys::new(), &id, object)).transpose()
@@ -245,7 +286,7 @@ pub async fn history(
     Params((kind, name)): Params<(String, String)>,
     Search(search): Search<HistorySearch>,
 ) -> Result<Json<Objects>, Problem> {
-    let (id, limit) = (expect_seen(&caller, ObjectId::new(kind, name))?, page_size(search.limit)?);
+    let (id, limit) = (expect_seen(&context, &caller, ObjectId::new(kind, name))?, page_size(search.limit)?);
     let found = context.api.replica.read(|view| {
         let versions = register::history(view.records, &id, limit)?.into_iter();
         let mut whys = Whys::new();
@@ -256,8 +297,8 @@ pub async fn history(
 }
 
 /// What somebody may not see is not there for them.
-fn expect_seen(caller: &Caller, id: ObjectId) -> Result<ObjectId, Problem> {
-    if caller.sees(&id) { Ok(id) } else { Err(unknown(&id)) }
+pub fn expect_seen(context: &Context, caller: &Caller, id: ObjectId) -> Result<ObjectId, Problem> {
+    if caller.sees(&id) || caller.is_enrolled(context, &id)? { Ok(id) } else { Err(unknown(&id)) }
 }
 
 fn page_size(limit: Option<usize>) -> Result<usize, Problem> {
@@ -273,11 +314,11 @@ fn read_name(text: &str) -> Result<ObjectId, Problem> {
     Ok(ObjectId::new(parts.0, parts.1))
 }
 
-fn unknown(id: &ObjectId) -> Problem {
+pub fn unknown(id: &ObjectId) -> Problem {
     Problem::new(Code::NotFound, format!("{id} was never declared here; GET /v1/objects lists what is there"))
 }
 
-fn height(view: &View<'_>) -> u64 {
+pub fn height(view: &View<'_>) -> u64 {
     view.state.register().head().results.height
 }
 
@@ -288,10 +329,7 @@ fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) -> Res
     let unreadable = |error: serde_json::Error| Broken(format!("{id} is no JSON: {error}"));
     let why = match whys.entry(object.change) {
         Entry::Occupied(known) => known.get().clone(),
-        Entry::Vacant(new) => {
-            let change = register::written(view.state, view.records, &object.change)?;
-            new.insert(change.map(|change| change.why)).clone()
-        }
+        Entry::Vacant(new) => new.insert(register::why(view.state, view.records, &object.change)?).clone(),
     };
     Ok(Shown {
         kind: id.kind.clone(),
@@ -308,13 +346,12 @@ fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) -> Res
 }
 
 /// Answers once a change was executed, or when time is over.
-async fn wait(
+pub async fn wait(
     context: &Context,
     stopping: &Stopping,
     id: Hash,
-    search: TimeSearch,
+    deadline: Instant,
 ) -> Result<(StatusCode, Json<ChangeAnswer>), Problem> {
-    let deadline = Instant::now() + search.timeout_ms.map_or(DEFAULT_WAIT, Duration::from_millis).min(MAX_WAIT);
     let mut applied = context.api.replica.applied();
     loop {
         applied.mark_unchanged();

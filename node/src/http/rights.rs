@@ -10,8 +10,10 @@ use std::sync::Arc;
 use tercet_core::accounts::{self, ACCOUNT, ADMINISTRATORS, Account, AccountId, Right};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, TenantId};
+use tercet_core::register;
 use tercet_core::register::roots::Pass;
 use tercet_core::rejection::Code;
+use tercet_core::services::kind;
 use tercet_core::wire::sha256;
 
 /// Who asks.
@@ -36,7 +38,9 @@ fn need(method: &Method, route: &str) -> Need {
     let Some(of_tenant) = route.strip_prefix("/v1/tenants/{tenant}") else {
         return match route {
             "/v1/tenants" | "/v1/objects" | "/v1/changes/{id}" | "/v1/watch" | "/v1/status" | "/v1/trust"
-            | "/v1/version" => Need::Account,
+            | "/v1/version" | "/v1/services" | "/v1/tiers" | "/v1/alerts" | "/v1/routes" => Need::Account,
+            // Its handlers let only the device's own account in.
+            _ if route.starts_with("/v1/devices/") => Need::Account,
             _ if route.starts_with("/v1/objects/") && method == Method::GET => Need::Account,
             // Logs and evidence name events by salted hashes alone.
             _ if route.starts_with("/v1/clouds/") || route.starts_with("/v1/evidence") => Need::Account,
@@ -119,17 +123,24 @@ impl Caller {
         }
     }
 
-    /// Whether it sees an object: those of tenants that it may read, itself, and who administrates.
+    /// Whether it sees an object: those of tenants that it may read, itself, who administrates, and what hardware is verified against.
     pub fn sees(&self, id: &ObjectId) -> bool {
         let Self::Account(known) = self else { return true };
         match id.kind.as_str() {
-            ADMINISTRATORS => true,
+            ADMINISTRATORS | kind::HARDWARE_ROOT => true,
             ACCOUNT => id.name == known.0.as_str(),
-            _ => {
-                let tenant = id.name.split('/').next().unwrap_or_default();
-                TenantId::new(tenant).is_ok_and(|tenant| self.may(&tenant, Right::Viewer))
-            }
+            "tenant" => TenantId::new(&id.name).is_ok_and(|tenant| self.may(&tenant, Right::Viewer)),
+            _ => id.in_tenant().is_ok_and(|(tenant, _)| self.may(&tenant, Right::Viewer)),
         }
+    }
+
+    /// Whether this is the device that its account is enrolled for, or that device's attestation.
+    pub fn is_enrolled(&self, context: &Context, id: &ObjectId) -> Result<bool, Problem> {
+        let (Self::Account(known), kind::DEVICE | kind::ATTESTATION) = (self, id.kind.as_str()) else {
+            return Ok(false);
+        };
+        let enrolment = ObjectId::new(kind::ENROLMENT, &id.name);
+        Ok(context.api.replica.read(|view| register::delegates(view.records, &enrolment, &known.0))?)
     }
 }
 

@@ -2,12 +2,12 @@
 //! description says, so the two cannot differ.
 
 use super::metrics::Measure;
-use super::{Context, auth, error, metrics};
+use super::{Context, auth, error, metrics, traffic};
 use crate::http::error::Problem;
 use axum::Router;
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use prometheus_client::registry::Registry;
@@ -65,6 +65,20 @@ impl Routes {
         self
     }
 
+    /// Serves the one operation of a path under the name by which others know it, too: that is the end of its path, and its id.
+    pub fn alias<H, T>(mut self, of: &str, path: &str, handler: H) -> Self
+    where
+        H: Handler<T, Arc<Context>>,
+        T: 'static,
+    {
+        let mut item = self.document.paths.paths[of].clone();
+        let (method, operation) = operations(&mut item).next().expect("a path has an operation");
+        operation.operation_id = path.rsplit('/').next().map(str::to_owned);
+        self.router = self.router.route(path, on(method, handler));
+        self.document.paths.paths.insert(path.to_owned(), item);
+        self
+    }
+
     /// Adds what is measured. It is asked when somebody scrapes.
     pub fn measure(mut self, measure: fn(&mut Registry) -> Measure) -> Self {
         self.measures.push(measure);
@@ -91,6 +105,7 @@ impl Routes {
             .layer(from_fn(limit_time))
             .layer(from_fn_with_state(context.clone(), auth::require_token))
             .layer(from_fn_with_state(context.clone(), metrics::count))
+            .layer(map_response_with_state(context.clone(), traffic::tell_degraded))
             .with_state(context)
     }
 }

@@ -47,6 +47,8 @@ struct Proposer {
     wall: Arc<dyn crate::env::WallClock>,
     /// Exponentially weighted mean of the time from proposal to apply, in microseconds.
     latency_us: AtomicU64,
+    /// The latest of those times, each in the place of its proposal's number; 0 where there is none yet.
+    latest_us: [AtomicU64; 32],
     proposals: AtomicU64,
 }
 
@@ -54,7 +56,7 @@ impl Submits {
     pub fn start(replica: Replica, wall: Arc<dyn crate::env::WallClock>) -> Self {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         let (latency_us, proposals) = (AtomicU64::new(0), AtomicU64::new(0));
-        let proposer = Arc::new(Proposer { replica, wall, latency_us, proposals });
+        let proposer = Arc::new(Proposer { replica, wall, latency_us, latest_us: Default::default(), proposals });
         tokio::spawn(coalesce(queued, proposer.clone()));
         Self { proposer, queue, direct: Semaphore::new(MAX_DIRECT) }
     }
@@ -103,6 +105,13 @@ impl Submits {
         self.proposer.latency_us.load(Ordering::Relaxed) as f64 / 1000.0
     }
 
+    pub fn median_ms(&self) -> f64 {
+        let mut latest: Vec<u64> =
+            self.proposer.latest_us.iter().map(|us| us.load(Ordering::Relaxed)).filter(|us| *us > 0).collect();
+        latest.sort_unstable();
+        latest.get(latest.len() / 2).map_or(0.0, |us| *us as f64 / 1000.0)
+    }
+
     pub fn proposals(&self) -> u64 {
         self.proposer.proposals.load(Ordering::Relaxed)
     }
@@ -111,10 +120,11 @@ impl Submits {
 impl Proposer {
     async fn propose(&self, request_id: Option<RequestId>, command: Command) -> Result<Committed, ProposeError> {
         let started = Instant::now();
-        self.proposals.fetch_add(1, Ordering::Relaxed);
+        let number = self.proposals.fetch_add(1, Ordering::Relaxed);
         let committed = timeout(PROPOSE_TIMEOUT, self.replica.propose_anywhere(request_id, command)).await;
         let committed = committed.map_err(|_| ProposeError::OutcomeUnknown)??;
         let sample = started.elapsed().as_micros() as u64;
+        self.latest_us[number as usize % self.latest_us.len()].store(sample, Ordering::Relaxed);
         let before = self.latency_us.load(Ordering::Relaxed);
         let mean = if before == 0 { sample } else { (before * 7 + sample) / 8 };
         self.latency_us.store(mean, Ordering::Relaxed);

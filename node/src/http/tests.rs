@@ -2,14 +2,17 @@
 
 mod agents;
 mod contents;
+mod declaring;
 mod fixture;
 mod leases;
 mod overload;
 mod reading;
 mod refusals;
 mod rights;
+mod services;
 mod sockets;
 mod submitting;
+mod traffic;
 mod watching;
 
 use super::openapi;
@@ -111,7 +114,7 @@ async fn status_health_and_metrics_tell_the_same() {
     assert_eq!(status["clouds"][0]["livesWithout"], true);
     assert_eq!(status["clouds"][0]["safeIfItLies"], false);
     let health = clouds.call("gcp-1", Request::get("/health").body(Body::empty()).unwrap()).await.expect(200).json();
-    assert_eq!((&health["status"], &health["epoch"]), (&"ok".into(), &status["clouds"][2]["epoch"]));
+    assert_eq!((&health["status"], &health["epoch"]), (&"healthy".into(), &status["clouds"][2]["epoch"]));
     assert!(health["latency_ms"].is_number() && health["load"].is_number());
     let scrape =
         request("GET", "/metrics").header("accept", "application/openmetrics-text;version=1.0.0,text/plain;q=0.5");

@@ -35,7 +35,7 @@ pub enum WaitFor {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct WaitSearch {
-    /// Answer only once the event has this level, is QUARANTINED, or the time is over.
+    /// Answer only once the event has this level, is QUARANTINED, or the time is over; in degraded mode once it is FINAL.
     #[param(inline)]
     pub wait: Option<WaitFor>,
     /// How long to wait at most, in milliseconds: 10000 if absent, at most 60000.
@@ -202,7 +202,8 @@ async fn wait_for(
         let mut changed = std::pin::pin!(waiter.changed.notified());
         changed.as_mut().enable();
         let level = context.api.replica.read(|view| view.state.level_of(view.records, &tag, content.as_ref()))?;
-        if level.is_some_and(|level| wanted.is_met(level)) {
+        // Nothing is SEALED without the third cloud.
+        if level.is_some_and(|level| wanted.is_met(level) || (level == Level::Final && !context.down().is_empty())) {
             return Ok(level);
         }
         let over = tokio::select! {

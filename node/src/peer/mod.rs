@@ -60,10 +60,12 @@ pub enum Method {
     SignLease = 8,
     /// A leader that stops asks another member to lead.
     RaftTransfer = 9,
+    /// Which rules of the register a node knows.
+    Rules = 10,
 }
 
 impl Method {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -73,6 +75,7 @@ impl Method {
         Self::Lease,
         Self::SignLease,
         Self::RaftTransfer,
+        Self::Rules,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

@@ -1,6 +1,7 @@
 //! Applying committed entries: one place, under one lock, in order. Answers, facts and the applied
 //! index leave only after the lock is free, so whoever hears of an entry can read it.
 
+use super::Agreed;
 use super::FactBatch;
 use super::flush::FlushControl;
 use super::log_store::{IN_PLACE_BYTES, off_worker};
@@ -71,6 +72,7 @@ pub struct Store {
     pub applied: watch::Sender<u64>,
     /// When the register wants to be told that time has passed.
     pub register_due: watch::Sender<Option<Millis>>,
+    pub agreed: watch::Sender<Agreed>,
     pub facts: broadcast::Sender<Arc<FactBatch>>,
     recent: Mutex<Recent>,
     pub failed: watch::Sender<Option<String>>,
@@ -103,7 +105,7 @@ impl Store {
         };
         let machine = load(&genesis, &cloud, &region, &engine, &stored)?;
         let (applied, next) = (machine.applied_index(), machine.next_index());
-        let due = machine.state.register().due();
+        let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
         Ok(Self {
             genesis,
             cloud,
@@ -114,6 +116,7 @@ impl Store {
             stored: Mutex::new(stored),
             applied: watch::Sender::new(applied),
             register_due: watch::Sender::new(due),
+            agreed: watch::Sender::new(agreed),
             facts: broadcast::Sender::new(FACT_QUEUE_BATCHES),
             recent: Mutex::new(Recent { after: applied, ..Recent::default() }),
             failed: watch::Sender::new(None),
@@ -171,8 +174,9 @@ impl Store {
     pub fn reload(&self, stored: Stored) -> Result<(), Broken> {
         let loaded = load(&self.genesis, &self.cloud, &self.region, &self.engine, &stored)?;
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
-        self.tell_due(loaded.state.register().due());
+        let (due, agreed) = (loaded.state.register().due(), Agreed::of(&loaded.state));
         *self.write() = loaded;
+        self.tell(due, agreed);
         self.set_stored(stored);
         // The facts in between are unknown here.
         *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Recent { after: applied, ..Recent::default() };
@@ -183,7 +187,8 @@ impl Store {
         Ok(())
     }
 
-    fn tell_due(&self, due: Option<Millis>) {
+    fn tell(&self, due: Option<Millis>, agreed: Agreed) {
+        self.agreed.send_if_modified(|known| std::mem::replace(known, agreed) != agreed);
         self.register_due.send_if_modified(|known| std::mem::replace(known, due) != due);
     }
 
@@ -235,9 +240,9 @@ impl Store {
         let applied = machine.applied_index();
         let since = *machine.dirty_since.get_or_insert_with(Instant::now);
         let bytes = machine.overlay.active_bytes();
-        let due = machine.state.register().due();
+        let (due, agreed) = (machine.state.register().due(), Agreed::of(&machine.state));
         drop(machine);
-        self.tell_due(due);
+        self.tell(due, agreed);
         self.flush.changed(since, bytes);
         self.publish(applied, batches);
         for (responder, outcome) in answers {

@@ -123,6 +123,20 @@ pub struct View<'a> {
     pub now: Millis,
 }
 
+/// How far what all clouds share has come. Unlike the applied index it rests while only events pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Agreed {
+    /// The register's last link.
+    pub head: tercet_core::register::link::Place,
+    pub evidence: usize,
+}
+
+impl Agreed {
+    fn of(state: &State) -> Self {
+        Self { head: state.register().head().place, evidence: state.evidence_ids().len() }
+    }
+}
+
 /// How often idle snapshot readers and a long log are looked for.
 const SWEEP: Duration = Duration::from_secs(1);
 
@@ -368,6 +382,10 @@ impl Replica {
     /// When the register wants to be told that time has passed; `None` while it waits for nothing.
     pub fn register_due(&self) -> watch::Receiver<Option<Millis>> {
         self.inner.shared.store.register_due.subscribe()
+    }
+
+    pub fn agreed(&self) -> watch::Receiver<Agreed> {
+        self.inner.shared.store.agreed.subscribe()
     }
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {

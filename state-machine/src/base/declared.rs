@@ -7,6 +7,7 @@ use crate::base::rejection::Answer;
 use crate::base::time::WallMillis;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The longest name of an object, in bytes: a tenant, a slash and a name in it.
@@ -56,6 +57,24 @@ pub struct Needs {
     pub secrets: Vec<Hash>,
     /// Tenants, of those objects, in which clouds write events because of it.
     pub ledgers: Vec<TenantId>,
+    pub writers: Writers,
+    /// The version of the register's rules, where a field of it came later than its kind.
+    pub since: u32,
+}
+
+/// Who may change an object.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Writers {
+    /// Those of the cluster, and of its tenant.
+    #[default]
+    Administrators,
+    /// These, and operators of its tenant.
+    Operators,
+    /// Administrators, and whom this object names as its `account`.
+    Delegate(ObjectId),
+    AdministratorsOrClouds,
+    /// Clouds that reach the quorum, and no person: it says what they found.
+    Clouds,
 }
 
 /// Who declared an object as it is, when, and what they said about it: for a domain that keeps a history.
@@ -110,4 +129,17 @@ pub(crate) trait Kept: Declared {
 
     /// `None` if there is nothing to do.
     fn remove(id: &ObjectId) -> Option<Self::Command>;
+}
+
+/// `None` for what is deleted.
+pub(crate) fn read_spec<T: DeserializeOwned>(spec: Option<&[u8]>) -> Result<Option<T>, String> {
+    spec.map(serde_json::from_slice).transpose().map_err(|error| error.to_string())
+}
+
+/// Puts what an object says into a map of its kind, or takes it out.
+pub(crate) fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }

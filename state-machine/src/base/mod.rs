@@ -1,6 +1,7 @@
 //! What everything stands on: names, time, bytes, hashes, signatures, and the records that a state is
 //! made of. It knows nothing of what is above it.
 
+pub mod address;
 pub mod attributes;
 pub mod canonical;
 pub mod cloudevents;
@@ -19,6 +20,7 @@ pub mod quote;
 pub mod records;
 pub mod rejection;
 pub mod secrecy;
+pub mod severity;
 pub mod signature;
 pub(crate) mod table;
 pub mod text;

@@ -28,6 +28,7 @@ pub mod domain {
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_PASS: &str = "tercet/v1/root-pass";
+    pub const CHALLENGE: &str = "tercet/v1/challenge";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }
 

@@ -3,7 +3,9 @@
 //! [`Scope`](scope::Scope) tells, and what follows elsewhere follows from its facts, in `state.rs`.
 
 pub mod agents;
+pub mod alerts;
 pub mod leases;
 pub(crate) mod scope;
 pub mod services;
 pub mod tenants;
+pub mod traffic;

@@ -2,10 +2,10 @@
 
 use super::apply::{Head, Register, content};
 use super::change::{self, Change};
-use super::execute::{Context, execute};
+use super::execute::{Context, Listed, execute};
 use super::link::{Link, Place, Results};
 use super::objects::{LINKS, OBJECTS, OUTCOMES, Outcome, UNDO, Undo, key, key_of_link};
-use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, order};
+use super::{CHANGES, Changed, Effect, Fact, Kinds, RULES, SECRETS, SYSTEM, motion, order, rules};
 use crate::base::declared::{Declarer, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut, Row};
@@ -143,7 +143,7 @@ impl Register {
             )),
             _ => None,
         };
-        Ok(self.index.stopped.is_none() && self.is_whole(tx, link)?)
+        Ok(self.index.stopped.is_none() && link.rules <= rules::learnt(tx.records)? && self.is_whole(tx, link, true)?)
     }
 
     fn execute(
@@ -161,7 +161,10 @@ impl Register {
                 continue;
             }
             let found = content(tx, SYSTEM, &change::key(CHANGES, hash), None)?;
-            let change = found.and_then(|(content, _)| Change::read(&content).ok());
+            let change = match found {
+                Some((content, _)) => Change::read(&content).ok().map(|change| Listed::Change(change.into())),
+                None => motion::held(tx, hash)?.map(Listed::Motion),
+            };
             changes.push((*hash, change.ok_or_else(|| Broken(format!("change {hash} was here and is gone")))?));
         }
         let (before, executed) = (self.head(), changes.iter().map(|(hash, _)| *hash).collect());
@@ -177,7 +180,7 @@ impl Register {
                         let object = OBJECTS.get(&journal, &key(id))?.ok_or_else(|| Broken(format!("{id} is gone")))?;
                         results = results.raw(&object.hash(id).0);
                     }
-                    let why: Arc<str> = change.why.as_str().into();
+                    let why: Arc<str> = change.why().into();
                     changed.extend(ids.iter().map(|id| (id.clone(), why.clone())));
                 }
                 Err(refusal) => results = results.lp(refusal.code().as_str().as_bytes()),
@@ -219,6 +222,7 @@ impl Register {
         }
         for change in undo.changes {
             self.take_change(tx, kinds, &change::key(CHANGES, &change))?;
+            self.take_motion(tx, change)?;
         }
         Ok(())
     }
@@ -255,6 +259,8 @@ pub(super) fn effect(
         let secret = found.and_then(|(content, _)| change::read_secret(&content).ok());
         secrets.push(secret.ok_or_else(|| Broken(format!("{id} names a secret that is not here")))?);
     }
-    facts.tell(Fact::ObjectChanged { tenant: needs.tenant, kind: id.kind.clone(), name: id.name.clone() });
+    // Who watches a tenant hears of what is deleted, too.
+    let tenant = needs.tenant.or_else(|| id.in_tenant().ok().map(|(tenant, _)| tenant));
+    facts.tell(Fact::ObjectChanged { tenant, kind: id.kind.clone(), name: id.name.clone() });
     Ok(Effect { id, spec, secrets, by })
 }

@@ -6,7 +6,10 @@ use super::change::{self, Change};
 use super::link::{self, Link, Place, Results};
 use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
 use super::order::{self, Known};
-use super::{CHANGES, Changed, Effect, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, RULES, SECRETS, SYSTEM};
+use super::{
+    CHANGES, Changed, Command, Effect, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, motion,
+    rules,
+};
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EventKey, Hash, Tag, TenantId};
@@ -139,6 +142,18 @@ impl Register {
         self.index.stopped.as_deref()
     }
 
+    /// Does what a command of the register asks for.
+    pub(crate) fn take(&mut self, tx: &mut Tx<'_>, command: &Command) -> Result<(), Broken> {
+        match command {
+            Command::Go { .. } => Ok(()),
+            Command::Learn { rules } => {
+                self.index.news = true;
+                rules::learn(tx.records, *rules)
+            }
+            Command::Move { at, wishes } => motion::make(tx, *at, wishes),
+        }
+    }
+
     /// Everything that follows from a command: levels, votes on links, and the objects that these bring into force.
     pub(crate) fn settle(
         &mut self,
@@ -150,27 +165,54 @@ impl Register {
         let (mut read, mut changed) = (0, Changed::new());
         self.notice(tx, kinds, &mut read)?;
         self.look_around(tx);
-        if !self.index.news {
-            tx.settle()?;
+        if !self.index.news && !self.settle_levels(tx)? {
             return Ok(Vec::new());
         }
         if let Some(at) = wall {
-            self.write(tx, at)?;
+            self.write(tx, kinds, at)?;
         }
         loop {
             self.notice(tx, kinds, &mut read)?;
             while self.vote(tx)? {}
-            tx.settle()?;
-            if !self.go_on(tx, kinds, facts, &mut changed)? {
+            let carried = self.settle_levels(tx)?;
+            if !self.go_on(tx, kinds, facts, &mut changed)? && !carried {
                 break;
             }
         }
         self.index.news = false;
         let known = self.known(tx)?;
         let turn = self.turn(tx, &known)?.map(|turn| turn.from);
-        let behind = self.index.is_behind.then_some(tx.ledger.now());
+        let behind = (self.index.is_behind || self.has_to_learn(tx.records)?).then_some(tx.ledger.now());
         self.due = [turn, self.held_back(tx)?, behind].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
+    }
+
+    /// Lets levels follow from votes. Whether a motion was carried by that.
+    fn settle_levels(&mut self, tx: &mut Tx<'_>) -> Result<bool, Broken> {
+        let (from, waiting) = (tx.facts.len(), self.waiting.len());
+        tx.settle()?;
+        for fact in &tx.facts[from..] {
+            if let ledger::Fact::LevelChanged { tenant, key, .. } = fact
+                && key.source() == MOTIONS
+                && tenant.as_str() == LINKS
+                && let Ok(id) = key.id().parse()
+            {
+                self.take_motion(tx, id)?;
+            }
+        }
+        Ok(self.waiting.len() > waiting)
+    }
+
+    /// A motion that is carried waits for a link.
+    pub(super) fn take_motion(&mut self, tx: &Tx<'_>, id: Hash) -> Result<(), Broken> {
+        if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() {
+            return Ok(());
+        }
+        if let Some(motion) = motion::held(tx, &id)? {
+            let bytes = motion.operation.spec.map_or(0, |spec| spec.get().len() as u32);
+            self.waiting.entry(id).or_insert(Waiting { since: tx.ledger.now(), bytes, secrets: Vec::new() });
+        }
+        Ok(())
     }
 
     /// Looks for anything else that may let something follow.
@@ -195,6 +237,13 @@ impl Register {
             let ledger::Fact::EventAccepted { tenant, key, content_hash, .. } = fact else { continue };
             let (key, content_hash) = (key.clone(), *content_hash);
             match (tenant.as_str(), key.source()) {
+                (LINKS, MOTIONS) => {
+                    let Ok(id) = key.id().parse() else { continue };
+                    motion::hear(tx, id, content_hash)?;
+                    // Its votes may have come before it, and so may a link that names it.
+                    self.take_motion(tx, id)?;
+                    self.index.news = true;
+                }
                 (LINKS, _) => self.take_link(tx, &key, content_hash)?,
                 (SYSTEM, CHANGES) => self.take_change(tx, kinds, &key)?,
                 (SYSTEM, _) => self.index.news = true,
@@ -310,10 +359,10 @@ impl Register {
     }
 
     /// Writes the next link if it is this cloud's turn.
-    fn write(&mut self, tx: &mut Tx<'_>, at: WallMillis) -> Result<(), Broken> {
+    fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
         let known = self.known(tx)?;
         let Some(turn) = self.turn(tx, &known)?.filter(|turn| turn.from <= tx.ledger.now()) else { return Ok(()) };
-        let content = self.next_link(tx, &turn, at)?.content(turn.number);
+        let content = self.next_link(tx, kinds, &turn, at)?.content(turn.number);
         events::write(tx, &content, at)
     }
 
@@ -342,21 +391,23 @@ impl Register {
     /// Whether everything that a link names is here, and it says what is known here. What is missing may come.
     fn fits(&self, tx: &Tx<'_>, place: &Place, written: &Written) -> Result<bool, Broken> {
         let link = &written.link;
-        let (height, time) = match link.parent == Place::default() {
-            true => (0, WallMillis(0)),
+        let (height, time, before) = match link.parent == Place::default() {
+            true => (0, WallMillis(0), 0),
             false => match WRITTEN.get(tx.records, &key_of_link(&link.parent))? {
-                Some(parent) => (parent.link.height, parent.link.time),
+                Some(parent) => (parent.link.height, parent.link.time, parent.link.rules),
                 None => return Ok(false),
             },
         };
-        let is_next = link.rules <= RULES && link.height == height + 1 && link.time >= time;
+        // By older rules a lying cloud could have changes refused. Among the first ones clouds did go back and forth.
+        let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
+        let is_next = has_rules && link.height == height + 1 && link.time >= time;
         let floor = tx.ledger.cloud().renewals_floor();
         let is_near = place.number <= link.parent.number.max(floor) + MAX_JUMP;
         Ok(is_next
             && is_near
             && link.sealed <= self.sealed
             && self.agrees(link) == Some(true)
-            && self.is_whole(tx, link)?)
+            && self.is_whole(tx, link, false)?)
     }
 
     /// Whether the results that a link names are those had here; `None` while this cloud is not so far.
@@ -368,11 +419,13 @@ impl Register {
         Some(known.is_none_or(|head| head.results == link.results))
     }
 
-    /// Whether all its changes are here, with what they name.
-    pub(super) fn is_whole(&self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
+    /// Whether all its changes are here, with what they name. In a link that `is_in_force` an honest cloud has seen each motion carried.
+    pub(super) fn is_whole(&self, tx: &Tx<'_>, link: &Link, is_in_force: bool) -> Result<bool, Broken> {
         for change in &link.changes {
             let Some(waiting) = self.waiting.get(change) else {
-                if OUTCOMES.get(tx.records, &change.0)?.is_some() {
+                if OUTCOMES.get(tx.records, &change.0)?.is_some()
+                    || (is_in_force && motion::held(tx, change)?.is_some())
+                {
                     continue;
                 }
                 return Ok(false);

@@ -4,10 +4,11 @@
 use super::accounts::{self, ACCOUNT, ADMINISTRATORS, Account, AccountId, CLUSTER, Named, Right};
 use super::change::{Change, Operation};
 use super::link::Link;
+use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::roots::reach_quorum;
 use super::{Kinds, MAX_AGE};
-use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId};
+use crate::base::declared::{MAX_NAME_BYTES, Needs, ObjectId, Writers};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -25,12 +26,30 @@ pub(super) struct Context<'a> {
     pub change: Hash,
 }
 
+/// What a link names.
+pub(super) enum Listed {
+    Change(Box<Change>),
+    Motion(Motion),
+}
+
+impl Listed {
+    pub fn why(&self) -> &str {
+        match self {
+            Self::Change(change) => &change.why,
+            Self::Motion(motion) => &motion.why,
+        }
+    }
+}
+
 /// Who asks.
+#[derive(Default)]
 struct Author {
     account: Option<(AccountId, Account)>,
     administrates: bool,
     /// It will, once every cloud has seen that.
     is_new: bool,
+    /// No person, but clouds that reach the quorum.
+    is_clouds: bool,
 }
 
 /// An object as the change leaves it.
@@ -41,13 +60,21 @@ struct Staged {
     needed_before: Needs,
 }
 
-pub(super) fn execute(records: &mut dyn RecordsMut, change: &Change, at: &Context<'_>) -> Answer<Vec<ObjectId>> {
-    if change.after.saturating_add(MAX_AGE) < at.link.height {
-        return refuse(Code::ChangeVoid, format!("it waited for more than {MAX_AGE} others; write it again"));
-    }
-    let author = author(records, change, at)?;
+pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Context<'_>) -> Answer<Vec<ObjectId>> {
+    let (author, operations) = match listed {
+        Listed::Change(change) if change.after.saturating_add(MAX_AGE) < at.link.height => {
+            return refuse(Code::ChangeVoid, format!("it waited for more than {MAX_AGE} others; write it again"));
+        }
+        Listed::Change(change) => (author(records, change, at)?, &change.operations[..]),
+        Listed::Motion(_) if at.link.rules < motion::SINCE => {
+            return refuse(Code::ChangeVoid, "its link is of rules that have no motions".into());
+        }
+        Listed::Motion(motion) => {
+            (Author { is_clouds: true, ..Author::default() }, std::slice::from_ref(&motion.operation))
+        }
+    };
     let mut staged: BTreeMap<ObjectId, Staged> = BTreeMap::new();
-    for operation in &change.operations {
+    for operation in operations {
         let id = operation.id();
         let new = stage(records, operation, &author, at)?;
         if staged.insert(id.clone(), new).is_some() {
@@ -81,7 +108,7 @@ fn author(records: &dyn Records, change: &Change, at: &Context<'_>) -> Answer<Au
     let is_among = |named: &BTreeSet<AccountId>| account.as_ref().is_some_and(|(id, _)| named.contains(id));
     let (counts, is_named) = (is_among(&all.at(at.link.sealed)), is_among(&all.at(u64::MAX)));
     let administrates = counts || has_root_quorum(change, at.genesis, at.fed);
-    let author = Author { administrates, is_new: is_named && !counts, account };
+    let author = Author { administrates, is_new: is_named && !counts, account, is_clouds: false };
     if author.account.is_none() && !author.administrates {
         return refuse(Code::Forbidden, format!("key {} is no account's here, or not any more", change.key));
     }
@@ -107,7 +134,10 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
         Some(_) if at.kinds.since(&id.kind) > Some(at.link.rules) => {
             Err(format!("{:?} is no kind of objects", id.kind))
         }
-        Some(spec) => needs(at.kinds, &id, spec),
+        Some(spec) => needs(at.kinds, &id, spec).and_then(|needs| match needs.since <= at.link.rules {
+            true => Ok(needs),
+            false => Err("it has a field that not all clouds know; upgrade them".into()),
+        }),
         None => Ok(Needs::default()),
     };
     let invalid = |why| Rejection::Refused { code: Code::InvalidRequest, detail: format!("{id}: {why}") };
@@ -123,22 +153,7 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
     if let Some(earlier) = last_spec(records, &id, before.as_ref())? {
         at.kinds.may_become(&id, &earlier, spec.as_deref()).map_err(invalid)?;
     }
-    let owner = if spec.is_some() { &needs.tenant } else { &needed_before.tenant };
-    let for_tenant =
-        |account: &Account| owner.as_ref().is_some_and(|tenant| account.right(tenant) >= Some(Right::TenantAdmin));
-    let allowed = |(name, account): &(AccountId, Account)| {
-        for_tenant(account)
-            || (id.kind == ACCOUNT && id.name == name.as_str() && keeps_rights(account, spec.as_deref()))
-    };
-    if !author.administrates && !author.account.as_ref().is_some_and(allowed) && !mutant!(RightsNotChecked) {
-        let who = author.account.as_ref().map_or("nobody", |(name, _)| name.as_str());
-        let wanted = match owner {
-            _ if author.is_new => "be an administrator whom every cloud has seen named: once all are up".into(),
-            Some(tenant) => format!("administrate tenant {tenant}"),
-            None => "be an administrator of the cluster".into(),
-        };
-        return refuse(Code::Forbidden, format!("{who} may not change {id}; for that one has to {wanted}"));
-    }
+    check_rights(records, author, &id, spec.as_deref(), if spec.is_some() { &needs } else { &needed_before })?;
     let may_write = |tenant: &TenantId| {
         let operates = |(_, account): &(AccountId, Account)| account.right(tenant) >= Some(Right::Operator);
         author.administrates || author.account.as_ref().is_some_and(operates)
@@ -153,9 +168,49 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
         change: at.change,
         height: at.link.height,
         time: at.link.time,
-        by: author.account.as_ref().map(|(name, _)| name.clone()),
+        by: match &author.account {
+            Some((name, _)) => Some(name.clone()),
+            None => AccountId::new(motion::BY).ok().filter(|_| author.is_clouds),
+        },
     };
     Ok(Staged { object, before, needs, needed_before })
+}
+
+fn check_rights(records: &dyn Records, author: &Author, id: &ObjectId, spec: Option<&[u8]>, needs: &Needs) -> Answer {
+    let Needs { tenant: owner, writers, .. } = needs;
+    match (writers, author.is_clouds) {
+        (Writers::Clouds | Writers::AdministratorsOrClouds, true) => return Ok(()),
+        (Writers::Clouds, false) => {
+            return refuse(Code::Forbidden, format!("{id} says what the clouds found, and only they change it"));
+        }
+        _ if author.administrates || mutant!(RightsNotChecked) => return Ok(()),
+        _ => {}
+    }
+    let (right, verb) = if *writers == Writers::Operators {
+        (Right::Operator, "operate")
+    } else {
+        (Right::TenantAdmin, "administrate")
+    };
+    if let Some((name, account)) = &author.account {
+        let for_tenant = owner.as_ref().is_some_and(|tenant| account.right(tenant) >= Some(right));
+        let is_own = id.kind == ACCOUNT && id.name == name.as_str() && keeps_rights(account, spec);
+        if for_tenant || is_own || matches!(writers, Writers::Delegate(by) if delegates(records, by, name)?) {
+            return Ok(());
+        }
+    }
+    let who = author.account.as_ref().map_or("nobody", |(name, _)| name.as_str());
+    let wanted = match owner {
+        _ if author.is_new => "be an administrator whom every cloud has seen named: once all are up".into(),
+        Some(tenant) => format!("{verb} tenant {tenant}"),
+        None => "be an administrator of the cluster".into(),
+    };
+    refuse(Code::Forbidden, format!("{who} may not change {id}; for that one has to {wanted}"))
+}
+
+/// Whether an object names this account as its delegate.
+pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result<bool, Broken> {
+    let spec = OBJECTS.get(records, &key(by))?.and_then(|object| read::<serde_json::Value>(&object.spec?).ok());
+    Ok(spec.is_some_and(|spec| spec["account"] == to.as_str()))
 }
 
 /// What an object was, also if it was deleted since.

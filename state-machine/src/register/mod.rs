@@ -9,6 +9,8 @@
 //!   it, once a quorum that did not pass it over voted for it and audited those votes (`order.rs`).
 //! - Only then it is executed (`execute.rs`), and only then anybody is told of success. What was left out goes into the next link.
 //!
+//! What clouds see and decide themselves is a **motion** (`motion.rs`), which counts as a change once it is FINAL.
+//!
 //! Who writes when (`turn.rs`) may delay a vote, and never decides one.
 
 pub mod accounts;
@@ -17,14 +19,17 @@ mod apply;
 pub mod change;
 mod execute;
 pub mod link;
+pub mod motion;
 pub mod objects;
 pub mod order;
 mod read;
 pub mod roots;
+mod rules;
 mod turn;
 
 pub use apply::Register;
-pub use read::{Progress, admits, history, is_agreed, link_time, object, objects, written};
+pub use execute::delegates;
+pub use read::{Progress, admits, history, is_agreed, link_time, needing, object, objects, why, written};
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Needs, ObjectId, Others};
@@ -42,15 +47,16 @@ use std::sync::Arc;
 pub const SYSTEM: &str = "system";
 pub const CHANGES: &str = "/changes";
 pub const SECRETS: &str = "/secrets";
-/// The tenant of links, and their source.
+/// The tenant of what clouds write, and the sources of links and motions.
 pub const LINKS: &str = "system-links";
 pub const REGISTER: &str = "/register";
+pub const MOTIONS: &str = "/motions";
 
-/// The version of the rules that links are executed by. A node that knows only older ones waits for its upgrade.
-/// By which rules links are executed now. Whatever a later program would execute to another result needs a higher number: links keep
+/// The highest rules that this program knows. Whatever a later program would execute to another result needs a higher number: links keep
 /// theirs, and programs that know only lower ones stop before them.
 /// 2: devices, tiers, services and placements.
-pub const RULES: u32 = 2;
+/// 3: motions, and what clouds find out and decide of services and traffic.
+pub const RULES: u32 = 3;
 /// The most changes of a link, and the most bytes of them unless it is a single one.
 pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;
@@ -67,6 +73,10 @@ pub const MAX_WAITING: u64 = 4_096;
 pub enum Command {
     /// Time has passed: a link may be due, or a vote that was held back. By the leader's wall clock.
     Go { at: WallMillis },
+    /// From here on this cloud votes on links of these rules, and executes them.
+    Learn { rules: u32 },
+    /// This cloud wants these changes.
+    Move { at: WallMillis, wishes: Vec<motion::Wish> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,8 +136,8 @@ pub(crate) struct Effect {
 /// Objects that changed, each with what the author of its latest change said.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
 
-/// What a command asks for follows in [`Register::settle`], as after every command.
-pub(crate) fn apply(_: Scope<'_, Fact>, Command::Go { .. }: &Command) -> Answer {
+/// What a command asks for needs more than a scope: see [`Register::take`] and [`Register::settle`].
+pub(crate) fn apply(_: Scope<'_, Fact>, _: &Command) -> Answer {
     Ok(())
 }
 

@@ -2,9 +2,10 @@
 
 use super::apply::own;
 use super::change::{self, Change};
-use super::link::Link;
-use super::objects::{LINKS, OBJECTS, OUTCOMES, Object, Outcome, VERSIONS, key, key_of_link};
-use super::{CHANGES, Register, SECRETS, SYSTEM, accounts, execute};
+use super::link::{Link, Place};
+use super::motion::Motion;
+use super::objects::{LINKS, NEEDED, OBJECTS, OUTCOMES, Object, Outcome, VERSIONS, key, key_of_link, key_of_need};
+use super::{CHANGES, MOTIONS, Register, SECRETS, SYSTEM, accounts, execute};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::genesis::Genesis;
@@ -34,6 +35,24 @@ impl Register {
         Ok(OUTCOMES.get(records, &change.0)?.map(|outcome| Progress::Done(outcome.into())))
     }
 
+    /// The objects that changed since a link was the last one. `None` if they are more than `most`, or the list does not go on from it.
+    pub fn changed_since(
+        &self,
+        records: &dyn Records,
+        since: Place,
+        most: usize,
+    ) -> Result<Option<Vec<ObjectId>>, Broken> {
+        let (mut place, mut changed, mut read) = (self.head().place, Vec::new(), 0);
+        while place.number > since.number && changed.len().max(read) <= most {
+            let Some(written) = LINKS.get(records, &key_of_link(&place))? else { break };
+            for change in &written.link.changes {
+                changed.extend(OUTCOMES.get(records, &change.0)?.and_then(|it| it.result.ok()).unwrap_or_default());
+            }
+            (place, read) = (written.link.parent, read + 1 + written.link.changes.len());
+        }
+        Ok((place == since).then_some(changed))
+    }
+
     /// The last link in force.
     pub fn last_link(&self, records: &dyn Records) -> Result<Option<Link>, Broken> {
         Ok(LINKS.get(records, &key_of_link(&self.head().place))?.map(|written| written.link))
@@ -44,6 +63,20 @@ impl Register {
 pub fn written(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<Change>, Broken> {
     let event = ledger.event(records, &own(SYSTEM), &change::key(CHANGES, change))?;
     Ok(event.and_then(|event| event.bodies.first().and_then(|body| Change::read(&body.content).ok())))
+}
+
+/// Why a change or a motion was made; `None` if it is not here.
+pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<String>, Broken> {
+    if let Some(change) = written(ledger, records, change)? {
+        return Ok(Some(change.why));
+    }
+    let event = ledger.event(records, &own(super::LINKS), &change::key(MOTIONS, change))?;
+    Ok(event.and_then(|event| Motion::read(&event.bodies.first()?.content)).map(|motion| motion.why))
+}
+
+/// The objects that need this one; at most `limit`.
+pub fn needing(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec<ObjectId>, Broken> {
+    Ok(NEEDED.starting(records, &key_of_need(id, None), None, limit)?.into_iter().map(|(_, id)| id).collect())
 }
 
 /// Whether an event of the tenant `system` is one that may be there, given the key that signed it. The signature is verified elsewhere.

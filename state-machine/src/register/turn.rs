@@ -5,7 +5,7 @@ use super::apply::{Register, Waiting};
 use super::link::{Link, Place};
 use super::objects::{LINKS, key_of_link};
 use super::order::{Known, tip};
-use super::{MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, RULES};
+use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, rules};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use crate::base::time::{Millis, WallMillis};
@@ -86,15 +86,22 @@ impl Register {
         (changes, left.first().map(|(_, waiting)| waiting.since))
     }
 
-    pub(super) fn next_link(&self, tx: &Tx<'_>, turn: &Turn, at: WallMillis) -> Result<Link, Broken> {
+    pub(super) fn next_link(
+        &self,
+        tx: &Tx<'_>,
+        kinds: &dyn Kinds,
+        turn: &Turn,
+        at: WallMillis,
+    ) -> Result<Link, Broken> {
         let parent = LINKS.get(tx.records, &key_of_link(&turn.tip))?.map(|written| written.link);
+        let rules = rules::needed(tx, kinds, parent.as_ref().map_or(0, |parent| parent.rules), &turn.changes)?;
         let (height, time) = parent.map_or((0, WallMillis(0)), |parent| (parent.height, parent.time));
         Ok(Link {
             changes: turn.changes.clone(),
             height: height + 1,
             parent: turn.tip,
             results: self.head().results,
-            rules: RULES,
+            rules,
             sealed: self.sealed,
             time: at.max(time),
         })

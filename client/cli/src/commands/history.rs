@@ -8,16 +8,18 @@ use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
+use std::path::PathBuf;
 use tercet_api::objects::{DEFAULT_OBJECTS, Object};
+use tercet_core::register::{CHANGES, LINKS, MOTIONS, SYSTEM, change, motion};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet history tenant shop
   tercet history account ann --limit 5
   tercet history administrators -o json
+  tercet history placement shop/checkout --certificate placed.cert
 
-Each version names its change, an event of the tenant `system` with the source /changes: its certificate proves to an outsider who \
-changed what.")]
+Each version names its change, which is an event: its certificate proves to an outsider who changed what, or which clouds wanted it.")]
 pub struct History {
     /// tenant, account, role, agent, administrators, ...
     #[arg(value_name = "KIND")]
@@ -28,6 +30,12 @@ pub struct History {
     /// The latest versions, at most so many
     #[arg(long, value_name = "N", default_value_t = DEFAULT_OBJECTS)]
     limit: usize,
+    /// Write the certificate of the latest version's change to this file
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<PathBuf>,
+    /// That of this version
+    #[arg(long, value_name = "N", requires = "certificate")]
+    of_version: Option<u64>,
 }
 
 pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
@@ -38,6 +46,14 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let versions = cluster.client.object_history(&globals.reading(), &id, limit + 1).await?;
     if versions.is_empty() {
         return Err(Failure::new(REFUSED, format!("{id} was never declared; see `tercet get {}`", id.kind)));
+    }
+    if let Some(out) = &command.certificate {
+        let wanted = versions.iter().find(|object| command.of_version.is_none_or(|version| version == object.version));
+        let wanted =
+            wanted.ok_or_else(|| Failure::usage(format!("that version is not among the latest {limit} of {id}")))?;
+        let (tenant, source) = if by(wanted) == motion::BY { (LINKS, MOTIONS) } else { (SYSTEM, CHANGES) };
+        let key = change::key(source, &wanted.change);
+        output::file(out, &cluster.client.certificate(&globals.reading(), &tenant.parse()?, &key).await?)?;
     }
     if globals.is_json() {
         return output::json(&json!({ "objects": &versions[..versions.len().min(limit)] }));
@@ -53,7 +69,7 @@ fn what(before: Option<&Object>, object: &Object) -> String {
     let (before, after) = (spec_of(before), spec_of(Some(object)));
     match (&before, &after) {
         (_, None) => "deleted".into(),
-        (None, Some(_)) => "created".into(),
+        (None, Some(_)) if by(object) != motion::BY => "created".into(),
         _ => {
             let all = differences(before.as_ref(), after.as_ref());
             let texts = all.iter().map(|difference| difference.text(&object.kind));

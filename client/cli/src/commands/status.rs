@@ -24,12 +24,18 @@ pub struct Status {}
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = globals.client(&context, Patience::interactive(NODE_TIMEOUT))?;
-    let status = client.cluster_status().await;
+    let (status, down) = tokio::join!(client.cluster_status(), client.down());
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
-        output::json(&Shown { context: asked, status: &status })?;
+        output::json(&Shown { context: asked, down, status: &status })?;
     } else {
-        let heading = output::fields(&[("cluster", asked), ("federation", status.fed_id.clone().unwrap_or_default())]);
+        let mut heading =
+            output::fields(&[("cluster", asked), ("federation", status.fed_id.clone().unwrap_or_default())]);
+        if let Some(down) = down {
+            let text =
+                format!("DEGRADED MODE: two clouds see {down} as down. Nothing is SEALED, and no strict role granted");
+            heading += &format!("\n\n{}", paint(Colour::Red, &text));
+        }
         output::print(&format!("{heading}\n\n{}", globals.advice(draw(&status, &context.token_file))))?;
     }
     if status.clouds.iter().any(|cloud| cloud.nodes.iter().any(|node| node.reachable)) {
@@ -52,6 +58,8 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct Shown<'a> {
     context: String,
+    /// The cloud that the other two see as down.
+    down: Option<tercet_core::ids::CloudId>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }

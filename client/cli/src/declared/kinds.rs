@@ -11,29 +11,42 @@ use tercet::duration;
 use tercet::tenants::DEFAULT_MAX_PENDING;
 use tercet_core::accounts::{Account, Named};
 use tercet_core::agents::AgentSpec;
+use tercet_core::alerts::SILENCE;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
 use tercet_core::leases::RoleSpec;
-use tercet_core::services::{DeviceSpec, PlacementSpec, ServiceSpec, TierSpec};
+use tercet_core::services::kind::{ATTESTATION, CREDIT, GRID, HARDWARE_ROOT, MOVE, NETWORK};
+use tercet_core::services::{DeviceSpec, GridSpec, NetworkSpec, PlacementSpec, ServiceSpec, TierSpec};
 use tercet_core::tenants::TenantSpec;
 use tercet_core::time::WallMillis;
+use tercet_core::traffic::{ENDPOINT, EndpointSpec, ROUTE, RecordSpec, RouteSpec, ZONE, ZoneSpec};
+use tercet_core::wire::sha256;
+use tercet_dns::{Record, Zone};
 
 pub use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
+pub use tercet_core::services::kind::{DEVICE, PLACEMENT, SERVICE, TIER};
 pub const TENANT: &str = "tenant";
 pub const ROLE: &str = "role";
 pub const AGENT: &str = "agent";
-pub const DEVICE: &str = "device";
-pub const TIER: &str = "tier";
-pub const SERVICE: &str = "service";
-pub const PLACEMENT: &str = "placement";
 
 pub type Spec = Map<String, Value>;
 
 /// Times that files write with a unit, and under which name they are stored in milliseconds.
-const TIMES: [(&str, &str, &str); 2] = [(ROLE, "lease", "leaseMs"), (AGENT, "stale", "staleMs")];
-/// What a device costs is written as people count it, and stored in thousandths.
-const COST: &str = "cost";
-const COST_MILLI: &str = "costMilli";
+const TIMES: [(&str, &str, &str); 6] = [
+    (ROLE, "lease", "leaseMs"),
+    (AGENT, "stale", "staleMs"),
+    (TIER, "p95", "p95Ms"),
+    (ZONE, "ttl", "ttlMs"),
+    (ZONE, "down_after", "downAfterMs"),
+    (ZONE, "return_after", "returnAfterMs"),
+];
+/// Numbers that are written as people count, and stored as whole ones: so many times as large, without their unit.
+const SCALED: [(&str, &str, &str, f64, &str); 4] = [
+    (DEVICE, "cost", "costMilli", 1e3, ""),
+    (TIER, "price", "priceMilli", 1e3, "x"),
+    (TIER, "uptime", "uptimePpm", 1e4, "%"),
+    (TIER, "errors", "errorsPpm", 1e4, "%"),
+];
 /// Of a new role and a new agent, as `tercet role create` and `tercet agent create` make them.
 const LEASE_MS: u64 = 3_000;
 const STALE_MS: u64 = 20_000;
@@ -50,7 +63,7 @@ pub fn kind_of(text: &str) -> String {
 
 /// Whether objects of this kind are named with their tenant.
 pub fn is_in_tenant(kind: &str) -> bool {
-    [ROLE, AGENT, SERVICE, PLACEMENT].contains(&kind)
+    [ROLE, AGENT, SERVICE, PLACEMENT, MOVE, CREDIT].contains(&kind)
 }
 
 /// `max_pending` and `max-pending` as `maxPending`.
@@ -68,16 +81,18 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
     let mut spec = Spec::new();
     for (name, field) in &entry.fields {
         let wrong = |why: String| Wrong::new(field.line, format!("{name} of {}: {why}", entry.id));
-        let time = TIMES.iter().find(|(kind, written, _)| *kind == entry.id.kind && written == name);
-        let (stored, value) = match time {
-            Some((_, _, stored)) => ((*stored).to_owned(), json!(millis(&field.value).map_err(wrong)?)),
-            None if entry.id.kind == DEVICE && name == COST => {
-                (COST_MILLI.to_owned(), milli(&field.value).map_err(wrong)?)
+        let time = TIMES.iter().find(|(kind, written, _)| *kind == entry.id.kind && camel(written) == camel(name));
+        let scale = SCALED.iter().find(|(kind, written, ..)| *kind == entry.id.kind && written == name);
+        let (stored, value) = match (time, scale) {
+            (_, Some((_, _, stored, times, unit))) => {
+                ((*stored).to_owned(), scaled(&field.value, *times, unit).map_err(wrong)?)
             }
-            None if entry.id.kind == ACCOUNT && name == "tokens" => {
-                (name.clone(), tokens(&field.value).map_err(wrong)?)
+            (Some((_, _, stored)), _) => ((*stored).to_owned(), json!(millis(&field.value).map_err(wrong)?)),
+            _ if entry.id.kind == ZONE && name == "records" => {
+                (name.clone(), check_records(&entry.id.name, &field.value).map_err(wrong)?)
             }
-            None => (camel(name), field.value.clone()),
+            _ if entry.id.kind == ACCOUNT && name == "tokens" => (name.clone(), tokens(&field.value).map_err(wrong)?),
+            _ => (camel(name), field.value.clone()),
         };
         if spec.insert(stored, value).is_some() {
             return Err(wrong("it is written twice, in two spellings".into()));
@@ -91,10 +106,23 @@ fn millis(value: &Value) -> Result<u64, String> {
     Ok(duration::parse_at_least(&text, Duration::from_millis(1))?.as_millis() as u64)
 }
 
-/// `12.5` as 12,500 thousandths.
-fn milli(value: &Value) -> Result<Value, String> {
-    let cost = value.as_f64().filter(|cost| (0.0..=1e12).contains(cost));
-    Ok(json!((cost.ok_or("it is a number from 0 on")? * 1000.0).round() as u64))
+/// `12.5` as 12,500 thousandths, `"99.9 %"` as 999,000 millionths.
+fn scaled(value: &Value, times: f64, unit: &str) -> Result<Value, String> {
+    // 0.01 may mean one percent, or a hundredth of one.
+    let bare = value.as_f64().filter(|_| unit != "%");
+    let number = bare.or_else(|| value.as_str()?.trim().strip_suffix(unit)?.trim().parse().ok());
+    let wrong = || if unit == "%" { "write it in percent, as \"99.9%\"" } else { "it is a number from 0 on" };
+    Ok(json!((number.filter(|number| (0.0..=1e12).contains(number)).ok_or_else(wrong)? * times).round() as u64))
+}
+
+/// Nodes leave out a record that they cannot read, so it is refused here.
+fn check_records(zone: &str, records: &Value) -> Result<Value, String> {
+    let read: Vec<RecordSpec> = serde_json::from_value(records.clone()).map_err(|error| error.to_string())?;
+    let record = |it: RecordSpec| Record { name: it.name_in(zone), kind: it.r#type.to_uppercase(), value: it.value };
+    let (serial, ttl, name_servers, hosts) = Default::default();
+    Zone { name: zone.into(), records: read.into_iter().map(record).collect(), serial, ttl, name_servers, hosts }
+        .check()?;
+    Ok(records.clone())
 }
 
 /// Tokens with their ends as dates.
@@ -151,6 +179,11 @@ pub fn settled(kind: &str, spec: Spec) -> Result<Spec, String> {
         TIER => through::<TierSpec>(spec),
         SERVICE => through::<ServiceSpec>(spec),
         PLACEMENT => through::<PlacementSpec>(spec),
+        NETWORK => through::<NetworkSpec>(spec),
+        GRID => through::<GridSpec>(spec),
+        ZONE => through::<ZoneSpec>(spec),
+        ENDPOINT => through::<EndpointSpec>(spec),
+        ROUTE => through::<RouteSpec>(spec),
         ACCOUNT => through::<Account>(spec),
         ADMINISTRATORS => through::<Named>(spec),
         _ => Ok(spec),
@@ -181,11 +214,19 @@ pub fn written(kind: &str, name: &str, value: &Value) -> (String, String) {
         let text = value.as_u64().map(|millis| format!("{:?}", Duration::from_millis(millis)));
         return ((*written).to_owned(), text.unwrap_or_else(|| value.to_string()));
     }
-    if (kind, name) == (DEVICE, COST_MILLI) {
+    if let Some((_, written, _, times, unit)) = SCALED.iter().find(|(of, _, stored, ..)| *of == kind && *stored == name)
+    {
         return (
-            COST.to_owned(),
-            value.as_u64().map_or_else(|| text(value), |cost| (cost as f64 / 1000.0).to_string()),
+            (*written).to_owned(),
+            value.as_f64().map_or_else(|| text(value), |it| format!("{}{unit}", it / times)),
         );
+    }
+    match (kind, name, value) {
+        (ATTESTATION | HARDWARE_ROOT, "files", Value::Array(files)) => {
+            return (name.into(), format!("{} ({:.8})", files.len(), sha256(value.to_string().as_bytes()).to_string()));
+        }
+        (SILENCE, "until", _) => return (name.into(), crate::output::moment(value)),
+        _ => {}
     }
     // What stands behind a dot is a name that people gave.
     let (head, rest) = name.split_at(name.find('.').unwrap_or(name.len()));
@@ -232,10 +273,15 @@ pub fn causes(id: &ObjectId, before: Option<&Spec>, after: Option<&Spec>) -> Vec
         }
         (AGENT, None, Some(_)) => out.push(format!("agent {short} may report, and lead roles")),
         (AGENT, Some(_), None) => out.push(format!("agent {short} is heard no more, and leads nothing")),
-        (SERVICE, None, Some(_)) => out.push("it is placed on devices by `tercet service place`".into()),
-        (SERVICE, Some(_), None) => {
-            out.push("its containers stop, and `tercet service place` forgets where it ran".into())
+        (SERVICE, None, Some(_)) => out.push("the clouds place it, and move it when a device dies".into()),
+        (SERVICE, Some(_), None) => out.push("its containers stop, and what was measured of it is forgotten".into()),
+        (DEVICE, Some(_), Some(after)) if changes("drained") && after.contains_key("drained") => {
+            out.push("what runs there moves away".into())
         }
+        (ATTESTATION, _, Some(_)) => out.push(format!("each cloud verifies it; see `tercet device explain {short}`")),
+        (HARDWARE_ROOT, Some(_), None) => out.push("what was attested under it counts no more".into()),
+        (ZONE, None, Some(_)) => out.push("nodes answer for it, and the clouds watch each other".into()),
+        (ZONE, Some(_), None) => out.push("nodes answer for it no more".into()),
         (PLACEMENT, _, after) => {
             let devices = |spec: Option<&Spec>| spec.cloned().unwrap_or_default();
             let (before, after) = (devices(before), devices(after));

@@ -10,6 +10,7 @@ use super::{AccountArgs, Cluster};
 use crate::everywhere::{self, Told};
 use crate::exit::{Failure, REFUSED};
 use futures::future::join_all;
+use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
 use tercet::Error;
@@ -35,6 +36,27 @@ pub struct Made {
 }
 
 impl Cluster<'_> {
+    /// Changes objects as a file with these fields would.
+    pub async fn put(
+        &self,
+        args: &super::ChangeArgs,
+        objects: impl IntoIterator<Item = (ObjectId, Value)>,
+    ) -> Result<(), Failure> {
+        super::carry_out(self, args, self.plan(objects).await?).await
+    }
+
+    pub async fn plan(&self, objects: impl IntoIterator<Item = (ObjectId, Value)>) -> Result<super::Plan, Failure> {
+        let mut plan = super::Plan { after: self.height().await?, ..Default::default() };
+        for (id, spec) in objects {
+            let (there, fields) = (self.object(&id).await?, fields_of(spec.as_object().cloned().unwrap_or_default()));
+            let step = Step::put(&Entry { id, line: 0, version: None, fields }, there)
+                .map_err(|wrong| Failure::usage(wrong.why))?;
+            plan.unchanged += usize::from(step.is_none());
+            plan.steps.extend(step);
+        }
+        Ok(plan)
+    }
+
     /// Who declares things here: somebody has an account's key, and the cluster an administrator.
     pub async fn declarer(&self, account: &AccountArgs) -> Result<Option<Author>, Failure> {
         let path = key_path(&self.context, account.account_key.as_deref());

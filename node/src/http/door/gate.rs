@@ -134,6 +134,10 @@ impl Gate {
         !self.waiting.is_empty()
     }
 
+    pub fn load(&self) -> f64 {
+        (self.under_way as f64 / self.room as f64).min(1.0)
+    }
+
     pub fn oldest(&self, now: Instant) -> Duration {
         self.waiting.front().map_or(Duration::ZERO, |oldest| now - oldest.since)
     }

@@ -2,6 +2,7 @@
 //! the disk are in memory. Requests go through the router as from a socket.
 
 use crate::config::{CloudEntry, Directory, NodeEntry};
+use crate::controllers::Controllers;
 use crate::env::memory::MemoryNetwork;
 use crate::federation::Federation;
 use crate::http::{Api, router};
@@ -22,6 +23,7 @@ use tercet_core::ids::{CloudId, NodeId, TenantId};
 use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::tenants::TenantSignature;
 use tercet_core::wire::sha256;
+use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 pub const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
@@ -34,6 +36,7 @@ pub struct Node {
     pub router: Router,
     pub api: Api,
     _server: PeerServer,
+    _controllers: AbortOnDropHandle<()>,
 }
 
 pub struct Clouds {
@@ -177,9 +180,12 @@ impl Clouds {
         let methods = replica.methods().into_iter().chain(federation.methods()).collect();
         let same_cloud = Arc::new(move |peer: &NodeId| members.contains(peer));
         let server = PeerServer::start(env.clone(), same_cloud, methods, federation.streams());
+        let controllers =
+            Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases: None };
+        let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
-        Node { router: router(api.clone()), api, _server: server }
+        Node { router: router(api.clone()), api, _server: server, _controllers }
     }
 
     async fn until_ready(&self, node: &str) {

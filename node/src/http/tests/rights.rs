@@ -24,12 +24,12 @@ fn name(rights: [usize; 2]) -> String {
     format!("a-{}-{}", rights[0], rights[1])
 }
 
-fn put(kind: &str, name: &str, spec: &Value) -> Operation {
+pub fn put(kind: &str, name: &str, spec: &Value) -> Operation {
     Operation { kind: kind.into(), name: name.into(), replaces: None, spec: Some(to_raw_value(spec).unwrap()) }
 }
 
 /// Makes a change, and waits until every cloud has seen it.
-async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots: bool, secrets: &[[u8; 32]]) {
+pub async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots: bool, secrets: &[[u8; 32]]) {
     let (key, fed) = (SigningKey::from_seed(&[8; 32]), clouds.directory.genesis.fed_id());
     let (after, nonce, why) = (0, RequestId([nonce; 16]), String::new());
     let mut change = Change { after, key: key.public(), nonce, operations, roots: Vec::new(), why };
@@ -57,14 +57,18 @@ async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots
     }
 }
 
-/// Two tenants, and an account for each pair of rights to them.
-async fn declare(clouds: &Clouds) {
+pub async fn name_administrator(clouds: &Clouds) {
     let key = SigningKey::from_seed(&[8; 32]).public();
     let first = [
         put("account", "root", &json!({ "keys": [key] })),
         put("administrators", "cluster", &json!({ "accounts": ["root"] })),
     ];
     make(clouds, 1, first.into(), true, &[]).await;
+}
+
+/// Two tenants, and an account for each pair of rights to them.
+async fn declare(clouds: &Clouds) {
+    name_administrator(clouds).await;
     let mut operations: Vec<Operation> = Vec::new();
     for (tenant, secret) in TENANTS.iter().zip([[1; 32], [2; 32]]) {
         let named = secret_content(&secret).key.id().to_owned();

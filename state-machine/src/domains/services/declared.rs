@@ -1,20 +1,25 @@
 //! Devices, tiers, services and placements as they are declared. A placement is a decision: it is in force only if it keeps what
 //! the service's tier asks, by the devices as they stand there.
 
+use super::classify::Sources;
 use super::device::{Device, DeviceId, Known, Label, Vendor};
+use super::kind;
 use super::level::Miss;
 use super::region::RegionTable;
+use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, Tier, TierSpec};
-use crate::base::declared::{Declared, Needs, ObjectId, Others};
-use crate::base::ids::{CloudId, HolderId};
+use crate::base::address::Probe;
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use crate::base::ids::{CloudId, HolderId, LeaseId};
 use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::wire::sha256;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeSet;
 
 /// The most devices of a placement: those that run, and as many that take over while it moves.
 pub const MAX_DEVICES: usize = 2 * MAX_REPLICAS as usize;
-/// The longest text that names an address, an image or a probe, in bytes.
+/// The longest text that names an address or an image, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
 const MAX_ARGUMENTS: usize = 64;
 
@@ -59,7 +64,7 @@ pub struct DeclaredFacts {
     pub tee: Option<Vendor>,
 }
 
-fn asn<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+pub(super) fn asn<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Written {
@@ -83,13 +88,17 @@ fn vendor<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vendor>, D::Error
 impl DeviceSpec {
     /// The device with what follows from its facts. Power regions are Tercet's own table.
     pub fn device(&self, id: DeviceId) -> Result<Device, String> {
+        self.device_in(id, &RegionTable::default())
+    }
+
+    pub(super) fn device_in(&self, id: DeviceId, grid: &RegionTable) -> Result<Device, String> {
         let DeclaredFacts { asn, compliance, country, state, tee } = &self.declared;
         let mut device = Device::new(id, self.cloud.clone());
         device.network = asn.map(Known::declared);
         device.vendor = tee.map(Known::declared);
         match (country, state) {
             (Some(country), state) => {
-                let place = RegionTable::default().locate(country, state.as_deref()).map_err(|why| why.to_string())?;
+                let place = grid.locate(country, state.as_deref()).map_err(|why| why.to_string())?;
                 device.country = Some(Known::declared(place.country));
                 let sure = |regions| Known::declared(regions).with_confidence(place.confidence);
                 (device.power_region, device.interconnection) =
@@ -112,19 +121,20 @@ impl DeviceSpec {
 }
 
 impl Declared for DeviceSpec {
-    const KIND: &'static str = "device";
+    const KIND: &'static str = kind::DEVICE;
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         self.device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
         short(self.address.as_deref())?;
         let (cloud, objects) = (Some(self.cloud.clone()), self.reporter()?.into_iter().collect());
-        Ok(Needs { cloud, objects, ..Needs::default() })
+        let writers = Writers::Delegate(ObjectId::new(kind::ENROLMENT, &id.name));
+        Ok(Needs { cloud, objects, writers, ..Needs::default() })
     }
 }
 
 impl Declared for TierSpec {
-    const KIND: &'static str = "tier";
+    const KIND: &'static str = kind::TIER;
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
@@ -159,47 +169,38 @@ pub struct ServiceSpec {
     /// What answers while all is well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
+    /// A role of its tenant, which one of its replicas holds.
+    #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
     #[serde(deserialize_with = "small")]
     pub tier: String,
-}
-
-/// A port and a path of the container itself, written `http://:8080/health`. It never leads anywhere else.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Probe {
-    pub port: u16,
-    /// Begins with a slash.
-    pub path: String,
-}
-
-impl TryFrom<String> for Probe {
-    type Error = String;
-    fn try_from(text: String) -> Result<Self, String> {
-        let read = || {
-            let rest = text.strip_prefix("http://:")?;
-            let (port, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            let port = port.parse().ok().filter(|port| *port > 0)?;
-            let is_plain = path.len() <= MAX_TEXT_BYTES && path.bytes().all(|byte| byte.is_ascii_graphic());
-            is_plain.then(|| Self { port, path: if path.is_empty() { "/".into() } else { path.into() } })
-        };
-        read().ok_or_else(|| {
-            format!("{text:?} is no probe; write a port and a path of the container: http://:8080/health")
-        })
-    }
-}
-
-impl From<Probe> for String {
-    fn from(Probe { port, path }: Probe) -> Self {
-        format!("http://:{port}{path}")
-    }
 }
 
 fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(String::deserialize(from)?.to_lowercase())
 }
 
+/// Never `null`, which the rules before roles refused.
+fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(from).map(Some)
+}
+
+impl ServiceSpec {
+    /// Its role, which may be written with its tenant or without.
+    pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
+        let Some(role) = &self.role else { return Ok(None) };
+        let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
+        LeaseId::new(name).map(Some).map_err(|_| format!("{role:?} is no role of tenant {tenant}"))
+    }
+}
+
+/// Under which name a device's agent reports a service: by its hash, if its own is too long.
+pub fn standing_name(service: &str) -> Option<LeaseId> {
+    LeaseId::new(service.replace('/', "-")).or_else(|_| LeaseId::new(sha256(service.as_bytes()).to_string())).ok()
+}
+
 impl Declared for ServiceSpec {
-    const KIND: &'static str = "service";
+    const KIND: &'static str = kind::SERVICE;
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
@@ -211,8 +212,10 @@ impl Declared for ServiceSpec {
             return Err(format!("command and env have at most {MAX_ARGUMENTS} parts each"));
         }
         let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(TierSpec::KIND, &self.tier));
-        let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).collect();
-        Ok(Needs { tenant: Some(tenant), objects, ..Needs::default() })
+        let role = self.lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
+        let since = if role.is_some() { survey::SINCE } else { SINCE };
+        let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
+        Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
     }
 }
 
@@ -224,7 +227,7 @@ pub struct PlacementSpec {
 }
 
 impl Declared for PlacementSpec {
-    const KIND: &'static str = "placement";
+    const KIND: &'static str = kind::PLACEMENT;
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
@@ -233,7 +236,12 @@ impl Declared for PlacementSpec {
         }
         // The service may go before its placement, and then nothing runs any more.
         let objects = self.devices.iter().map(|device| ObjectId::new(DeviceSpec::KIND, device.as_str())).collect();
-        Ok(Needs { tenant: Some(id.in_tenant()?.0), objects, ..Needs::default() })
+        Ok(Needs {
+            tenant: Some(id.in_tenant()?.0),
+            objects,
+            writers: Writers::AdministratorsOrClouds,
+            ..Needs::default()
+        })
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
@@ -242,16 +250,36 @@ impl Declared for PlacementSpec {
             Some(known) => Ok(known.tier()),
             None => find::<TierSpec>(others, &ObjectId::new(TierSpec::KIND, &service.tier))?.tier(),
         };
+        let grid = look::<GridSpec>(others, &ObjectId::new(kind::GRID, OWN_GRID))?;
+        let grid = grid.map(|grid| grid.regions).unwrap_or_default();
         let mut devices = Vec::with_capacity(self.devices.len());
         for device in &self.devices {
             let spec: DeviceSpec = find(others, &ObjectId::new(DeviceSpec::KIND, device.as_str()))?;
-            devices.push(spec.device(device.clone()));
+            let survey = look::<SurveySpec>(others, &ObjectId::new(kind::SURVEY, device.as_str()))?;
+            devices.push(Sources { spec: &spec, survey: survey.as_ref(), grid: &grid }.device(device.clone()));
         }
         let devices = devices.into_iter().collect::<Result<Vec<Device>, String>>();
         match tier.and_then(|tier| Ok((tier, devices?))) {
             Ok((tier, devices)) => keeps(&tier, service.compliance_requirements, &devices, id),
             Err(why) => refuse(Code::InvalidRequest, format!("{id}: {why}")),
         }
+    }
+}
+
+/// Where the service of the same name is about to run. Its containers start there, and count once that is its placement.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveSpec(pub PlacementSpec);
+
+impl Declared for MoveSpec {
+    const KIND: &'static str = kind::MOVE;
+    const SINCE: u32 = survey::SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        Ok(Needs { writers: Writers::Clouds, ..self.0.needs(id)? })
+    }
+
+    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
+        self.0.follows(id, others)
     }
 }
 
@@ -265,15 +293,18 @@ fn keeps(tier: &Tier, compliance: BTreeSet<Label>, devices: &[Device], id: &Obje
 }
 
 fn find<T: Declared + DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Answer<T> {
-    let found = others(id)?.and_then(|spec| serde_json::from_slice(&spec).ok());
-    found.map_or_else(|| refuse(Code::MissingReference, format!("{id} is not there")), Ok)
+    look(others, id)?.map_or_else(|| refuse(Code::MissingReference, format!("{id} is not there")), Ok)
+}
+
+fn look<T: Declared>(others: Others<'_>, id: &ObjectId) -> Answer<Option<T>> {
+    Ok(others(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
 fn refuse<T>(code: Code, detail: String) -> Answer<T> {
     Err(Rejection::Refused { code, detail }.into())
 }
 
-fn short(text: Option<&str>) -> Result<(), String> {
+pub(super) fn short(text: Option<&str>) -> Result<(), String> {
     match text {
         Some(text) if text.len() > MAX_TEXT_BYTES || text.chars().any(char::is_control) => {
             Err(format!("a text here has at most {MAX_TEXT_BYTES} bytes in one line"))

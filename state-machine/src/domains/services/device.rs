@@ -21,7 +21,7 @@ name_id!(
 pub enum Evidence {
     /// Somebody said so.
     Declared,
-    /// Tercet checked it: an attestation, or an address that it saw and looked up.
+    /// Tercet checked it: an attestation, or the look-up of its address.
     Verified,
 }
 

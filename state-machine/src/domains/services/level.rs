@@ -3,6 +3,7 @@
 
 use super::device::{Device, Evidence, Known, Label, name};
 use super::groups::{Attribute, Group, Groups, UNKNOWN, different, largest};
+use crate::base::severity::Severity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -293,7 +294,7 @@ impl<'a> Limits<'a> {
 }
 
 /// What is to be said of a placement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Judgement {
     /// The highest level that it reaches.
@@ -356,15 +357,6 @@ impl Loss {
         let group = (group != 0).then(|| name(attribute, group));
         Self { attribute, group, remaining: devices.len() - size }
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Severity {
-    Low,
-    Medium,
-    High,
-    Critical,
 }
 
 /// How bad a miss is. The thresholds hold for how much there is of what the rule asks, and not for the bare score: so a

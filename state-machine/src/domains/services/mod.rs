@@ -1,5 +1,6 @@
 //! Services on devices that no single failure takes down together. Here is what decides: what is known of devices, how diverse a
-//! set of them is, what a tier asks, and which devices are chosen. All of it is pure, and counts in whole numbers.
+//! set of them is, what a tier asks, which devices are chosen, and whether promises are kept. All of it is pure,
+//! and counts in whole numbers.
 
 /// Types that JSON has as a text: what `new` takes and `Display` shows.
 macro_rules! texts {
@@ -23,24 +24,58 @@ macro_rules! texts {
 
 mod atlas;
 mod choose;
+mod classify;
+mod compliance;
 mod countries;
 mod declared;
 mod device;
+mod fleet;
 mod groups;
 mod level;
+pub mod measured;
 mod numbered;
 mod obstacle;
+mod rebalance;
 mod region;
 mod search;
 mod sieve;
+mod survey;
 mod tier;
 
+/// The kinds of objects that this domain brings.
+pub mod kind {
+    pub const ATTESTATION: &str = "attestation";
+    pub const CREDIT: &str = "credit";
+    pub const DEVICE: &str = "device";
+    pub const ENROLMENT: &str = "enrolment";
+    pub const GRID: &str = "grid";
+    pub const HARDWARE_ROOT: &str = "hardware-root";
+    pub const MOVE: &str = "move";
+    pub const NETWORK: &str = "network";
+    pub const PLACEMENT: &str = "placement";
+    pub const SERVICE: &str = "service";
+    pub const SURVEY: &str = "survey";
+    pub const TIER: &str = "tier";
+}
+
+pub use crate::base::address::{Probe, Range};
+pub use crate::base::severity::Severity;
 pub use choose::{Placement, Request, STEPS, choose};
+pub use classify::Reason;
+pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};
 pub use countries::Country;
-pub use declared::{DeclaredFacts, DeviceSpec, MAX_DEVICES, PlacementSpec, Probe, ServiceSpec};
+pub use declared::{DeclaredFacts, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec, ServiceSpec, standing_name};
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
+pub use fleet::Fleet;
 pub use groups::Attribute;
-pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score, Severity};
+pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score};
+pub(crate) use measured::apply;
+pub use measured::{Command, Fact};
 pub use obstacle::{Addition, Obstacle};
+pub use rebalance::{Sight, Step};
 pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
+pub use survey::{
+    ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,
+    NetworkSpec, OWN_GRID, SurveySpec, challenge,
+};
 pub use tier::{MAX_REPLICAS, Standard, Tier, TierSpec};

@@ -1,6 +1,6 @@
 //! `tercet device list`.
 
-use crate::commands::service::fleet::{self, Fleet};
+use crate::commands::service::fleet;
 use crate::commands::service::reports::Reports;
 use crate::declared::Cluster;
 use crate::exit::Failure;
@@ -20,15 +20,16 @@ pub struct List {}
 
 pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let fleet = Fleet::of(fleet::objects(&cluster, false).await?)?;
+    let fleet = fleet::of(fleet::objects(&cluster, false).await?)?;
     let reports = Reports::of(&cluster, &fleet).await;
     let services = |device: &Device| -> Vec<&str> {
         let placed = fleet.placements.iter().filter(|(_, devices)| devices.contains(&device.id));
         placed.map(|(name, _)| name.as_str()).collect()
     };
     if globals.is_json() {
-        let shown = fleet.devices.iter().map(|device| {
-            json!({ "device": device, "status": reports.status(&fleet, &device.id), "services": services(device) })
+        let shown = fleet.devices.values().map(|device| {
+            json!({ "device": device, "status": reports.status(&fleet, &device.id), "services": services(device),
+                "drained": fleet.drained.contains(&device.id), "testRoot": fleet.has_test_root(&device.id) })
         });
         return output::json(&json!({ "devices": shown.collect::<Vec<_>>() }));
     }
@@ -36,9 +37,10 @@ pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
         tercet::tell!("no device is declared; see `tercet apply --help`");
         return Ok(());
     }
-    let rows = fleet.devices.iter().map(|device| {
+    let rows = fleet.devices.values().map(|device| {
         let status = reports.status(&fleet, &device.id);
-        vec![device.id.to_string(), device.cloud.to_string(), status.to_owned(), services(device).join(", ")]
+        let drained = if fleet.drained.contains(&device.id) { ", drained" } else { "" };
+        vec![device.id.to_string(), device.cloud.to_string(), format!("{status}{drained}"), services(device).join(", ")]
     });
     output::print(&output::table(&["DEVICE", "CLOUD", "STATUS", "SERVICES"], rows))
 }

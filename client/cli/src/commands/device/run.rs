@@ -8,7 +8,7 @@ use crate::session::{Globals, parse_duration};
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
-use tercet::agent::{AgentKey, Placed};
+use tercet::agent::{AgentKey, Containers, Placed};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::HolderId;
 use tercet_core::services::{DeviceId, DeviceSpec};
@@ -18,8 +18,8 @@ use tercet_core::services::{DeviceId, DeviceSpec};
   tercet device run nyc-1
   tercet device run nyc-1 --engine /run/podman/podman.sock --state /var/lib/tercet-device
 
-Runs on the device itself, as long as that is to be used. It needs the device's agent: declare both (docs/services.md), and bring \
-agents/NAME.json next to the context of this machine. Images have to be there already. When it ends, what runs goes on; without \
+Runs on the device itself, as long as that is to be used. It needs the folder that `tercet device enrol` makes, or \
+agents/NAME.json next to an administrator's context. When it ends, what runs goes on; without \
 reports the device counts as dead after the agent's `stale`, and what it ran is placed elsewhere.")]
 pub struct Run {
     /// The device, as it is declared
@@ -34,11 +34,17 @@ pub struct Run {
     /// How often to report when nothing changes, such as 5s
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     report_every: Duration,
+    /// Load missing images from the archives (`docker save`) in this folder, and pull none
+    #[arg(long, value_name = "FOLDER")]
+    images: Option<PathBuf>,
+    /// Other devices use the same engine, as when all is tried on one machine
+    #[arg(long)]
+    shared_engine: bool,
 }
 
 pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let Run { device, engine, state, report_every } = command;
+    let Run { device, engine, state, report_every, images, shared_engine } = command;
     let known = cluster.known(&ObjectId::new(DEVICE, device.as_str())).await?;
     let spec = known.spec.and_then(|spec| serde_json::from_value::<DeviceSpec>(spec).ok());
     let Some(agent) = spec.and_then(|spec| spec.agent) else {
@@ -59,5 +65,12 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let stopping = stopping("what runs goes on");
     tercet::tell!("device {device} runs what is placed on it");
     let placed = Placed { device, tenant, key, engine, state_dir, report_every };
-    Ok(placed.run(cluster.client.clone(), cluster.context.trust_bundle()?, stopping).await?)
+    Ok(placed
+        .run_with(
+            Containers { images, shares_engine: shared_engine },
+            cluster.client.clone(),
+            cluster.context.trust_bundle()?,
+            stopping,
+        )
+        .await?)
 }

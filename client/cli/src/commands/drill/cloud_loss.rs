@@ -90,7 +90,10 @@ pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> 
     let (status, folder, (id, started_at)) = (client.cluster_status().await, command.history.folder()?, new_run()?);
     let unwell = status.clouds.iter().find(|it| !it.ready || it.flagged || it.is_cut_off(&status.clouds));
     let (None, Some(stays)) = (unwell, status.clouds.iter().find(|it| it.cloud != *lost)) else {
-        return Err(Failure::new(REFUSED, "not all clouds are ready, and another one must not go; see `tercet status`"));
+        return Err(Failure::new(
+            REFUSED,
+            "not all clouds are ready, and another one must not go; see `tercet status`",
+        ));
     };
     let nodes = status.clouds.iter().filter(|it| it.cloud == *lost).flat_map(|cloud| &cloud.nodes);
     let pids = nodes.map(own_process).collect::<Result<Vec<Pid>, _>>()?;
@@ -118,7 +121,10 @@ pub async fn run(globals: &Globals, command: &CloudLoss) -> Result<(), Failure> 
     if globals.is_json() { output::json(&report) } else { output::print(&table(std::slice::from_ref(&report))) }?;
     match report.back_ms.is_some() && report.gaps.values().all(|gap| gap.ended) {
         true => Ok(()),
-        false => Err(Failure::new(OTHER, "something did not come back in time; see `tercet alert list`, or try a longer --for")),
+        false => Err(Failure::new(
+            OTHER,
+            "something did not come back in time; see `tercet alert list`, or try a longer --for",
+        )),
     }
 }
 
@@ -129,7 +135,15 @@ pub fn table(reports: &[Report]) -> String {
             None => "none there".into(),
         };
         let back = report.back_ms.map_or("NOT BACK".into(), |ms| format!("{ms} ms"));
-        vec![report.started_at.clone(), report.cloud.to_string(), gap("events"), gap("roles"), gap("services"), gap("dns"), back]
+        vec![
+            report.started_at.clone(),
+            report.cloud.to_string(),
+            gap("events"),
+            gap("roles"),
+            gap("services"),
+            gap("dns"),
+            back,
+        ]
     });
     output::table(&["started", "lost", "events", "roles", "services", "DNS", "SEALED again"], rows)
 }
@@ -138,7 +152,9 @@ impl Lookout {
     async fn watch(&self, lost: &CloudId, pids: &[Pid], time: Duration) -> Result<BTreeMap<String, Gap>, Failure> {
         let (roles, services) = (self.held().await?, self.running().await?);
         let hosts = self.client.routes(&self.route(), None, None).await?.hosts;
-        let has_all = |before: &[String], now: Result<Vec<String>, Failure>| now.is_ok_and(|now| before.iter().all(|it| now.contains(it)));
+        let has_all = |before: &[String], now: Result<Vec<String>, Failure>| {
+            now.is_ok_and(|now| before.iter().all(|it| now.contains(it)))
+        };
         let _stopped = Stopped::new(pids)?;
         tercet::tell!("{lost} is cut off");
         let (events, roles, services, dns) = tokio::join!(
@@ -163,7 +179,9 @@ impl Lookout {
     }
 
     async fn reaches(&self, level: Wait) -> bool {
-        let Ok(key) = EventKey::new("/drills/cloud-loss", format!("{}-{}", self.run, tercet::clock::now().0)) else { return false };
+        let Ok(key) = EventKey::new("/drills/cloud-loss", format!("{}-{}", self.run, tercet::clock::now().0)) else {
+            return false;
+        };
         let draft = Draft { key, content_type: "application/json".into(), payload: Payload::None, supersedes: None };
         let receipt = self.client.submit_and_wait(&self.route(), &self.signer, &draft, (level, LOOK)).await;
         receipt.is_ok_and(|receipt| level.is_met_by(receipt.level))
@@ -172,7 +190,11 @@ impl Lookout {
     /// The tenant's roles that have a holder.
     async fn held(&self) -> Result<Vec<String>, Failure> {
         let leases = self.client.leases(&self.cloud, self.signer.tenant()).await?;
-        Ok(leases.into_iter().filter(|lease| lease.holder_identity.is_some()).map(|lease| lease.name.to_string()).collect())
+        Ok(leases
+            .into_iter()
+            .filter(|lease| lease.holder_identity.is_some())
+            .map(|lease| lease.name.to_string())
+            .collect())
     }
 
     /// Services of which a quorum runs.
@@ -189,7 +211,9 @@ impl Lookout {
             if let Some(address) = self.address.filter(|_| host.port > 0) {
                 told = tercet_dns::ask(SocketAddr::new(address, host.port), &host.host, LOOK).await.ok()?;
             }
-            if answered().any(|it| it.cloud == *lost) || !told.iter().all(|told| answered().any(|it| it.address == *told)) {
+            if answered().any(|it| it.cloud == *lost)
+                || !told.iter().all(|told| answered().any(|it| it.address == *told))
+            {
                 return Some(false);
             }
         }
@@ -221,7 +245,9 @@ struct Stopped(Child);
 impl Stopped {
     fn new(pids: &[Pid]) -> Result<Self, Failure> {
         let mut shell = Command::new("sh");
-        shell.args(["-c", "trap '' HUP INT TERM; read _; kill -CONT \"$@\"", "sh"]).args(pids.iter().map(Pid::to_string));
+        shell
+            .args(["-c", "trap '' HUP INT TERM; read _; kill -CONT \"$@\"", "sh"])
+            .args(pids.iter().map(Pid::to_string));
         let failed = |error: std::io::Error| Failure::new(OTHER, format!("cannot stop the nodes: {error}"));
         let this = Self(shell.stdin(Stdio::piped()).process_group(0).spawn().map_err(failed)?);
         pids.iter().try_for_each(|pid| kill(*pid, Signal::SIGSTOP)).map_err(|error| failed(error.into()))?;
@@ -250,7 +276,9 @@ fn own_process(node: &NodeLine) -> Result<Pid, Failure> {
         let is_that_node = words.next()?.ends_with("tercetd") && words.any(|word| word == node.id.as_str());
         (is_that_node && address(node)?.is_loopback() && kill(pid, None).is_ok()).then_some(pid)
     };
-    own().ok_or_else(|| Failure::new(REFUSED, format!("{} is no process of this machine that this user may stop", node.id)))
+    own().ok_or_else(|| {
+        Failure::new(REFUSED, format!("{} is no process of this machine that this user may stop", node.id))
+    })
 }
 
 fn ask() -> Result<(), Failure> {

@@ -1,11 +1,14 @@
 //! `tercet drill list`.
 
-use super::HistoryArgs;
+use super::{HistoryArgs, cloud_loss};
 use crate::exit::Failure;
 use crate::output::{self, grouped};
 use crate::session::Globals;
 use clap::Args;
+use serde::de::DeserializeOwned;
+use std::path::Path;
 use tercet_drill::history;
+use tercet_drill::report::Report;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -20,18 +23,18 @@ pub struct List {
 
 pub fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let folder = command.history.folder()?;
-    let why = |error| Failure::usage(format!("cannot read {}: {error}", folder.display()));
-    let mut reports = Vec::new();
-    for file in history::files(&folder).map_err(why)? {
-        match history::read(&file) {
-            Ok(report) => reports.push(report),
-            Err(error) => tercet::tell!("note: {} is left out: {error}", file.display()),
-        }
-    }
+    let (reports, losses): (Vec<Report>, _) =
+        (read(&folder, history::REGION_FAILOVER)?, read(&folder, cloud_loss::DRILL)?);
     if globals.is_json() {
-        return output::json(&serde_json::json!({ "drills": reports }));
+        return output::json(&serde_json::json!({ "drills": reports, "cloudLosses": losses }));
     }
-    if reports.is_empty() {
+    if !losses.is_empty() {
+        output::print(&cloud_loss::table(&losses))?;
+        if reports.is_empty() {
+            return Ok(());
+        }
+        output::print("")?;
+    } else if reports.is_empty() {
         tercet::tell!("no report is in {}; `tercet drill region-failover` makes one", folder.display());
     }
     let rows = reports.into_iter().map(|report| {
@@ -44,4 +47,16 @@ pub fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     });
     let header = ["started", "seed", "quorum", "requests", "successes", "failures", "overturned", "time"];
     output::print(&output::table(&header, rows))
+}
+
+fn read<R: DeserializeOwned>(folder: &Path, drill: &str) -> Result<Vec<R>, Failure> {
+    let why = |error| Failure::usage(format!("cannot read {}: {error}", folder.display()));
+    let mut reports = Vec::new();
+    for file in history::files(folder, drill).map_err(why)? {
+        match history::read(&file) {
+            Ok(report) => reports.push(report),
+            Err(error) => tercet::tell!("note: {} is left out: {error}", file.display()),
+        }
+    }
+    Ok(reports)
 }

@@ -1,6 +1,7 @@
 //! `tercet drill`. What the parts do is in the crate `tercet-drill`.
 
 mod auditor;
+mod cloud_loss;
 mod front;
 mod hub;
 mod list;
@@ -27,6 +28,8 @@ const DEFAULT_QUORUM: usize = 2;
 pub enum Command {
     /// Lose a region while a provider lies, and see that relays decide nothing
     RegionFailover(region_failover::RegionFailover),
+    /// Cut a cloud of the running cluster off, and measure what notices it for how long
+    CloudLoss(cloud_loss::CloudLoss),
     /// List the reports of earlier drills
     List(list::List),
     /// Run one front: it tells its hub the hash of each request
@@ -42,6 +45,7 @@ pub enum Command {
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::RegionFailover(command) => region_failover::run(globals, &command).await,
+        Command::CloudLoss(command) => cloud_loss::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command),
         Command::Front(command) => front::run(globals, &command).await,
         Command::Hub(command) => hub::run(globals, command).await,

@@ -79,7 +79,7 @@ pub async fn run(globals: &Globals, command: &RegionFailover) -> Result<(), Fail
         }
         None => Ok(()),
     };
-    if let Err(error) = history::keep(&folder, &report) {
+    if let Err(error) = history::keep(&folder, history::REGION_FAILOVER, &report.id, &report) {
         tercet::tell!("note: cannot keep the report in {}: {error}; --history names another folder", folder.display());
     }
     let written = command.report.as_ref().map_or(Ok(()), |path| {

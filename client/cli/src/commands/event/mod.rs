@@ -119,8 +119,9 @@ fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key:
         let why = "this content is QUARANTINED: others were submitted under the same id, and it can reach no quorum";
         return Failure::new(REFUSED, format!("{why}; see `{}`", command(globals, tenant, "get", key)));
     }
+    let end = if level == Level::Final { "which needs all three clouds" } else { "when the time was over" };
     let (level, wanted) = (tercet::events::level_name(level), wait.as_str().to_uppercase());
-    let why = format!("the event was accepted but is {level}, not {wanted}, when the time was over");
+    let why = format!("the event was accepted but is {level}, not {wanted}, {end}");
     Failure::new(TIMED_OUT, format!("{why}; see `tercet status`")).with_key(key)
 }
 

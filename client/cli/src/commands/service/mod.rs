@@ -1,9 +1,11 @@
 //! `tercet service`: where services run.
 
+mod compliance;
 pub mod fleet;
 mod picture;
 mod place;
 mod plan;
+mod provision;
 pub mod reports;
 mod show;
 
@@ -16,16 +18,22 @@ use clap::Subcommand;
 pub enum Command {
     /// Show on which devices of a file a service would run, and what it survives there
     Plan(plan::Plan),
-    /// Decide on which devices services run, and again when one dies
+    /// Move services to the best devices there are
     Place(place::Place),
     /// Show where services run, how they are, and what they survive
     Show(show::Show),
+    /// Declare a service, and wait until it has its devices
+    Provision(provision::Provision),
+    /// Show latency, uptime, errors and diversity of a service, against its tier
+    Compliance(compliance::Compliance),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Plan(command) => plan::run(globals, &command),
         Command::Place(command) => place::run(globals, &command).await,
+        Command::Provision(command) => provision::run(globals, &command).await,
+        Command::Compliance(command) => compliance::run(globals, &command).await,
         Command::Show(command) => show::run(globals, &command).await,
     }
 }

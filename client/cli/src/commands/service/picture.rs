@@ -1,10 +1,15 @@
 //! A placement for people: its devices, and what remains when one thing fails.
 
 use crate::output::{self, Colour, paint};
-use tercet_core::services::{Demand, Device, Evidence, Judgement, Miss, Obstacle};
+use tercet_core::services::{Demand, Device, Evidence, Judgement, Miss, Obstacle, Score};
 
 /// A table of the devices, each with what `state` says of it, and the losses below.
-pub fn of(devices: &[&Device], judged: &Judgement, state: Option<&dyn Fn(&Device) -> String>) -> String {
+pub fn of(
+    devices: &[&Device],
+    judged: &Judgement,
+    state: Option<&dyn Fn(&Device) -> String>,
+    test_root: bool,
+) -> String {
     let known = |text: Option<String>| text.unwrap_or_else(|| "unknown".into());
     let row = |device: &&Device| {
         let mut row = vec![
@@ -24,6 +29,24 @@ pub fn of(devices: &[&Device], judged: &Judgement, state: Option<&dyn Fn(&Device
     for loss in judged.losses.iter().filter(|loss| loss.group.is_some()) {
         let group = loss.group.as_deref().unwrap_or_default();
         text += &format!("without {} {group}: {} of {} remain\n", loss.attribute, loss.remaining, devices.len());
+    }
+    if devices.len() == 2 {
+        text += "two replicas survive nothing alone: one is no majority. For a witness give it a [[tier]] with `replicas = 3`, \
+                 or name a `role`, which the clouds grant to the one that remains\n";
+    }
+    text + &verdict(judged, test_root)
+}
+
+/// Its score, what it misses, and what it all rests on.
+pub fn verdict(judged: &Judgement, test_root: bool) -> String {
+    let Score { network, vendor, power_region, country, total } = judged.score;
+    let [network, vendor, power, country, total] =
+        [network, vendor, power_region, country, total].map(|it| f64::from(it) / 1000.0);
+    let mut text = format!(
+        "diversity {total:.2}: networks {network:.2}, vendors {vendor:.2}, power regions {power:.2}, countries {country:.2}\n"
+    );
+    if test_root {
+        text += &(paint(Colour::Yellow, "this rests on a TEST root, which proves no hardware") + "\n");
     }
     if !judged.missing.is_empty() {
         let missing: Vec<String> = judged.missing.iter().map(Miss::to_string).collect();

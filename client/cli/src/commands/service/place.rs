@@ -1,7 +1,7 @@
 //! `tercet service place`: the choice is made here, and every cloud checks it where it stands in the register. So several may
 //! run at once, and one that is wrong or late changes nothing.
 
-use super::fleet::{self, Fleet};
+use super::fleet;
 use super::picture;
 use super::reports::Reports;
 use crate::declared::kinds::{PLACEMENT, SERVICE, Spec};
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
-use tercet_core::services::{DeviceId, Request, STEPS, choose};
+use tercet_core::services::{DeviceId, Fleet, Request, STEPS, choose};
 
 /// How often it looks whether anything changed.
 const LOOK: Duration = Duration::from_secs(1);
@@ -26,8 +26,9 @@ const LOOK: Duration = Duration::from_secs(1);
   tercet service place --plan
   tercet service place
   tercet service place shop/checkout --without nyc-1 --why 'its disk is replaced'
-  tercet service place --watch            # a device that dies is replaced
+  tercet service place --watch            # always the best devices
 
+The clouds move a service only when they must. This moves it to the most diverse and cheapest devices there are. \
 Devices whose agent two clouds do not hear any more are left out, and those that are declared with `drained = true`.")]
 pub struct Place {
     /// Only this service
@@ -58,7 +59,7 @@ impl Declared {
         let objects = fleet::objects(cluster, true).await?;
         let placements = objects.iter().filter(|object| object.kind == PLACEMENT);
         let placements = placements.map(|object| (object.name.clone(), object.clone())).collect();
-        Ok(Self { fleet: Fleet::of(objects)?, placements, height })
+        Ok(Self { fleet: fleet::of(objects)?, placements, height })
     }
 }
 
@@ -117,7 +118,7 @@ async fn look(cluster: &Cluster<'_>, command: &Place, declared: &mut Declared) -
 
 async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> Result<Decided, Failure> {
     let Declared { fleet, placements: there, height } = declared;
-    let mut unusable = fleet.without(&command.without)?;
+    let mut unusable = fleet::without(fleet, &command.without)?;
     let reports = Reports::of(cluster, fleet).await;
     let dead = reports.dead(fleet);
     unusable.extend(dead.iter().cloned());
@@ -129,9 +130,9 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
     let (mut steps, mut unchanged, mut obstacles) = (Vec::new(), 0, Vec::new());
     for (name, service) in fleet.services.iter().filter(|(name, _)| is_wanted(name)) {
         let running = fleet.placements.get(name).cloned().unwrap_or_default();
-        let rule = fleet.rule(service)?;
+        let rule = fleet.rule(service).map_err(Failure::usage)?;
         let request = Request { rule: &rule, running: &running, unusable: &unusable, steps: STEPS };
-        match choose(&fleet.devices, &request) {
+        match choose(fleet.devices.values(), &request) {
             Ok(chosen) => {
                 let mut devices: BTreeSet<DeviceId> = chosen.devices.into_iter().collect();
                 if command.watch {

@@ -1,6 +1,6 @@
 //! `tercet service plan`.
 
-use super::fleet::Fleet;
+use super::fleet;
 use super::picture;
 use crate::exit::{Failure, REFUSED};
 use crate::output;
@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use tercet_core::services::{Device, DeviceId, Judgement, Obstacle, Request, STEPS, ServiceSpec, choose};
+use tercet_core::services::{Device, DeviceId, Fleet, Judgement, Obstacle, Request, STEPS, ServiceSpec, choose};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -33,10 +33,10 @@ pub struct Plan {
 type Placed<'a> = Result<(Vec<&'a Device>, Judgement, bool), Box<Obstacle>>;
 
 pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
-    let fleet = Fleet::read(&command.file)?;
+    let fleet = fleet::read(&command.file)?;
     let is_wanted = |name: &String| command.service.as_ref().is_none_or(|wanted| wanted == name);
     let services = fleet.services.iter().filter(|(name, _)| is_wanted(name));
-    let without = fleet.without(&command.without)?;
+    let without = fleet::without(&fleet, &command.without)?;
     let placed = services.map(|(name, service)| Ok((name, service, place(&fleet, service, &without)?)));
     let placed: Vec<(&String, &ServiceSpec, Placed<'_>)> = placed.collect::<Result<_, Failure>>()?;
     if placed.is_empty() {
@@ -53,7 +53,9 @@ pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
         output::json(&json!({ "services": shown.collect::<Vec<_>>() }))?;
     } else {
         let shown = placed.iter().map(|(name, service, placed)| match placed {
-            Ok((devices, judged, _)) => format!("{name} ({})\n{}", service.tier, picture::of(devices, judged, None)),
+            Ok((devices, judged, _)) => {
+                format!("{name} ({})\n{}", service.tier, picture::of(devices, judged, None, false))
+            }
             Err(why) => format!("{name} ({}): {}\n", service.tier, picture::of_none(why)),
         });
         output::print(shown.collect::<Vec<_>>().join("\n").trim_end())?;
@@ -67,11 +69,10 @@ pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
 }
 
 fn place<'a>(fleet: &'a Fleet, service: &ServiceSpec, without: &BTreeSet<DeviceId>) -> Result<Placed<'a>, Failure> {
-    let rule = fleet.rule(service)?;
+    let rule = fleet.rule(service).map_err(Failure::usage)?;
     let request = Request { rule: &rule, running: &BTreeSet::new(), unusable: without, steps: STEPS };
-    Ok(choose(&fleet.devices, &request).map(|placement| {
-        let chosen = fleet.devices.iter().filter(|device| placement.devices.contains(&device.id));
-        let chosen: Vec<&Device> = chosen.collect();
+    Ok(choose(fleet.devices.values(), &request).map(|placement| {
+        let chosen = fleet.named(&placement.devices);
         let judged = rule.judge(&chosen);
         (chosen, judged, placement.optimal)
     }))

@@ -1,6 +1,5 @@
 //! What the agents of devices say, as the clouds heard it.
 
-use super::fleet::Fleet;
 use crate::declared::Cluster;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +8,7 @@ use tercet::client::Route;
 use tercet_api::agents::Agent;
 use tercet_core::agents::Status;
 use tercet_core::ids::TenantId;
-use tercet_core::services::{Device, DeviceId};
+use tercet_core::services::{DeviceId, Fleet};
 
 /// What each cloud that answered knows of each agent, by `TENANT/NAME`.
 pub struct Reports {
@@ -69,19 +68,5 @@ impl Reports {
             agent.standing.iter().any(|standing| Some(&standing.lease) == name.as_ref() && standing.ready)
         };
         self.latest(fleet, device).is_none_or(is_ready)
-    }
-
-    /// How a service does on a device.
-    pub fn state(&self, fleet: &Fleet, device: &Device, service: &str) -> String {
-        let Some(latest) = self.latest(fleet, &device.id).filter(|latest| latest.status == Status::Alive) else {
-            return self.status(fleet, &device.id).into();
-        };
-        let name = standing_name(service);
-        let standing = name.as_ref().and_then(|name| latest.standing.iter().find(|standing| standing.lease == *name));
-        match (standing, name.and_then(|name| latest.unready.get(&name))) {
-            (_, Some(why)) => format!("does not run: {}", why.replace(char::is_control, " ")),
-            (Some(standing), None) if standing.ready => "runs".into(),
-            _ => "starts".into(),
-        }
     }
 }

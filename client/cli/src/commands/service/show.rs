@@ -1,8 +1,7 @@
 //! `tercet service show`.
 
-use super::fleet::{self, Fleet};
 use super::picture;
-use super::reports::Reports;
+use crate::commands::alert;
 use crate::declared::Cluster;
 use crate::declared::kinds::SERVICE;
 use crate::exit::{Failure, REFUSED};
@@ -10,6 +9,7 @@ use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
+use tercet_api::services::Service;
 use tercet_core::services::Device;
 
 #[derive(Debug, Args)]
@@ -25,32 +25,27 @@ pub struct Show {
 
 pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let fleet = Fleet::of(fleet::objects(&cluster, false).await?)?;
-    let wanted = command.service.as_deref().map(|name| cluster.id(SERVICE, Some(name))).transpose()?;
-    let is_wanted = |name: &String| wanted.as_ref().is_none_or(|wanted| wanted.name == *name);
-    let services: Vec<_> = fleet.services.iter().filter(|(name, _)| is_wanted(name)).collect();
+    let services = match &command.service {
+        Some(name) => vec![cluster.client.service(&globals.reading(), &cluster.id(SERVICE, Some(name))?.name).await?],
+        None => cluster.client.services(&globals.reading()).await?,
+    };
     if services.is_empty() {
-        return Err(Failure::new(REFUSED, "no such service is declared; see `tercet get services`"));
-    }
-    let reports = Reports::of(&cluster, &fleet).await;
-    let (mut all, mut text) = (Vec::new(), Vec::new());
-    for (name, service) in services {
-        let chosen = fleet.placements.get(name).cloned().unwrap_or_default();
-        let devices: Vec<&Device> = fleet.devices.iter().filter(|device| chosen.contains(&device.id)).collect();
-        let judged = fleet.rule(service)?.judge(&devices);
-        let state = |device: &Device| reports.state(&fleet, device, name);
-        let head = format!("{name} ({})", service.tier);
-        text.push(match devices.is_empty() {
-            true => format!("{head}: not placed yet; see `tercet service place --help`\n"),
-            false => format!("{head}\n{}", picture::of(&devices, &judged, Some(&state))),
-        });
-        let devices: Vec<_> =
-            devices.iter().map(|device| json!({ "device": device.id, "state": state(device) })).collect();
-        all.push(json!({ "name": name, "service": service, "devices": devices, "judgement": judged }));
+        return Err(Failure::new(REFUSED, "no service is declared; see `tercet service provision --help`"));
     }
     if globals.is_json() {
-        output::json(&json!({ "services": all }))
-    } else {
-        output::print(text.join("\n").trim_end())
+        return output::json(&json!({ "services": services }));
     }
+    output::print(&services.iter().map(page).collect::<Vec<_>>().join("\n"))
+}
+
+pub fn page(Service { name, service, devices, joining, judgement, alerts, .. }: &Service) -> String {
+    let (head, alerts) = (format!("{name} ({})", service.tier), alert::list::lines(alerts));
+    if devices.is_empty() {
+        return format!("{head}: not placed yet; `tercet device list` shows which devices live\n{alerts}");
+    }
+    let state = |of: &Device| devices.iter().filter(|it| it.device == of.id).map(|it| it.state.as_str()).collect();
+    let facts: Vec<&Device> = devices.iter().map(|replica| &replica.facts).collect();
+    let picture = picture::of(&facts, judgement, Some(&state), devices.iter().any(|replica| replica.test_root));
+    let joining: Vec<String> = joining.iter().map(|it| format!("it moves to {}: {}\n", it.device, it.state)).collect();
+    format!("{head}\n{picture}{}{alerts}", joining.concat())
 }

@@ -1,6 +1,10 @@
 //! The register: three clouds execute one list of changes, whatever came when.
 
+#[path = "../clouds/mod.rs"]
 mod clouds;
+mod followed;
+mod measured;
+mod motions;
 
 use clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
@@ -115,6 +119,10 @@ impl Register {
 
     fn pass(&mut self, at: &str, ms: u64) {
         self.clouds.passed += ms;
+        let (cloud, state) = &self.clouds.clouds[at];
+        if state.register().has_to_learn(&cloud.records).unwrap() {
+            self.clouds.must(at, Command::Register(register::Command::Learn { rules: register::RULES }));
+        }
         let at_wall = WallMillis(1_000_000 + self.clouds.passed);
         self.clouds.must(at, Command::Register(register::Command::Go { at: at_wall }));
     }

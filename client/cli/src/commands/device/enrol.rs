@@ -1,0 +1,89 @@
+//! `tercet device enrol`.
+
+use crate::declared::accounts::new_token;
+use crate::declared::kinds::{ACCOUNT, AGENT, DEVICE};
+use crate::declared::{ChangeArgs, Cluster};
+use crate::exit::{Failure, REFUSED, WAITING};
+use crate::session::{Globals, TenantArgs, parse_cloud, read_file};
+use clap::Args;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use tercet::Context;
+use tercet::agent::AgentKey;
+use tercet::files::{self, Readers};
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::{CloudId, HolderId};
+use tercet_core::quote::option;
+use tercet_core::services::kind::ENROLMENT;
+use tercet_core::wire::sha256;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet device enrol nyc-1 --in aws --out nyc-1
+
+Declares the device, its agent, and the account device-NAME. With the folder's context.toml the machine may `tercet apply` its own \
+[[device]], attest it and run it, and nothing else. `tercet delete enrolment NAME` takes that back.")]
+pub struct Enrol {
+    /// Its name
+    #[arg(value_name = "DEVICE")]
+    device: HolderId,
+    /// The cloud that it is in
+    #[arg(long = "in", value_name = "CLOUD", value_parser = parse_cloud)]
+    home: CloudId,
+    /// A new folder for all that the machine needs
+    #[arg(long, value_name = "FOLDER")]
+    out: PathBuf,
+    #[command(flatten)]
+    tenant: TenantArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, Enrol { device, home, out, tenant, change }: &Enrol) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    if out.exists() {
+        return Err(Failure::new(REFUSED, format!("{} is there already; name a new folder", out.display())));
+    }
+    let (account, agent, token) =
+        (format!("device-{device}"), format!("{}/{device}", tenant.tenant(&cluster.context)?), new_token());
+    let objects = [
+        (ObjectId::new(ACCOUNT, &account), json!({ "tokens": { "device": { "hash": sha256(token.as_bytes()) } } })),
+        (ObjectId::new(AGENT, &agent), json!({ "witness": true })),
+        (ObjectId::new(DEVICE, device.as_str()), json!({ "cloud": home, "agent": agent })),
+        (ObjectId::new(ENROLMENT, device.as_str()), json!({ "account": account })),
+    ];
+    let put = cluster.put(change, objects).await;
+    if !change.plan && put.as_ref().err().is_none_or(|failure| failure.code == WAITING) {
+        pack(&cluster.context, device, &account, token, out)?;
+        let context = option("--context", out.join("context.toml"));
+        tercet::tell!(
+            "bring {} (secret) to the machine, and there: tercet {context} device run {device}",
+            out.display()
+        );
+    }
+    put
+}
+
+fn pack(context: &Context, device: &HolderId, account: &str, token: String, out: &Path) -> Result<(), Failure> {
+    let text = crate::declared::file::text_of(&context.path)?;
+    let mut own: toml::Table =
+        text.parse().map_err(|error| Failure::usage(format!("{}: {error}", context.path.display())))?;
+    own.remove("tenant_key");
+    own.extend(
+        [("ca", "ca.pem"), ("token_file", "token"), ("trust", "trust.json")]
+            .map(|(key, file)| (key.into(), file.into())),
+    );
+    for (name, bytes) in [
+        ("context.toml", own.to_string().into_bytes()),
+        ("ca.pem", context.ca_pem()?),
+        ("token", token.into_bytes()),
+        ("trust.json", json!(context.trust_bundle()?).to_string().into_bytes()),
+        ("account.key", read_file(&context.folder().join(format!("accounts/{account}.key")))?),
+        (&format!("agents/{device}.json"), read_file(&AgentKey::path(context, device))?),
+    ] {
+        let written = std::fs::create_dir_all(out.join("agents"))
+            .and_then(|()| files::create(&out.join(name), &bytes, Readers::Owner));
+        written.map_err(|error| Failure::usage(format!("cannot write to {}: {error}", out.display())))?;
+    }
+    Ok(())
+}

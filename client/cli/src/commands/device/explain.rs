@@ -1,0 +1,36 @@
+//! `tercet device explain`.
+
+use crate::exit::Failure;
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use tercet_core::services::{DeviceId, Reason};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet device explain nyc-1
+  tercet device explain nyc-1 -o json
+
+Gold needs network, vendor and power region verified, each with a confidence of 0.8.")]
+pub struct Explain {
+    /// Which one
+    #[arg(value_name = "DEVICE")]
+    device: DeviceId,
+}
+
+pub async fn run(globals: &Globals, command: &Explain) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let found = client.device(&globals.reading(), &command.device).await?;
+    if globals.is_json() {
+        return output::json(&found);
+    }
+    let rows = found.reasons.into_iter().map(|Reason { field, known, why }| {
+        let (value, evidence, confidence) = known.map_or(("-".into(), "unknown".into(), 0), |it| {
+            (it.value, output::text(&json!(it.evidence)), it.confidence)
+        });
+        let row = [output::text(&json!(field)), value, evidence, format!("{:.2}", f64::from(confidence) / 1000.0), why];
+        row.map(|text| text.replace(char::is_control, " ")).to_vec()
+    });
+    output::print(&output::table(&["field", "value", "evidence", "confidence", "why"], rows))
+}

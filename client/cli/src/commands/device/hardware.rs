@@ -1,0 +1,168 @@
+//! `tercet device attest`, `pin` and `verify`. What counts is what the clouds verify; it is tried here first, so that a mistake does not
+//! replace an attestation that holds.
+
+use crate::declared::{ChangeArgs, Cluster};
+use crate::exit::{Failure, REFUSED};
+use crate::output;
+use crate::session::{Globals, read_file};
+use clap::{ArgGroup, Args};
+use serde_json::json;
+use std::path::PathBuf;
+use tercet::clock;
+use tercet::context::read_signing_key;
+use tercet::tenants::read_or_make_key;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::Hash;
+use tercet_core::services::kind::{ATTESTATION, HARDWARE_ROOT};
+use tercet_core::services::{DeviceId, Files, HardwareRootSpec, Vendor};
+use tercet_core::signature::SigningKey;
+use tercet_core::time::WallMillis;
+use tercet_core::wire::sha256;
+use tercet_survey::hardware::{self, Policy, Root, Verdict};
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("what").required(true), after_help = "Examples:
+  tercet device attest nyc-1 --challenge                      # the report data to ask its hardware with
+  tercet device attest nyc-1 report.bin vcek.der chain.pem
+  tercet device attest nyc-1 --test-key lab.key --vendor amd  # without such hardware
+
+An attestation counts for 30 days at most. Each has a new challenge.")]
+pub struct Attest {
+    /// Which one
+    #[arg(value_name = "DEVICE")]
+    device: DeviceId,
+    /// Report, quote or token, with its certificates or collateral, in any order
+    #[arg(value_name = "FILE", group = "what")]
+    files: Vec<PathBuf>,
+    /// Only print the 64 bytes that the next one has to carry, in hexadecimal
+    #[arg(long, group = "what")]
+    challenge: bool,
+    /// Make one up, under the test root that `tercet device pin` made of this key
+    #[arg(long, value_name = "FILE", group = "what", requires = "vendor")]
+    test_key: Option<PathBuf>,
+    /// Whose hardware that pretends to be: amd, intel or arm
+    #[arg(long, value_name = "VENDOR", requires = "test_key")]
+    vendor: Option<Vendor>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("what").required(true), after_help = "Examples:
+  tercet device pin arm-fleet anchors.json
+  tercet device pin milan ark.pem milan.crl --least-tcb 4,0,24,219
+  tercet device pin lab --test-key lab.key
+
+The roots of AMD and Intel are built in. `tercet delete hardware-root NAME` takes one back, with all that was attested under it.")]
+pub struct Pin {
+    /// What to call it
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Root certificates, revocation lists, or anchors of Arm
+    #[arg(value_name = "FILE", group = "what")]
+    files: Vec<PathBuf>,
+    /// A root for trying things out, of this key, which is made if it is not there
+    #[arg(long, value_name = "FILE", group = "what")]
+    test_key: Option<PathBuf>,
+    /// Label these files as a root for tests
+    #[arg(long)]
+    test: bool,
+    /// For AMD, the least versions of boot loader, TEE, SNP firmware and microcode
+    #[arg(long, value_name = "N,N,N,N", value_delimiter = ',')]
+    least_tcb: Option<Vec<u8>>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet device verify report.bin vcek.der chain.pem
+  tercet device verify quote.bin collateral.json --at 2025-07-01
+  tercet device verify token.cbor --root anchors.json
+
+No cloud is asked, and no challenge compared.")]
+pub struct Verify {
+    /// Report, quote or token, with its certificates or collateral, in any order
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Beside those of AMD and Intel; can be repeated
+    #[arg(long, value_name = "FILE")]
+    root: Vec<PathBuf>,
+    /// As of this day or time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<WallMillis>,
+}
+
+pub async fn attest(globals: &Globals, command: &Attest) -> Result<(), Failure> {
+    let (cluster, device) = (Cluster::of(globals)?, command.device.as_str());
+    let challenge = cluster.client.device(&globals.reading(), &command.device).await?.challenge;
+    if command.challenge {
+        let data = format!("{challenge}{}", Hash([0; 32]));
+        return if globals.is_json() { output::json(&json!({ "reportData": data })) } else { output::print(&data) };
+    }
+    let mut files = read(&command.files)?;
+    if let Some((key, vendor)) = command.test_key.as_ref().zip(command.vendor) {
+        let vendor = match vendor {
+            Vendor::Amd => hardware::Vendor::Amd,
+            Vendor::Arm => hardware::Vendor::Arm,
+            Vendor::Intel => hardware::Vendor::Intel,
+        };
+        files.push(hardware::test_evidence(&seed(&read_signing_key(key)?), vendor, device, &challenge.0));
+    }
+    let pinned = cluster.client.objects(&globals.reading(), Some(HARDWARE_ROOT), false).await?.objects;
+    let roots = pinned.into_iter().filter_map(|object| {
+        let HardwareRootSpec { files, least_tcb, test } = serde_json::from_value(object.spec?).ok()?;
+        Some(Root { name: object.name, files: files.0, test, least_tcb })
+    });
+    verdict(&files, &Policy { roots: &roots.collect::<Vec<_>>(), now_ms: clock::now().0, nonce: Some(challenge.0) })?;
+    cluster.put(&command.change, [(ObjectId::new(ATTESTATION, device), json!({ "files": Files(files) }))]).await
+}
+
+pub async fn pin(globals: &Globals, command: &Pin) -> Result<(), Failure> {
+    let (cluster, mut files) = (Cluster::of(globals)?, read(&command.files)?);
+    if let Some(key) = &command.test_key {
+        // A plan writes nothing.
+        let seed = if command.change.plan && !key.exists() { [0; 32] } else { seed(&read_or_make_key(key)?) };
+        files.push(hardware::test_root(&seed));
+    }
+    let least_tcb = command.least_tcb.clone().map(<[u8; 4]>::try_from).transpose();
+    let least_tcb = least_tcb.map_err(|_| Failure::usage("--least-tcb takes four numbers, as in 4,0,24,219"))?;
+    let root = Root { name: command.name.clone(), files, test: command.test || command.test_key.is_some(), least_tcb };
+    root.check().map_err(Failure::usage)?;
+    let spec = HardwareRootSpec { files: Files(root.files), least_tcb, test: root.test };
+    cluster.put(&command.change, [(ObjectId::new(HARDWARE_ROOT, root.name), json!(spec))]).await
+}
+
+pub fn verify(globals: &Globals, command: &Verify) -> Result<(), Failure> {
+    let root = Root { name: "--root".into(), files: read(&command.root)?, test: false, least_tcb: None };
+    let roots = Some(root).filter(|root| !root.files.is_empty());
+    let policy = Policy { roots: roots.as_slice(), now_ms: command.at.unwrap_or_else(clock::now).0, nonce: None };
+    let Verdict { vendor, hardware, root, test, expires_ms, remarks } = verdict(&read(&command.files)?, &policy)?;
+    let (vendor, expires) = (vendor.as_str(), (expires_ms < u64::MAX).then(|| WallMillis(expires_ms).to_rfc3339()));
+    if globals.is_json() {
+        let hardware = hardware.map(Hash);
+        return output::json(&json!({ "vendor": vendor, "hardware": hardware, "root": root, "test": test,
+            "expires": expires, "remarks": remarks }));
+    }
+    let (test, until) =
+        (if test { "the TEST root " } else { "" }, expires.map_or_else(String::new, |it| format!(", until {it}")));
+    output::print(&format!("VERIFIED  hardware of {vendor}, under {test}{root}{until}\n{}", remarks.join("\n")))
+}
+
+fn verdict(files: &[Vec<u8>], policy: &Policy<'_>) -> Result<Verdict, Failure> {
+    hardware::verify(files, policy).map_err(|why| Failure::new(REFUSED, format!("the attestation is refused: {why}")))
+}
+
+fn read(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, Failure> {
+    paths.iter().map(|path| read_file(path)).collect()
+}
+
+/// A key of its own, which only the holder of this one can compute.
+fn seed(key: &SigningKey) -> [u8; 32] {
+    sha256(&key.sign(b"tercet/v1/test-root").0).0
+}
+
+fn parse_time(text: &str) -> Result<WallMillis, String> {
+    let read = WallMillis::from_rfc3339(text).or_else(|| WallMillis::from_rfc3339(&format!("{text}T00:00:00Z")));
+    read.ok_or_else(|| "write 2025-07-01, or 2025-07-01T12:00:00Z".into())
+}

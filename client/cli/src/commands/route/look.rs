@@ -1,0 +1,118 @@
+//! `tercet route show`, `explain` and `plan`.
+
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED};
+use crate::output::{self, percent};
+use crate::session::Globals;
+use clap::Args;
+use std::path::PathBuf;
+use tercet_api::traffic::{HostRoute, HostRoutes};
+use tercet_core::declared::ObjectId;
+use tercet_core::services::Range;
+use tercet_core::traffic::{Health, Shift, Subject, Traffic};
+
+pub const NO_HOST: &str =
+    "no such host has an endpoint; `tercet apply` declares a [[zone]] and its [[endpoint]]s (docs/traffic.md)";
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route show
+  tercet route show www.shop.example -o json
+
+`tercet history outage CLOUD` says when a cloud left the answers, and why.")]
+pub struct Show {
+    /// Only this one
+    #[arg(value_name = "HOST")]
+    pub host: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route explain --from 198.51.100.0/24
+  tercet route explain www.shop.example --from 2001:db8::1")]
+pub struct Explain {
+    /// Only this one
+    #[arg(value_name = "HOST")]
+    pub host: Option<String>,
+    /// A client's address, or its network
+    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| Range::try_from(text.to_owned()))]
+    pub from: Option<Range>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route plan --without azure
+  tercet route plan -f zone.toml --without www-aws
+
+Nothing is changed.")]
+pub struct Plan {
+    /// Only this one
+    #[arg(value_name = "HOST")]
+    host: Option<String>,
+    /// As if this cloud or endpoint were down; can be repeated
+    #[arg(long, value_name = "NAME")]
+    without: Vec<String>,
+    /// As if this file were applied
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+pub async fn show(globals: &Globals, host: Option<&str>, from: Option<Range>) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    print(globals, &client.routes(&globals.reading(), host, from).await?)
+}
+
+pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
+    let (cluster, mut traffic) = (Cluster::of(globals)?, Traffic::default());
+    let mut put = |id: ObjectId, spec: Option<serde_json::Value>| {
+        traffic.put(&id, spec.map(|spec| spec.to_string().into_bytes()).as_deref()).map_err(Failure::usage)
+    };
+    for kind in Traffic::KINDS {
+        let there = cluster.client.objects(&globals.reading(), Some(kind), false).await?.objects;
+        there.into_iter().try_for_each(|object| put(ObjectId::new(kind, object.name), object.spec))?;
+    }
+    if let Some(file) = &command.file {
+        cluster.compare(file).await?.steps.into_iter().try_for_each(|step| put(step.id, step.after.map(Into::into)))?;
+    }
+    for name in &command.without {
+        let subject = match cluster.client.clouds().iter().find(|cloud| cloud.name.as_str() == name) {
+            Some(cloud) => Subject::Cloud(cloud.name.clone()),
+            None if traffic.endpoints.contains_key(name) => Subject::Endpoint(name.clone()),
+            None => return Err(Failure::usage(format!("{name} is neither a cloud nor an endpoint"))),
+        };
+        traffic.outages.insert(subject.to_string(), Health::Down);
+    }
+    print(globals, &HostRoutes::of(&traffic, 0, command.host.as_deref(), None))
+}
+
+fn print(globals: &Globals, routes: &HostRoutes) -> Result<(), Failure> {
+    match (globals.is_json(), routes.hosts.is_empty()) {
+        (true, _) => output::json(routes),
+        (false, true) => Err(Failure::new(REFUSED, NO_HOST)),
+        (false, false) => output::print(&routes.hosts.iter().map(picture).collect::<Vec<_>>().join("\n\n")),
+    }
+}
+
+fn picture(HostRoute { host, route, shares, .. }: &HostRoute) -> String {
+    let answered = || shares.iter().filter(|share| share.permille > 0);
+    let said = [
+        Some(host.clone()),
+        route.service.as_ref().map(|service| format!("served by {service}")),
+        route.pin.as_ref().map(|cloud| format!("PINNED to {cloud}")),
+        route.shift.as_ref().map(|Shift { percent, to }| format!("{percent} % SHIFTED to {to}")),
+        route.frozen.as_ref().map(|_| "FROZEN".into()),
+        answered().all(|share| share.health == Health::Down).then(|| "NO endpoint that may be answered is up".into()),
+    ];
+    let rows = shares.iter().map(|share| {
+        vec![
+            share.endpoint.clone(),
+            share.cloud.to_string(),
+            share.address.clone(),
+            share.health.as_str().into(),
+            percent(u64::from(share.permille) * 1000),
+            share.left_out.clone().unwrap_or_else(|| "█".repeat(share.permille.div_ceil(50) as usize)),
+        ]
+    });
+    let table = output::table(&["endpoint", "cloud", "address", "health", "share", ""], rows);
+    format!("{}\n{table}", said.into_iter().flatten().collect::<Vec<_>>().join(", "))
+}

@@ -1,0 +1,129 @@
+//! `tercet route shift`, `pin`, `freeze` and `release`: changes by hand, which stay until somebody ends them.
+
+use super::look::NO_HOST;
+use crate::declared::{ChangeArgs, Cluster};
+use crate::exit::{Failure, REFUSED};
+use crate::session::{Globals, parse_cloud};
+use clap::Args;
+use serde_json::{Value, json};
+use tercet_api::traffic::HostRoute;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::CloudId;
+use tercet_core::traffic::ROUTE;
+
+#[derive(Debug, Args)]
+struct Hosts {
+    /// Which host [default: the only one]
+    #[arg(value_name = "HOST")]
+    host: Option<String>,
+    /// All hosts
+    #[arg(long, conflicts_with = "host")]
+    all: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route shift 20% --to aws
+  tercet route shift 0% --to azure --all --why maintenance
+
+That cloud gets this part of all, and the others share the rest. A cloud that is down gets nobody.")]
+pub struct Shift {
+    /// How many of all
+    #[arg(value_name = "PERCENT", value_parser = parse_percent)]
+    percent: u8,
+    /// The cloud
+    #[arg(long, value_name = "CLOUD", value_parser = parse_cloud)]
+    to: CloudId,
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route pin www.shop.example --to gcp
+
+People are sent there also while it is down. `tercet route shift 100%` leaves a way out.")]
+pub struct Pin {
+    /// The cloud
+    #[arg(long, value_name = "CLOUD", value_parser = parse_cloud)]
+    to: CloudId,
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route freeze --all --why 'the probes are wrong'")]
+pub struct Freeze {
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet route release www.shop.example")]
+pub struct Release {
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+impl Shift {
+    pub async fn run(&self, globals: &Globals) -> Result<(), Failure> {
+        let Self { percent, to, hosts } = self;
+        hosts.change(globals, Some(to), |_| json!({ "shift": { "percent": percent, "to": to }, "pin": null })).await
+    }
+}
+
+impl Pin {
+    pub async fn run(&self, globals: &Globals) -> Result<(), Failure> {
+        self.hosts.change(globals, Some(&self.to), |_| json!({ "pin": self.to, "shift": null })).await
+    }
+}
+
+impl Freeze {
+    pub async fn run(&self, globals: &Globals) -> Result<(), Failure> {
+        let as_it_is =
+            |host: &HostRoute| host.shares.iter().map(|it| (it.endpoint.clone(), json!(it.health))).collect::<Value>();
+        self.hosts.change(globals, None, |host| json!({ "frozen": as_it_is(host) })).await
+    }
+}
+
+impl Release {
+    pub async fn run(&self, globals: &Globals) -> Result<(), Failure> {
+        self.hosts.change(globals, None, |_| json!({ "frozen": null, "pin": null, "shift": null })).await
+    }
+}
+
+impl Hosts {
+    async fn change(
+        &self,
+        globals: &Globals,
+        to: Option<&CloudId>,
+        fields: impl Fn(&HostRoute) -> Value,
+    ) -> Result<(), Failure> {
+        let cluster = Cluster::of(globals)?;
+        let mut hosts = cluster.client.routes(&globals.reading(), self.host.as_deref(), None).await?.hosts;
+        if hosts.len() > 1 && !self.all {
+            return Err(Failure::usage(format!(
+                "which of {} hosts? Name one, such as {}, or say --all",
+                hosts.len(),
+                hosts[0].host
+            )));
+        }
+        hosts.retain(|host| to.is_none_or(|to| host.shares.iter().any(|share| share.cloud == *to)));
+        if hosts.is_empty() {
+            return Err(Failure::new(
+                REFUSED,
+                to.map_or(NO_HOST.into(), |to| format!("no endpoint is in {to}; see `tercet route show`")),
+            ));
+        }
+        cluster.put(&self.change, hosts.iter().map(|host| (ObjectId::new(ROUTE, &host.host), fields(host)))).await
+    }
+}
+
+fn parse_percent(text: &str) -> Result<u8, String> {
+    let read = text.trim().trim_end_matches('%').trim().parse().ok().filter(|percent| *percent <= 100);
+    read.ok_or_else(|| "write a whole number of percent from 0 to 100, as 20%".into())
+}

@@ -1,0 +1,59 @@
+//! `tercet service provision`.
+
+use crate::declared::kinds::SERVICE;
+use crate::declared::{ChangeArgs, Cluster, send_one};
+use crate::exit::{Failure, WAITING};
+use crate::output;
+use crate::session::{DEFAULT_TIMEOUT, Globals};
+use clap::Args;
+use serde_json::json;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet service provision shop/checkout --tier gold --image shop/checkout:1.4 --comply SOC2
+  tercet service provision shop/checkout -o json      # one that is declared: only waits
+
+Code 7: it has no place yet. It stays declared, and is placed as soon as devices allow.")]
+pub struct Provision {
+    /// Its name
+    #[arg(value_name = "SERVICE")]
+    service: String,
+    /// bronze, silver, gold or an own one
+    #[arg(long, value_name = "TIER")]
+    tier: Option<String>,
+    /// What its containers are made of
+    #[arg(long, value_name = "IMAGE")]
+    image: Option<String>,
+    /// What its devices must declare, such as SOC2; can be repeated
+    #[arg(long, value_name = "LABEL", value_delimiter = ',')]
+    comply: Option<Vec<String>>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> {
+    let (cluster, Provision { service, tier, image, comply, change }) = (Cluster::of(globals)?, command);
+    let id = cluster.id(SERVICE, Some(service))?;
+    let given = [("tier", json!(tier)), ("image", json!(image)), ("complianceRequirements", json!(comply))];
+    let wanted = [(id.clone(), given.into_iter().filter(|(_, value)| !value.is_null()).collect())];
+    if change.plan {
+        return cluster.put(change, wanted).await;
+    }
+    let plan = cluster.plan(wanted).await?;
+    if !plan.steps.is_empty() {
+        let answer =
+            send_one(&cluster, &change.account.author(&cluster.context)?, &change.why()?, plan.after, plan.steps)
+                .await?;
+        cluster.follow(&answer.id).await.say_who_follows();
+    }
+    let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
+    let answer = cluster.client.provisioned(&globals.reading(), &id.name, wait).await?;
+    if globals.is_json() {
+        output::json(&answer)?;
+    } else if answer.success {
+        output::print(&super::show::page(&cluster.client.service(&globals.reading(), &id.name).await?))?;
+    }
+    answer
+        .reason
+        .map_or(Ok(()), |why| Err(Failure::new(WAITING, format!("{id} is declared, and waits for a place: {why}"))))
+}

@@ -1,0 +1,42 @@
+//! `tercet tier`: what services are promised.
+
+use crate::exit::Failure;
+use crate::output::{self, percent};
+use crate::session::Globals;
+use clap::Subcommand;
+use serde_json::json;
+
+/// What services are promised
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the tiers with what they promise and cost
+    #[command(after_help = "Examples:
+  tercet tier list
+  tercet tier list -o json
+
+`tercet apply` declares own ones: a [[tier]] with `like = \"gold\"`, and what differs.")]
+    List,
+}
+
+pub async fn run(globals: &Globals, Command::List: Command) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let tiers = client.tiers(&globals.reading()).await?;
+    if globals.is_json() {
+        return output::json(&json!({ "tiers": tiers }));
+    }
+    let mut tiers: Vec<_> = tiers.into_iter().collect();
+    tiers.sort_by_key(|(_, tier)| tier.price_milli);
+    let rows = tiers.into_iter().map(|(name, tier)| {
+        vec![
+            name,
+            format!("{} ms", tier.p95_ms),
+            percent(tier.uptime_ppm.into()),
+            percent(tier.errors_ppm.into()),
+            tier.replicas.to_string(),
+            output::text(&json!(tier.level)),
+            output::text(&json!(tier.evidence)),
+            format!("{:?}x", f64::from(tier.price_milli) / 1000.0),
+        ]
+    });
+    output::print(&output::table(&["tier", "p95", "uptime", "errors", "replicas", "level", "evidence", "price"], rows))
+}

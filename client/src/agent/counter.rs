@@ -1,0 +1,88 @@
+//! What a device counts of its services, and tells each cloud by itself. One that is away is told later what it missed.
+
+use super::{Shared, patience};
+use crate::client::Route;
+use crate::http::Call;
+use crate::{clock, lock};
+use futures::future::join_all;
+use reqwest::Method;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_api::devices::CountsRequest;
+use tercet_core::ids::CloudId;
+use tercet_core::services::DeviceId;
+use tercet_core::services::measured::{MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS, Minute, SLOT_MS};
+use tercet_core::time::WallMillis;
+
+/// Each minute of each service, with the number of its latest change.
+#[derive(Default)]
+pub struct Counter {
+    minutes: BTreeMap<(u64, String), (u64, Minute)>,
+    changes: u64,
+}
+
+impl Counter {
+    /// The minute in which this time lies, to count in.
+    pub fn at(&mut self, time: WallMillis, service: &str) -> &mut Minute {
+        let minute = time.0 / MINUTE_MS;
+        self.minutes = self.minutes.split_off(&(minute.saturating_sub(MAX_LATE_MINUTES), String::new()));
+        // After a clock was put right, these would be refused for ever, and all others with them.
+        self.minutes.split_off(&(minute + 2, String::new()));
+        let new = || (0, Minute { service: service.into(), minute, ..Minute::default() });
+        let (changed, counted) = self.minutes.entry((minute, service.into())).or_insert_with(new);
+        self.changes += 1;
+        *changed = self.changes;
+        counted
+    }
+
+    /// The next of what changed after that change, and up to which one that goes.
+    fn after(&self, told: u64) -> (Vec<Minute>, u64) {
+        let mut news: Vec<_> = self.minutes.values().filter(|(changed, _)| *changed > told).collect();
+        news.sort_unstable_by_key(|(changed, _)| *changed);
+        news.truncate(MAX_MINUTES);
+        (news.iter().map(|(_, minute)| minute.clone()).collect(), news.last().map_or(told, |(changed, _)| *changed))
+    }
+}
+
+pub async fn run(shared: Arc<Shared>, device: DeviceId, counter: Arc<Mutex<Counter>>) {
+    join_all(shared.client.clouds().iter().map(|cloud| tell(&shared, &cloud.name, &device, &counter))).await;
+}
+
+async fn tell(shared: &Shared, cloud: &CloudId, device: &DeviceId, counter: &Mutex<Counter>) {
+    let (boot, mut told, mut complained) = (clock::now().0, 0, false);
+    loop {
+        let (minutes, upto) = lock(counter).after(told);
+        let is_full = minutes.len() == MAX_MINUTES;
+        if !minutes.is_empty() {
+            let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "counts"])
+                .json(&CountsRequest { boot, minutes });
+            match shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await {
+                Ok(_) => (told, complained) = (upto, false),
+                Err(_) if std::mem::replace(&mut complained, true) => {}
+                Err(error) => crate::tell!("cloud {cloud} is told later what was counted: {error}"),
+            }
+        }
+        if complained || !is_full {
+            tokio::time::sleep(Duration::from_millis(SLOT_MS)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cloud_that_was_away_is_told_each_minute_that_it_would_still_take() {
+        let mut counter = Counter::default();
+        (0..2_000).for_each(|half| counter.at(WallMillis(half * MINUTE_MS / 2), "a/b").counts.probed(Some(3)));
+        let (mut all, mut told) = (Vec::new(), 0);
+        while told < counter.changes {
+            let (minutes, upto) = counter.after(told);
+            all.extend(minutes.into_iter().map(|minute| (minute.minute, minute.counts.good)));
+            told = upto;
+        }
+        assert_eq!(all, (999 - MAX_LATE_MINUTES..1_000).map(|minute| (minute, 2)).collect::<Vec<_>>());
+    }
+}

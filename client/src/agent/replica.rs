@@ -1,0 +1,168 @@
+//! One service on one device: its container is kept running, probed each second, and stands for the service's role while it answers.
+//! Each has a task of its own, so that a slow image or container holds up no other.
+
+use super::config::{Config, ContainerConfig, RoleConfig, Standby};
+use super::counter::Counter;
+use super::engine::Belongs;
+use super::placed::Containers;
+use super::probe::Prober;
+use super::{Shared, role};
+use crate::{clock, lock};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tercet_core::services::{DeviceId, ServiceSpec};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+const EVERY: Duration = Duration::from_secs(1);
+/// So many probes in a row fail before it counts as not running.
+const TRIES: u32 = 3;
+/// After an image could not be had.
+const IMAGE_PAUSE: Duration = Duration::from_secs(30);
+
+/// Whether it runs, or why not; `None` while it starts.
+pub type State = Option<Result<(), String>>;
+
+/// What all replicas of a device share.
+pub struct Host {
+    pub shared: Arc<Shared>,
+    pub device: DeviceId,
+    pub containers: Containers,
+    pub prober: Prober,
+    pub counter: Arc<Mutex<Counter>>,
+}
+
+pub struct Replica {
+    host: Arc<Host>,
+    name: String,
+    spec: ServiceSpec,
+    belongs: Belongs,
+    container: ContainerConfig,
+    role: Option<LeaseId>,
+}
+
+impl Replica {
+    /// `None` if there is nothing to run.
+    pub fn new(host: Arc<Host>, name: String, spec: ServiceSpec) -> Option<Self> {
+        let (tenant, service) = name.split_once('/')?;
+        let role = spec.lease(tenant).ok()?;
+        let (tenant, agent) = (TenantId::new(tenant).ok()?, host.shared.id.clone());
+        let end = if host.containers.shares_engine { format!(".{}", host.device) } else { String::new() };
+        let container = ContainerConfig {
+            // No part has a dot.
+            name: format!("{tenant}.{service}{end}"),
+            image: spec.image.clone()?,
+            command: spec.command.clone(),
+            env: spec.env.clone(),
+            network: spec.network.clone().unwrap_or_else(|| "bridge".into()),
+            standby: Standby::Warm,
+        };
+        let belongs = Belongs { tenant, role: LeaseId::new(service).ok()?, is_service: true, agent };
+        Some(Self { host, name, spec, belongs, container, role })
+    }
+
+    /// Until nobody listens. Then its role is given back, and its container goes on.
+    pub async fn run(self, state: watch::Sender<State>) {
+        let (fails, failing) = watch::channel(true);
+        let keep = async {
+            tokio::select! {
+                () = self.keep(&state, fails) => {}
+                () = state.closed() => {}
+            }
+        };
+        tokio::join!(keep, self.stand(failing));
+    }
+
+    async fn keep(&self, state: &watch::Sender<State>, fails: watch::Sender<bool>) {
+        // Before its first answer it only starts, and nothing is counted against it.
+        let (mut failures, mut has_answered, mut address) = (0, false, None);
+        loop {
+            let (mut next, at) = (Instant::now() + EVERY, clock::now());
+            let asked = self.ask(&mut address, &mut next).await;
+            has_answered |= asked.is_ok();
+            if has_answered {
+                self.count(at, asked.as_ref().ok().copied());
+            }
+            failures = if asked.is_ok() { 0 } else { failures + 1 };
+            if failures == 0 || failures >= TRIES || !has_answered {
+                fails.send_replace(asked.is_err());
+                state.send_replace(Some(asked.map(drop)));
+            }
+            sleep_until(next).await;
+        }
+    }
+
+    /// How long its probe took. The engine is left alone while the container answers.
+    async fn ask(&self, address: &mut Option<IpAddr>, next: &mut Instant) -> Result<Duration, String> {
+        let engine = self.host.shared.engine.as_ref().ok_or("it has no container engine")?;
+        let host = match address.take() {
+            Some(host) => host,
+            None => {
+                let mut folder = self.folder();
+                folder.extend(self.role.as_ref().map(LeaseId::as_str));
+                std::fs::create_dir_all(&folder)
+                    .map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
+                if engine.lacks_image(&self.container.image).await? {
+                    let fetched = engine.fetch(&self.container.image, self.host.containers.images.as_deref()).await;
+                    fetched.inspect_err(|_| *next = Instant::now() + IMAGE_PAUSE)?;
+                }
+                let id = engine.ensure(&self.belongs, &self.container, &folder).await?;
+                if self.spec.probe.is_none() {
+                    // One that ends at once would be started and called running for ever.
+                    sleep_until(*next).await;
+                    let runs = engine.runs(&self.belongs, &self.container.name).await?;
+                    return if runs { Ok(Duration::ZERO) } else { Err("its container has ended".into()) };
+                }
+                engine.address(&id).await?
+            }
+        };
+        let begun = Instant::now();
+        if let Some(probe) = &self.spec.probe {
+            self.host.prober.ask(host, probe).await?;
+        }
+        *address = Some(host);
+        Ok(begun.elapsed())
+    }
+
+    fn count(&self, at: tercet_core::time::WallMillis, took: Option<Duration>) {
+        let mut counter = lock(&self.host.counter);
+        let minute = counter.at(at, &self.name);
+        if took.is_some() {
+            minute.answered(at);
+        }
+        if self.spec.probe.is_some() {
+            minute.counts.probed(took.map(|took| took.as_micros().div_ceil(1000).try_into().unwrap_or(u16::MAX)));
+        }
+    }
+
+    /// As a warm standby does: the container sees the grant in its folder while this one leads.
+    async fn stand(&self, mut failing: watch::Receiver<bool>) -> Option<()> {
+        let (name, shared) = (self.role.clone()?, &self.host.shared);
+        // The device's own agent is a witness, and may not lead.
+        let id = HolderId::new(format!("on-{:.61}", self.host.device).trim_end_matches('-')).ok()?;
+        let config = Config {
+            id,
+            report_every: shared.report_every,
+            state_dir: self.folder(),
+            engine: None,
+            listen: None,
+            roles: Vec::new(),
+        };
+        let (client, trust, tenant) = (shared.client.clone(), shared.trust.clone(), self.belongs.tenant.clone());
+        let holder = Arc::new(Shared::new(client, trust, tenant, shared.key.clone(), &config).await.ok()?);
+        let (on_promote, on_demote, ready, epoch_file, drain, container) = Default::default();
+        let role = RoleConfig { name, on_promote, on_demote, ready, epoch_file, drain, container };
+        while failing.has_changed().is_ok() && failing.wait_for(|fails| !fails).await.is_ok() {
+            let (_none, deployments) = mpsc::channel(1);
+            role::run(holder.clone(), role.clone(), deployments, failing.clone()).await;
+        }
+        Some(())
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.host.shared.state_dir.join(&self.container.name)
+    }
+}

@@ -1,0 +1,70 @@
+//! Services, devices and alerts over HTTP: how they stand. They are changed as objects.
+
+use crate::client::{Client, Route};
+use crate::error::Error;
+use crate::http::Call;
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tercet_api::alerts::{Alert, Alerts};
+use tercet_api::devices::DeviceView;
+use tercet_api::services::{Compliance, ProvisionRequest, Provisioned, Service, Services, Tiers};
+use tercet_core::services::{DeviceId, Tier};
+
+impl Client {
+    pub async fn services(&self, route: &Route) -> Result<Vec<Service>, Error> {
+        self.pages(route, "services", |page: Services| (page.services, page.next)).await
+    }
+
+    /// A service is named `TENANT/NAME`.
+    pub async fn service(&self, route: &Route, service: &str) -> Result<Service, Error> {
+        self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
+    }
+
+    pub async fn compliance(&self, route: &Route, service: &str) -> Result<Compliance, Error> {
+        self.send(route, &of_service(Method::GET, service, &["compliance"])?).await?.json()
+    }
+
+    /// Waits for at most so long until a service that is declared has its devices.
+    pub async fn provisioned(&self, route: &Route, service: &str, wait: Duration) -> Result<Provisioned, Error> {
+        let call = of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default());
+        self.send(route, &crate::objects::waiting(call, wait)).await?.json()
+    }
+
+    pub async fn tiers(&self, route: &Route) -> Result<BTreeMap<String, Tier>, Error> {
+        self.pages(route, "tiers", |page: Tiers| (page.tiers, page.next)).await
+    }
+
+    pub async fn device(&self, route: &Route, device: &DeviceId) -> Result<DeviceView, Error> {
+        self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
+    }
+
+    pub async fn alerts(&self, route: &Route) -> Result<Vec<Alert>, Error> {
+        self.pages(route, "alerts", |page: Alerts| (page.alerts, page.next)).await
+    }
+
+    async fn pages<Page, All>(
+        &self,
+        route: &Route,
+        of: &str,
+        parts: fn(Page) -> (All, Option<String>),
+    ) -> Result<All, Error>
+    where
+        Page: DeserializeOwned,
+        All: IntoIterator + Extend<All::Item>,
+    {
+        let (mut all, mut next) = parts(self.send(route, &Call::get(&["v1", of])).await?.json()?);
+        while let Some(after) = next {
+            let page = parts(self.send(route, &Call::get(&["v1", of]).query("after", after)).await?.json()?);
+            all.extend(page.0);
+            next = page.1;
+        }
+        Ok(all)
+    }
+}
+
+fn of_service(method: Method, service: &str, end: &[&str]) -> Result<Call, Error> {
+    let (tenant, name) = service.split_once('/').ok_or_else(|| Error::Invalid(format!("write TENANT/{service}")))?;
+    Ok(Call::new(method, &[&["v1", "tenants", tenant, "services", name], end].concat()))
+}

@@ -1,0 +1,36 @@
+//! Where people are sent, over HTTP. A program that picks for each request gives these endpoints to a [`picker`](crate::picker).
+
+use crate::client::{Client, Patience, Route};
+use crate::error::Error;
+use crate::http::Call;
+use std::time::Duration;
+use tercet_api::health::Health;
+use tercet_api::traffic::HostRoutes;
+use tercet_core::ids::CloudId;
+use tercet_core::services::Range;
+
+const LOOK: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// One host or all, for clients in a range or for any.
+    pub async fn routes(&self, route: &Route, host: Option<&str>, from: Option<Range>) -> Result<HostRoutes, Error> {
+        let call = Call::get(&["v1", "routes"]).query_unless_empty("host", host.unwrap_or_default());
+        self.send(route, &call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await?.json()
+    }
+
+    /// The cloud that the other two see as down, if any cloud says so within a second.
+    pub async fn down(&self) -> Option<CloudId> {
+        let ask = |cloud: CloudId| {
+            Box::pin(async move {
+                let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(LOOK)).await;
+                answer
+                    .and_then(|answer| answer.json::<Health>())
+                    .ok()
+                    .and_then(|mut health| health.down.pop())
+                    .ok_or(())
+            })
+        };
+        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
+        futures::future::select_ok(asked).await.ok().map(|(cloud, _)| cloud)
+    }
+}

@@ -1,0 +1,58 @@
+//! Makes the alerts of the register those that were found in this round. One is raised soon and resolved slowly, the more so the more
+//! often it came: what flaps changes its mind ever more rarely.
+
+use super::{Round, Want};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tercet_core::alerts::{ALERT, AlertSpec, Severity, name};
+use tercet_core::declared::ObjectId;
+use tercet_core::records::Broken;
+use tercet_core::register;
+
+/// For so long all has to be well until an alert is resolved: the first time in an hour, the second time, and so on.
+const CALM_S: [u64; 4] = [5, 60, 300, 900];
+/// Alerts for an outage of a cloud and of an endpoint. That has a slow way back of its own.
+pub const DOWN: &str = "down";
+pub const FAILS: &str = "fails";
+const HOUR_MS: u64 = 3_600_000;
+/// So many versions are looked at for that.
+const VERSIONS: usize = 32;
+
+/// Something that this cloud finds wrong.
+#[derive(Debug, Clone)]
+pub struct Raised {
+    name: String,
+    spec: AlertSpec,
+    after: Duration,
+}
+
+impl Raised {
+    pub fn new(subject: &str, what: &str, severity: Severity, says: impl Into<String>) -> Self {
+        Self { name: name(subject, what), spec: AlertSpec { says: says.into(), severity }, after: Duration::ZERO }
+    }
+
+    /// Not for what is over within so long.
+    pub fn after(self, after: Duration) -> Self {
+        Self { after, ..self }
+    }
+}
+
+pub fn reconcile(round: &mut Round<'_>) -> Result<(), Broken> {
+    let mut raised = BTreeSet::new();
+    for Raised { name, spec, after } in std::mem::take(&mut round.alerts) {
+        round.wants.push(Want::put(ALERT, &name, &spec, &spec.says).after(after));
+        raised.insert(name);
+    }
+    for id in round.table.of(ALERT).filter(|id| !raised.contains(&id.name)) {
+        let follows_outage = id.name.rsplit_once('.').is_some_and(|(_, what)| [DOWN, FAILS].contains(&what));
+        let calm = if follows_outage { 0 } else { CALM_S[deletions(round, id, HOUR_MS)?.min(CALM_S.len() - 1)] };
+        round.wants.push(Want::delete(ALERT, &id.name, "resolved").after(Duration::from_secs(calm)));
+    }
+    Ok(())
+}
+
+/// How often an object was deleted of late.
+pub fn deletions(round: &Round<'_>, id: &ObjectId, within_ms: u64) -> Result<usize, Broken> {
+    let versions = round.replica.read(|view| register::history(view.records, id, VERSIONS))?;
+    Ok(versions.iter().filter(|version| version.spec.is_none() && version.time.0 + within_ms > round.now.0).count())
+}

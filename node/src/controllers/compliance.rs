@@ -1,0 +1,91 @@
+//! Holds what was counted against the tiers: alerts while a budget burns, credits once a month is over, and diversity over time.
+
+use super::{Raised, Round, Want};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tercet_core::command::Command;
+use tercet_core::records::Broken;
+use tercet_core::services::kind::{CREDIT, PLACEMENT, SERVICE};
+use tercet_core::services::measured::{self, Course, DAY_MS, MAX_LATE_MINUTES, MINUTE_MS};
+use tercet_core::services::{Burn, CreditSpec, LAG_MS, Month};
+use tercet_core::time::WallMillis;
+use tokio::time::Instant;
+
+const EVERY: Duration = Duration::from_secs(10);
+/// Longer than that: a cloud that was away is told what it missed before it believes a gap.
+const GRACE: Duration = Duration::from_secs(12);
+/// For so long after its last counts a month is judged. A tier that is changed later says nothing of it.
+const CREDIT_WINDOW_MS: u64 = 3 * DAY_MS;
+const PAGE: usize = 256;
+
+/// What was found last.
+#[derive(Default)]
+pub struct Compliance {
+    at: Option<Instant>,
+    alerts: Vec<Raised>,
+    credits: BTreeMap<String, BTreeMap<String, u8>>,
+}
+
+impl Compliance {
+    /// What this cloud has to write down for itself.
+    pub async fn look(&mut self, round: &mut Round<'_>) -> Result<Vec<Command>, Broken> {
+        let mut commands = Vec::new();
+        let has_news = round.changed.iter().any(|id| id.kind == SERVICE || id.kind == PLACEMENT);
+        if has_news || self.at.is_none_or(|at| at.elapsed() >= EVERY) {
+            *self = Self { at: Some(Instant::now()), ..Self::default() };
+            commands = forgotten(round)?;
+            for name in round.table.fleet.services.keys() {
+                commands.extend(self.judge(round, name)?);
+                tokio::task::yield_now().await;
+            }
+        }
+        round.alerts.extend(self.alerts.iter().cloned());
+        for (name, percent) in self.credits.iter().filter(|(name, _)| !round.table.has(CREDIT, name)) {
+            let spec = CreditSpec { percent: percent.clone() };
+            round.wants.push(Want::put(CREDIT, name, &spec, "a tier was not kept in that month"));
+        }
+        Ok(commands.into_iter().map(Command::Services).collect())
+    }
+
+    fn judge(&mut self, round: &Round<'_>, name: &str) -> Result<Option<measured::Command>, Broken> {
+        let (fleet, before) = (&round.table.fleet, |ms| WallMillis(round.now.0.saturating_sub(ms)));
+        let service = &fleet.services[name];
+        let (Ok(tier), Ok(rule)) = (fleet.tier(service), fleet.rule(service)) else { return Ok(None) };
+        let course = round.replica.read(|view| Course::of(view.records, name))?;
+        for (promise, burn) in round.replica.read(|view| course.burning(view.records, &tier, before(LAG_MS)))? {
+            let (Burn { long_minutes, short_minutes, rate_tenths: rate, severity }, what) = (burn, promise.as_str());
+            let says = format!(
+                "its budget for {what} goes more than {}.{} times too fast, over {long_minutes} and {short_minutes} minutes",
+                rate / 10,
+                rate % 10
+            );
+            self.alerts.push(Raised::new(name, what, severity, says).after(GRACE));
+        }
+        let counted = before(MAX_LATE_MINUTES * MINUTE_MS);
+        if let Some(month) = Month::before(counted).filter(|month| counted.0 < month.end.0 + CREDIT_WINDOW_MS)
+            && let Some(percent) =
+                round.replica.read(|view| course.days(view.records, month.begin, month.end))?.credit_percent(&tier)
+            && let Some((tenant, short)) = name.split_once('/')
+        {
+            self.credits.entry(format!("{tenant}/{}", month.name)).or_default().insert(short.into(), percent);
+        }
+        let score = fleet.placements.get(name).map(|placed| fleet.judge(&rule, placed).score.total);
+        let news = score.filter(|score| course.scores.last().is_none_or(|(_, last)| last != score));
+        Ok(news.map(|score| measured::Command::Score { service: name.into(), at: round.now, score }))
+    }
+}
+
+/// What is kept of services that are gone, or of which nobody will count any more.
+fn forgotten(round: &Round<'_>) -> Result<Vec<measured::Command>, Broken> {
+    let (mut commands, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let page = round.replica.read(|view| Course::page(view.records, after.as_deref(), PAGE))?;
+        let Some(last) = page.last() else { return Ok(commands) };
+        after = Some(last.service.clone());
+        for Course { service, since, .. } in page {
+            if round.table.fleet.services.get(&service).is_none_or(|spec| spec.image.is_none() && since.is_some()) {
+                commands.push(measured::Command::Forget { service });
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Controllers: on each cloud's leader they compare the register with what that cloud sees, and want objects changed. They decide
+//! nothing: a change takes two clouds that want the very same (`motions.rs`), and is checked at its place in the list. So there is no
+//! controller to elect, and none to fence. While nothing is declared that they look after, they sleep.
+
+mod alerts;
+mod compliance;
+mod lies;
+mod motions;
+mod placement;
+mod probes;
+mod survey;
+mod traffic;
+
+use crate::env::Env;
+use crate::federation::Federation;
+use crate::fleet::Reports;
+use crate::raft::Replica;
+use crate::table::Table;
+use alerts::Raised;
+use motions::{Motions, Want};
+use probes::Probes;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::alerts::ALERT;
+use tercet_core::declared::ObjectId;
+use tercet_core::records::Broken;
+use tercet_core::services::{Fleet, kind};
+use tercet_core::time::WallMillis;
+use tercet_core::traffic::Traffic;
+
+/// Kinds of which only the versions are kept in memory.
+const OTHER_KINDS: [&str; 5] = [ALERT, kind::ATTESTATION, kind::CREDIT, kind::HARDWARE_ROOT, kind::NETWORK];
+/// Between two rounds.
+const TICK: Duration = Duration::from_millis(500);
+
+/// What controllers work with.
+pub struct Controllers {
+    pub replica: Replica,
+    pub federation: Arc<Federation>,
+    pub env: Env,
+    /// The folder with databases of addresses.
+    pub databases: Option<PathBuf>,
+}
+
+/// One look at everything, and what comes of it.
+struct Round<'a> {
+    replica: &'a Replica,
+    table: &'a Table,
+    /// Since the round before; everything, in the first one.
+    changed: &'a [ObjectId],
+    now: WallMillis,
+    wants: Vec<Want>,
+    /// All that is wrong. An alert that is not among these is resolved.
+    alerts: Vec<Raised>,
+}
+
+impl Controllers {
+    /// Works whenever this node leads.
+    pub async fn run(self) {
+        let mut leadership = self.replica.leadership();
+        while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = leadership.wait_for(|now| !now.is_leader) => {}
+                // The replica has stopped, and says why.
+                _ = self.lead() => return,
+            }
+        }
+    }
+
+    async fn lead(&self) -> Result<(), Broken> {
+        let mut table = Table::new(Fleet::KINDS.into_iter().chain(Traffic::KINDS).chain(OTHER_KINDS));
+        let (mut motions, mut probes) = (Motions::default(), Probes::default());
+        let mut survey = survey::Survey::new(self.databases.clone());
+        let (mut placement, mut compliance) = (placement::Placement::default(), compliance::Compliance::default());
+        let mut agreed = self.replica.agreed();
+        loop {
+            let has_evidence = agreed.borrow_and_update().evidence > 0;
+            let changed = table.follow(&self.replica).await?;
+            let (replica, now) = (&self.replica, self.env.wall.now());
+            let mut round = Round { replica, table: &table, changed: &changed, now, wants: vec![], alerts: vec![] };
+            survey.look(&mut round).await?;
+            let reports = Reports::of(replica, &table.fleet)?;
+            placement.look(&mut round, &reports).await;
+            traffic::look(&mut round, self, &reports, &mut probes)?;
+            let commands = compliance.look(&mut round).await?;
+            lies::look(&mut round)?;
+            alerts::reconcile(&mut round)?;
+            let is_idle = round.wants.is_empty() && table.fleet.devices.is_empty() && table.traffic.zones.is_empty();
+            // What a cloud sees while it is cut off says something of itself alone.
+            if !self.federation.peers().iter().any(|peer| peer.connected) {
+                (motions, probes, round.wants) = Default::default();
+            }
+            let moved = motions.due(round)?;
+            for command in moved.into_iter().chain(commands) {
+                // What is still wanted is proposed again, by this leader or the next.
+                if !self.federation.is_upgraded().await || self.replica.propose(None, &command).await.is_err() {
+                    motions.write_again();
+                    break;
+                }
+            }
+            if is_idle && !has_evidence && agreed.changed().await.is_err() {
+                return Ok(());
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}

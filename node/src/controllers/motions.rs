@@ -1,0 +1,114 @@
+//! From what controllers want to this cloud's votes. It joins another cloud's motion at once, and writes its own only when none comes:
+//! one cloud after the other, and ever more rarely if nobody agrees.
+
+use super::{Round, TICK};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tercet_core::canonical::canonicalise;
+use tercet_core::command::Command;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::Hash;
+use tercet_core::records::Broken;
+use tercet_core::register;
+use tercet_core::register::motion::{LIFE_MS, MAX_WISHES, Wish};
+use tercet_core::wire::sha256;
+use tokio::time::Instant;
+
+/// After a motion that came to nothing; it doubles. A cloud that comes to agree later writes one of its own.
+const FIRST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(86_400);
+/// For so long what another cloud said counts as what it sees now.
+const FRESH_MS: u64 = 5_000;
+/// What is not wanted for so long is forgotten.
+const MEMORY: Duration = Duration::from_secs(600);
+
+/// How an object should be.
+#[derive(Debug, Clone)]
+pub struct Want {
+    id: ObjectId,
+    spec: Option<Vec<u8>>,
+    why: String,
+    after: Duration,
+    fresh_ms: u64,
+}
+
+impl Want {
+    pub fn put(kind: &str, name: &str, spec: &impl Serialize, why: impl Into<String>) -> Self {
+        let json = serde_json::to_vec(spec).expect("specs are plain JSON");
+        Self { spec: Some(canonicalise(&json).unwrap_or(json)), ..Self::delete(kind, name, why) }
+    }
+
+    pub fn delete(kind: &str, name: &str, why: impl Into<String>) -> Self {
+        Self { id: ObjectId::new(kind, name), spec: None, why: why.into(), after: Duration::ZERO, fresh_ms: FRESH_MS }
+    }
+
+    /// For what does not change by the second.
+    pub fn lasting(self) -> Self {
+        Self { fresh_ms: LIFE_MS, ..self }
+    }
+
+    /// Only once it was wanted in every round for so long.
+    pub fn after(self, after: Duration) -> Self {
+        Self { after, ..self }
+    }
+}
+
+#[derive(Default)]
+pub struct Motions {
+    /// By object, the version to replace and the spec.
+    open: BTreeMap<(ObjectId, Option<Hash>, Option<Hash>), Open>,
+    last_round: Option<Instant>,
+}
+
+struct Open {
+    since: Instant,
+    seen: Instant,
+    write_at: Option<Instant>,
+    pause: Duration,
+}
+
+impl Motions {
+    /// After a proposal that failed.
+    pub fn write_again(&mut self) {
+        self.open.values_mut().for_each(|open| open.write_at = None);
+    }
+
+    /// What is to be proposed now.
+    pub fn due(&mut self, round: Round<'_>) -> Result<Vec<Command>, Broken> {
+        let Round { replica, table, now: at, wants, .. } = round;
+        let turn = replica
+            .read(|view| Ok(view.state.genesis().position(view.state.me()).filter(|_| view.state.may_vote())))?;
+        let Some(turn) = turn else { return Ok(Vec::new()) };
+        let (now, mut wishes) = (Instant::now(), Vec::new());
+        let last_round = self.last_round.replace(now);
+        for Want { id, spec, why, after, fresh_ms } in wants {
+            let (there, wanted) = (table.version(&id.kind, &id.name), spec.as_deref().map(sha256));
+            if there.and_then(|there| there.spec) == wanted {
+                continue;
+            }
+            let replaces = there.map(|there| there.hash);
+            let new = Open { since: now, seen: now, write_at: None, pause: FIRST_PAUSE };
+            let open = self.open.entry((id.clone(), replaces, wanted)).or_insert(new);
+            if Some(std::mem::replace(&mut open.seen, now)) != last_round {
+                open.since = now;
+                // What is seen anew is said anew. What lasts only waited for its turn.
+                if fresh_ms == FRESH_MS {
+                    open.write_at = open.write_at.min(Some(now + after + FIRST_PAUSE / 4));
+                }
+            }
+            if now < open.since + after {
+                continue;
+            }
+            let wish = Wish { id, replaces, spec, why, fresh_ms };
+            let is_due = *open.write_at.get_or_insert(now + TICK * turn as u32) <= now;
+            if is_due || replica.read(|view| wish.is_shared(view.state, view.records, view.now, at))? {
+                (open.write_at, open.pause) = (Some(now + open.pause), MAX_PAUSE.min(open.pause * 2));
+                wishes.push(wish);
+            }
+        }
+        self.open.retain(|_, open| now < open.seen + MEMORY);
+        let command = |wishes: &[Wish]| Command::Register(register::Command::Move { at, wishes: wishes.to_vec() });
+        Ok(wishes.chunks(MAX_WISHES).map(command).collect())
+    }
+}

@@ -1,0 +1,115 @@
+//! Keeps services on devices that live and keep their tier, and says where that is not so.
+
+use super::{Raised, Round, Want};
+use crate::fleet::Reports;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tercet_core::agents::Status;
+use tercet_core::alerts::{self, ALERT, Severity};
+use tercet_core::services::kind::{MOVE, PLACEMENT};
+use tercet_core::services::{DeviceId, Fleet, Miss, PlacementSpec, Rule, Sight, Step};
+
+/// After so long other devices are tried in place of those on which a service does not come up.
+const MOVE_LIMIT_MS: u64 = 600_000;
+/// What is mended within so long calls nobody.
+const GRACE: Duration = Duration::from_secs(20);
+/// Devices that come up together are all there before the first three of them are chosen.
+const SETTLED: Duration = Duration::from_secs(1);
+const SILENT: &str = "silent";
+
+type Devices = BTreeSet<DeviceId>;
+
+/// A choice among many devices takes time, so it is made again only when something has changed.
+#[derive(Default)]
+pub struct Placement {
+    unusable: Devices,
+    steps: BTreeMap<String, ((Devices, bool), Step)>,
+}
+
+impl Placement {
+    pub async fn look(&mut self, round: &mut Round<'_>, reports: &Reports) {
+        let (table, fleet) = (round.table, &round.table.fleet);
+        let unusable = unusable(round, reports);
+        if unusable != self.unusable || round.changed.iter().any(|id| Fleet::KINDS.contains(&id.kind.as_str())) {
+            *self = Self { unusable, steps: BTreeMap::new() };
+        }
+        for (name, service) in &fleet.services {
+            let Ok(rule) = fleet.rule(service) else { continue };
+            let involved = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
+            let running: Devices = involved.filter(|it| reports.state(it, name, service).counts()).cloned().collect();
+            let is_overdue = table.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
+            let seen = (running, is_overdue);
+            if self.steps.get(name).is_none_or(|(before, _)| *before != seen) {
+                let is_by_hand = table.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
+                let sight = Sight { unusable: &self.unusable, running: &seen.0, is_overdue, is_by_hand };
+                let step = fleet.next_step(name, &rule, &sight);
+                self.steps.insert(name.clone(), (seen, step));
+                tokio::task::yield_now().await;
+            }
+            let ((running, _), step) = &self.steps[name];
+            self.take(round, name, step);
+            judge(round, name, &rule, running);
+        }
+        for id in table.of(PLACEMENT).chain(table.of(MOVE)).filter(|id| !fleet.services.contains_key(&id.name)) {
+            round.wants.push(Want::delete(&id.kind, &id.name, "the service is gone"));
+        }
+    }
+
+    fn take(&self, round: &mut Round<'_>, name: &str, step: &Step) {
+        let fleet = &round.table.fleet;
+        let placed = fleet.placements.get(name);
+        let put = |kind, devices: &Devices| {
+            let why = match placed.map(|placed| placed.intersection(&self.unusable).next()) {
+                None => "its first placement".into(),
+                Some(Some(device)) if fleet.drained.contains(device) => format!("{device} is drained"),
+                Some(Some(device)) => format!("{device} is silent"),
+                Some(None) => "its devices fit its tier no more".into(),
+            };
+            Want::put(kind, name, &PlacementSpec { devices: devices.clone() }, why)
+        };
+        match step {
+            Step::Stay => {}
+            Step::Place(devices) if placed.is_none() => round.wants.push(put(PLACEMENT, devices).after(SETTLED)),
+            Step::Place(devices) => round.wants.push(put(PLACEMENT, devices)),
+            Step::Move(devices) => round.wants.push(put(MOVE, devices)),
+            Step::EndMove => round.wants.push(Want::delete(MOVE, name, "it is over")),
+            Step::Stuck(why) => {
+                round.alerts.push(Raised::new(name, "no-place", Severity::High, why.to_string()).after(GRACE / 4));
+            }
+        }
+    }
+}
+
+/// Devices that take nothing. One that fell silent stays so until its alert is resolved, which waits longer each time.
+fn unusable(round: &mut Round<'_>, reports: &Reports) -> Devices {
+    let fleet = &round.table.fleet;
+    let mut unusable = fleet.drained.clone();
+    for device in fleet.agents.keys().filter(|device| !fleet.drained.contains(*device)) {
+        let (status, has_alert) =
+            (reports.status(device), round.table.has(ALERT, &alerts::name(device.as_str(), SILENT)));
+        // One that never reported is not there yet, unless this cloud forgot what it heard.
+        if status == Some(Status::Stale) || (has_alert && status != Some(Status::Alive)) {
+            let says = format!("the agent of device {device} is heard no more");
+            round.alerts.push(Raised::new(device.as_str(), SILENT, Severity::Medium, says));
+        }
+        if has_alert || status != Some(Status::Alive) {
+            unusable.insert(device.clone());
+        }
+    }
+    unusable
+}
+
+fn judge(round: &mut Round<'_>, name: &str, rule: &Rule, running: &Devices) {
+    let fleet = &round.table.fleet;
+    let Some(placed) = fleet.placements.get(name) else { return };
+    if !fleet.keeps(rule, placed) {
+        let judged = fleet.judge(rule, placed);
+        let missing: Vec<String> = judged.missing.iter().map(Miss::to_string).collect();
+        round.alerts.push(Raised::new(name, "diversity", judged.severity.unwrap_or(Severity::Low), missing.join("; ")));
+    }
+    let (run, all) = (placed.intersection(running).count(), placed.len());
+    if run < all {
+        let severity = if 2 * run > all { Severity::High } else { Severity::Critical };
+        round.alerts.push(Raised::new(name, "replicas", severity, format!("{run} of {all} replicas run")).after(GRACE));
+    }
+}

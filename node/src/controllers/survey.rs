@@ -1,0 +1,198 @@
+//! Finds out what can be known of devices: their addresses are looked up in this node's databases, their attestations verified. All of
+//! it offline; whatever is missing or wrong makes a device less known, and stops nothing.
+
+use super::{Round, Want};
+use crate::fleet::spec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::Hash;
+use tercet_core::records::Broken;
+use tercet_core::register;
+use tercet_core::services::kind::{ATTESTATION, DEVICE, HARDWARE_ROOT, NETWORK, SURVEY};
+use tercet_core::services::{
+    ATTESTATION_LIFE_MS, AttestationSpec, DeviceId, Field, Finding, Hardware, HardwareRootSpec, NetworkSpec, Range,
+    SurveySpec, challenge,
+};
+use tercet_core::time::WallMillis;
+use tercet_survey::addresses::{self, Databases, Found};
+use tercet_survey::hardware::{Policy, Root, Verdict, verify};
+use tokio::time::Instant;
+
+/// How often it is looked whether databases were replaced, or attestations are over.
+const EVERY: Duration = Duration::from_secs(5);
+/// So many devices are surveyed in one round, and so many surveys wanted.
+const SLICE: usize = 512;
+
+/// A database's file, its size, and when it was written.
+type Stamp = (PathBuf, u64, Option<SystemTime>);
+
+#[derive(Default)]
+pub struct Survey {
+    folder: Option<PathBuf>,
+    stamps: Vec<Stamp>,
+    databases: Databases,
+    networks: BTreeMap<Range, (String, NetworkSpec)>,
+    roots: Vec<Root>,
+    looked: Option<Instant>,
+    due: BTreeSet<DeviceId>,
+    /// What was found, where the register says something else. They take turns, behind the one that came last.
+    differing: BTreeMap<DeviceId, SurveySpec>,
+    last: Option<DeviceId>,
+}
+
+impl Survey {
+    pub fn new(folder: Option<PathBuf>) -> Self {
+        Self { folder, ..Self::default() }
+    }
+
+    pub async fn look(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
+        self.find_due(round).await?;
+        for _ in 0..SLICE {
+            let Some(device) = self.due.pop_first() else { break };
+            let found = self.survey(round, &device)?;
+            if found == round.table.fleet.surveys.get(&device).cloned().unwrap_or_default() {
+                self.differing.remove(&device);
+            } else {
+                self.differing.insert(device, found);
+            }
+            tokio::task::yield_now().await;
+        }
+        let behind = self.differing.range((self.last.take().map_or(Unbounded, Excluded), Unbounded));
+        for (device, found) in behind.chain(&self.differing).take(SLICE.min(self.differing.len())) {
+            self.last = Some(device.clone());
+            if self.due.contains(device) {
+                continue;
+            }
+            round.wants.push(match *found == SurveySpec::default() {
+                true => Want::delete(SURVEY, device.as_str(), "nothing is found of it").lasting(),
+                false => Want::put(SURVEY, device.as_str(), found, "").lasting(),
+            });
+        }
+        Ok(())
+    }
+
+    async fn find_due(&mut self, round: &Round<'_>) -> Result<(), Broken> {
+        let fleet = &round.table.fleet;
+        let of_device = round.changed.iter().filter(|id| [DEVICE, ATTESTATION, SURVEY].contains(&id.kind.as_str()));
+        self.due.extend(of_device.filter_map(|id| DeviceId::new(&id.name).ok()));
+        let mut all = round.changed.iter().any(|id| id.kind == NETWORK || id.kind == HARDWARE_ROOT);
+        if all {
+            self.read_declared(round)?;
+        }
+        if !fleet.devices.is_empty() && self.looked.is_none_or(|looked| looked.elapsed() >= EVERY) {
+            self.looked = Some(Instant::now());
+            all |= self.read_databases().await;
+            let is_over = |survey: &SurveySpec| survey.hardware.as_ref().is_some_and(|it| it.expires <= round.now);
+            let surveys = fleet.surveys.iter().chain(&self.differing);
+            self.due.extend(surveys.filter(|(_, survey)| is_over(survey)).map(|(device, _)| device.clone()));
+        }
+        if all {
+            self.due.extend(fleet.devices.keys().cloned());
+        }
+        Ok(())
+    }
+
+    fn read_declared(&mut self, round: &Round<'_>) -> Result<(), Broken> {
+        (self.networks, self.roots) = Default::default();
+        for id in round.table.of(NETWORK) {
+            let network = round.replica.read(|view| spec::<NetworkSpec>(view.records, id))?;
+            self.networks.extend(network.map(|network| (network.range, (id.name.clone(), network))));
+        }
+        for id in round.table.of(HARDWARE_ROOT) {
+            if let Some(HardwareRootSpec { files, least_tcb, test }) =
+                round.replica.read(|view| spec(view.records, id))?
+            {
+                self.roots.push(Root { name: id.name.clone(), files: files.0, test, least_tcb });
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether they are other ones than before.
+    async fn read_databases(&mut self) -> bool {
+        let (Some(folder), known) = (self.folder.clone(), self.stamps.clone()) else { return false };
+        let read = move || Some(stamps(&folder)).filter(|now| *now != known).map(|now| (open(&now), now));
+        let Ok(Some(read)) = tokio::task::spawn_blocking(read).await else { return false };
+        (self.databases, self.stamps) = read;
+        true
+    }
+
+    fn survey(&self, round: &Round<'_>, device: &DeviceId) -> Result<SurveySpec, Broken> {
+        let Some(declared) = round.table.fleet.declared.get(device) else { return Ok(SurveySpec::default()) };
+        let address = declared.address.as_ref().and_then(|address| address.trim().parse().ok());
+        let found = address.map(|address| self.look_up(address)).unwrap_or_default();
+        let (hardware, refused) = match self.attest(round, device)?.transpose() {
+            Ok(hardware) => (hardware, None),
+            Err(why) => (None, Some(why)),
+        };
+        Ok(SurveySpec { address: declared.address.clone().filter(|_| !found.is_empty()), found, hardware, refused })
+    }
+
+    fn look_up(&self, address: IpAddr) -> BTreeMap<Field, Finding> {
+        fn field(field: Field, found: Option<addresses::Finding<impl ToString>>) -> Option<(Field, Finding)> {
+            let addresses::Finding { value, confidence, source } = found?;
+            Some((field, Finding { confidence, source, value: value.to_string() }))
+        }
+        let Found { asn, country, state, provider, site, kind } = self.databases.look_up(address);
+        let found = [
+            field(Field::Network, asn),
+            field(Field::Country, country),
+            field(Field::State, state),
+            field(Field::Provider, provider),
+            field(Field::Site, site),
+            field(Field::NetworkKind, kind),
+        ];
+        let mut found = found.into_iter().flatten().collect();
+        for (name, network) in Range::around(address).filter_map(|range| self.networks.get(&range)) {
+            network.correct(name, &mut found);
+        }
+        found
+    }
+
+    /// `None` without an attestation.
+    fn attest(&self, round: &Round<'_>, device: &DeviceId) -> Result<Option<Result<Hardware, String>>, Broken> {
+        let id = ObjectId::new(ATTESTATION, device.as_str());
+        let (fed, versions) =
+            round.replica.read(|view| Ok((*view.state.cloud().fed, register::history(view.records, &id, 2)?)))?;
+        let latest = versions.first().and_then(|it| Some((serde_json::from_slice(it.spec.as_ref()?).ok()?, it.time)));
+        let Some((AttestationSpec { files }, since)) = latest else { return Ok(None) };
+        let ends = WallMillis(since.0 + ATTESTATION_LIFE_MS);
+        if ends <= round.now {
+            return Ok(Some(Err(format!("it counted until {}; attest the device again", ends.to_rfc3339()))));
+        }
+        let nonce = Some(challenge(&fed, device, versions.get(1).map(|before| before.change)).0);
+        let verdict = verify(&files.0, &Policy { roots: &self.roots, now_ms: round.now.0, nonce });
+        Ok(Some(verdict.map(|Verdict { vendor, hardware, root, test, expires_ms, remarks }| Hardware {
+            expires: ends.min(WallMillis(expires_ms)),
+            id: hardware.map(Hash),
+            vendor: vendor.as_str().parse().expect("both know the same vendors"),
+            remarks,
+            root,
+            test,
+        })))
+    }
+}
+
+fn stamps(folder: &Path) -> Vec<Stamp> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = paths.filter(|path| path.extension().is_some_and(|end| end.eq_ignore_ascii_case("mmdb")));
+    let mut stamps: Vec<Stamp> =
+        paths.filter_map(|path| path.metadata().ok().map(|it| (path, it.len(), it.modified().ok()))).collect();
+    stamps.sort();
+    stamps
+}
+
+fn open(stamps: &[Stamp]) -> Databases {
+    let mut databases = Databases::default();
+    for (path, ..) in stamps {
+        match std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| databases.add(bytes)) {
+            Ok(()) => tracing::info!("addresses are looked up in {}", path.display()),
+            Err(why) => tracing::warn!("{} is left out: {why}", path.display()),
+        }
+    }
+    databases
+}

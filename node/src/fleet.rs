@@ -1,0 +1,122 @@
+//! Services and devices as this node has them: the register's objects beside what agents reported. Controllers and the API read alike.
+
+use crate::raft::Replica;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::fmt;
+use tercet_core::agents::{Standing, Status};
+use tercet_core::declared::ObjectId;
+use tercet_core::records::{Broken, Records};
+use tercet_core::register;
+use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
+use tercet_core::services::{DeviceId, Fleet, OWN_GRID, ServiceSpec, standing_name};
+
+/// An object as its type has it; `None` if it is not there.
+pub fn spec<T: DeserializeOwned>(records: &dyn Records, id: &ObjectId) -> Result<Option<T>, Broken> {
+    Ok(register::object(records, id)?.and_then(|object| serde_json::from_slice(&object.spec?).ok()))
+}
+
+/// As much of the fleet as concerns one service.
+pub fn around_service(records: &dyn Records, name: &str) -> Result<Fleet, Broken> {
+    let mut fleet = Fleet::default();
+    add(&mut fleet, records, &[GRID], OWN_GRID)?;
+    add(&mut fleet, records, &[SERVICE, PLACEMENT, MOVE], name)?;
+    if let Some(tier) = fleet.services.get(name).map(|service| service.tier.clone()) {
+        add(&mut fleet, records, &[TIER], &tier)?;
+    }
+    let devices: Vec<DeviceId> = fleet.placements.values().chain(fleet.moves.values()).flatten().cloned().collect();
+    devices.iter().try_for_each(|device| add(&mut fleet, records, &[SURVEY, DEVICE], device.as_str()))?;
+    Ok(fleet)
+}
+
+/// One device, and the services that are to run on it.
+pub fn around_device(records: &dyn Records, device: &DeviceId) -> Result<Fleet, Broken> {
+    let mut fleet = Fleet::default();
+    add(&mut fleet, records, &[GRID], OWN_GRID)?;
+    add(&mut fleet, records, &[SURVEY, DEVICE], device.as_str())?;
+    // All of them: what is left out here is stopped there.
+    for id in register::needing(records, &ObjectId::new(DEVICE, device.as_str()), usize::MAX)? {
+        if id.kind == PLACEMENT || id.kind == MOVE {
+            add(&mut fleet, records, &[SERVICE], &id.name)?;
+        }
+    }
+    Ok(fleet)
+}
+
+fn add(fleet: &mut Fleet, records: &dyn Records, kinds: &[&str], name: &str) -> Result<(), Broken> {
+    for id in kinds.iter().map(|kind| ObjectId::new(*kind, name)) {
+        let spec = register::object(records, &id)?.and_then(|object| object.spec);
+        fleet.put(&id, spec.as_deref()).map_err(|why| Broken(format!("{id} was checked and cannot be read: {why}")))?;
+    }
+    Ok(())
+}
+
+/// What the agents of devices said last.
+pub struct Reports(BTreeMap<DeviceId, (Status, Vec<Standing>)>);
+
+/// How a service does on one device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReplicaState {
+    /// The device has no agent, or the service no image.
+    Unwatched,
+    Dead,
+    Starts,
+    Fails(String),
+    Runs,
+}
+
+impl Reports {
+    pub fn of(replica: &Replica, fleet: &Fleet) -> Result<Self, Broken> {
+        let mut all = BTreeMap::new();
+        for (device, agent) in &fleet.agents {
+            let named = agent.split_once('/').and_then(|(tenant, name)| tenant.parse().ok().zip(name.parse().ok()));
+            let Some((tenant, agent)) = named else { continue };
+            let (record, now) =
+                replica.read(|view| Ok((view.state.agent(view.records, &tenant, &agent)?, view.now)))?;
+            let status = record.as_ref().map_or(Status::Silent, |record| record.status(now));
+            let standing = record.and_then(|record| record.heard).map(|heard| heard.standing);
+            all.insert(device.clone(), (status, standing.unwrap_or_default()));
+        }
+        Ok(Self(all))
+    }
+
+    /// `None` for a device without an agent.
+    pub fn status(&self, device: &DeviceId) -> Option<Status> {
+        self.0.get(device).map(|(status, _)| *status)
+    }
+
+    pub fn state(&self, device: &DeviceId, name: &str, service: &ServiceSpec) -> ReplicaState {
+        let standing = match self.0.get(device) {
+            Some((Status::Stale | Status::Silent, _)) => return ReplicaState::Dead,
+            Some((_, standing)) if service.image.is_some() => standing,
+            _ => return ReplicaState::Unwatched,
+        };
+        let name = standing_name(name);
+        match standing.iter().find(|standing| Some(&standing.lease) == name.as_ref()) {
+            Some(standing) if standing.ready => ReplicaState::Runs,
+            standing => {
+                let why = Standing::take_reasons(standing.cloned().as_mut_slice()).pop_first();
+                why.map_or(ReplicaState::Starts, |(_, why)| ReplicaState::Fails(why.replace(char::is_control, " ")))
+            }
+        }
+    }
+}
+
+impl ReplicaState {
+    /// Whether nothing is known against it.
+    pub fn counts(&self) -> bool {
+        matches!(self, Self::Runs | Self::Unwatched)
+    }
+}
+
+impl fmt::Display for ReplicaState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unwatched => f.write_str("nobody reports"),
+            Self::Dead => f.write_str("dead"),
+            Self::Starts => f.write_str("starts"),
+            Self::Fails(why) => write!(f, "does not run: {why}"),
+            Self::Runs => f.write_str("runs"),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! One device, for administrators and for the account that is enrolled for it.
+
+use super::Context;
+use super::error::Problem;
+use super::objects::{expect_seen, height, unknown};
+use super::request::{Params, read_json};
+use super::rights::Caller;
+use super::routes::{Routes, routes};
+use crate::fleet::{Reports, around_device};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tercet_api::devices::{CountsAnswer, CountsRequest, DeviceView};
+use tercet_api::schemas::Name;
+use tercet_core::agents::REPORT_WINDOW_MS;
+use tercet_core::command::Command;
+use tercet_core::declared::ObjectId;
+use tercet_core::records::{Broken, Records};
+use tercet_core::register;
+use tercet_core::rejection::Code;
+use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT};
+use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS};
+use tercet_core::services::{DeviceId, PlacementSpec, challenge};
+
+const MAX_COUNTS_BYTES: usize = 256 << 10;
+/// So many placements back a device may still tell what it counted then.
+const VERSIONS: usize = 16;
+
+pub fn routes() -> Routes {
+    routes![get: [NotFound], counts: [NotFound, StaleReport]]
+}
+
+/// What is known of a device and why, and what is to run on it.
+#[utoipa::path(
+    get, path = "/v1/devices/{name}", tag = "devices",
+    params(("name" = Name, Path)),
+    responses((status = 200, body = DeviceView)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Params(name): Params<DeviceId>,
+) -> Result<Json<DeviceView>, Problem> {
+    let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, name.as_str()))?;
+    let (fleet, attestation, height) = context.api.replica.read(|view| {
+        let attestation = register::object(view.records, &ObjectId::new(ATTESTATION, name.as_str()))?;
+        Ok((around_device(view.records, &name)?, attestation, height(&view)))
+    })?;
+    let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
+    Ok(Json(DeviceView {
+        reasons: fleet.reasons(&device),
+        test_root: fleet.has_test_root(&name),
+        status: Reports::of(&context.api.replica, &fleet)?.status(&name),
+        challenge: challenge(&context.fed, &name, attestation.map(|latest| latest.change)),
+        services: fleet.services,
+        device,
+        height,
+    }))
+}
+
+/// Takes what a device counted of its services. Each cloud is told by itself.
+#[utoipa::path(
+    post, path = "/v1/devices/{name}/counts", tag = "devices",
+    params(("name" = Name, Path)),
+    request_body = CountsRequest,
+    responses((status = 200, body = CountsAnswer)),
+)]
+pub async fn counts(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Params(device): Params<DeviceId>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<CountsAnswer>, Problem> {
+    expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
+    let CountsRequest { boot, mut minutes } = read_json(&headers, body, MAX_COUNTS_BYTES).await?;
+    if minutes.len() > MAX_MINUTES {
+        return Err(Problem::invalid(format!("a report has at most {MAX_MINUTES} minutes")));
+    }
+    let now = context.api.env.wall.now().0;
+    if minutes.iter().any(|told| told.minute > (now + REPORT_WINDOW_MS) / MINUTE_MS) {
+        return Err(Problem::new(Code::StaleReport, "these minutes have not begun here; is a clock wrong?"));
+    }
+    for service in minutes.iter().map(|told| told.service.clone()).collect::<BTreeSet<_>>() {
+        let last = context.api.replica.read(|view| last_minute(view.records, &service, &device))?;
+        minutes.retain(|told| told.service != service || Some(told.minute) <= last);
+    }
+    minutes.retain(|told| told.minute + MAX_LATE_MINUTES >= now / MINUTE_MS);
+    let taken = minutes.len();
+    if taken > 0 {
+        if !context.api.federation.is_upgraded().await {
+            return Err(Problem::new(Code::NoLeader, "a node of this cloud has an older program; upgrade it"));
+        }
+        let command = Command::Services(measured::Command::Count { device, boot, minutes });
+        context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;
+    }
+    Ok(Json(CountsAnswer { taken }))
+}
+
+/// Until when a device had a service to run, if it had of late.
+fn last_minute(records: &dyn Records, service: &str, device: &DeviceId) -> Result<Option<u64>, Broken> {
+    let mut last = None;
+    for kind in [PLACEMENT, MOVE] {
+        let mut until = u64::MAX;
+        for version in register::history(records, &ObjectId::new(kind, service), VERSIONS)? {
+            let spec = version.spec.and_then(|spec| serde_json::from_slice::<PlacementSpec>(&spec).ok());
+            last = last.max(spec.filter(|spec| spec.devices.contains(device)).map(|_| until));
+            until = version.time.0 / MINUTE_MS;
+        }
+    }
+    Ok(last)
+}

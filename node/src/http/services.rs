@@ -1,0 +1,203 @@
+//! Services: the placement in force beside what this cloud hears of it, and what was measured.
+
+use super::error::Problem;
+use super::events::MAX_SUBMIT_BODY_BYTES;
+use super::objects::{self, AfterSearch, TimeSearch, unknown};
+use super::request::{Params, Search, read_json};
+use super::rights::Caller;
+use super::routes::{Routes, routes};
+use super::{Context, Stopping, alerts};
+use crate::fleet::{ReplicaState, Reports, around_service, spec};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tercet_api::objects::Standing;
+use tercet_api::schemas::Name;
+use tercet_api::services::{
+    Compliance, ComplianceWindow, DiversityScore, ProvisionRequest, Provisioned, Service, ServiceReplica, Services,
+    Tiers,
+};
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::{HolderId, TenantId};
+use tercet_core::records::Broken;
+use tercet_core::rejection::Code;
+use tercet_core::services::kind::{SERVICE, TIER};
+use tercet_core::services::measured::{Course, DAY_MS, Sum};
+use tercet_core::services::{Device, DeviceId, LAG_MS, Standard, TierSpec};
+use tercet_core::time::WallMillis;
+use tokio::time::timeout_at;
+
+const ONE: &str = "/v1/tenants/{tenant}/services/{name}";
+
+pub fn routes() -> Routes {
+    let below = |end: &str| format!("{ONE}/{end}");
+    routes![list, get: [NotFound], compliance: [NotFound], provision: [ChangeConflict, Forbidden, NotFound], tiers]
+        .alias(ONE, &below("get_quorum_status"), get)
+        .alias(&below("compliance"), &below("validate_sla_compliance"), compliance)
+        .alias(&below("provision"), &below("provision_sla_service"), provision)
+}
+
+/// All services that the caller may see.
+#[utoipa::path(get, path = "/v1/services", tag = "services", params(AfterSearch), responses((status = 200, body = Services)))]
+pub async fn list(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Search(search): Search<AfterSearch>,
+) -> Result<Json<Services>, Problem> {
+    let (names, next) = search.page(&context, SERVICE, |id| caller.sees(id))?;
+    let services = names.iter().filter_map(|name| view(&context, name).transpose()).collect::<Result<_, _>>()?;
+    Ok(Json(Services { services, next }))
+}
+
+/// Where a service runs, whether a quorum of it does, and what it survives there.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/services/{name}", tag = "services",
+    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    responses((status = 200, body = Service)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    Params(named): Params<(TenantId, HolderId)>,
+) -> Result<Json<Service>, Problem> {
+    known(&context, &named).map(Json)
+}
+
+/// Latency, uptime, errors and diversity of a service, against its tier.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/services/{name}/compliance", tag = "services",
+    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    responses((status = 200, body = Compliance)),
+)]
+pub async fn compliance(
+    State(context): State<Arc<Context>>,
+    Params(named): Params<(TenantId, HolderId)>,
+) -> Result<Json<Compliance>, Problem> {
+    let Service { name, guarantees, judgement, devices, .. } = known(&context, &named)?;
+    let end = WallMillis(context.api.env.wall.now().0.saturating_sub(LAG_MS));
+    let month_ago = WallMillis(end.0.saturating_sub(30 * DAY_MS));
+    let window = |window: &str, sum: Sum| ComplianceWindow {
+        window: window.into(),
+        probes: sum.counts.total,
+        good: sum.counts.good,
+        p95_ms: sum.p95_ms(),
+        uptime_ppm: sum.uptime_ppm(),
+        errors_ppm: sum.errors_ppm(),
+        broken: sum.broken(&guarantees),
+    };
+    let replica = &context.api.replica;
+    let course = replica.read(|view| Course::of(view.records, &name))?;
+    let mut windows = Vec::new();
+    for (name, minutes) in [("5m", 5), ("1h", 60), ("6h", 360)] {
+        windows.push(window(name, replica.read(|view| course.minutes(view.records, minutes, end))?));
+    }
+    let month = window("30d", replica.read(|view| course.days(view.records, month_ago, end))?);
+    let compliant = month.broken.is_empty() && judgement.missing.is_empty();
+    windows.push(month);
+    let then = course.scores.iter().rfind(|(since, _)| *since <= month_ago).or(course.scores.first());
+    let trend = then.map_or(0, |(_, then)| i64::from(judgement.score.total) - i64::from(*then));
+    let diversity = course.scores.into_iter().map(|(since, score)| DiversityScore { since, score }).collect();
+    let test_root = devices.iter().any(|replica| replica.test_root);
+    Ok(Json(Compliance { name, compliant, guarantees, windows, judgement, test_root, diversity, trend }))
+}
+
+/// Waits until the clouds have placed a service. Without success it stays declared, and is placed once devices allow.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/services/{name}/provision", tag = "services",
+    params(("tenant" = Name, Path), ("name" = Name, Path), TimeSearch),
+    request_body = ProvisionRequest,
+    responses((status = 200, body = Provisioned)),
+)]
+pub async fn provision(
+    State(context): State<Arc<Context>>,
+    stopping: Stopping,
+    Params(named): Params<(TenantId, HolderId)>,
+    Search(search): Search<TimeSearch>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Provisioned>, Problem> {
+    let (deadline, mut agreed) = (search.deadline(), context.api.replica.agreed());
+    if let ProvisionRequest { declare: Some(change) } = read_json(&headers, body, MAX_SUBMIT_BODY_BYTES).await? {
+        let id = objects::submit(&context, change).await?;
+        if objects::wait(&context, &stopping, id, deadline).await?.1.standing == Standing::Waiting {
+            return Err(Problem::new(
+                Code::OutcomeUnknown,
+                format!("change {id} waits for another cloud; send it again"),
+            ));
+        }
+    }
+    loop {
+        let answer = provisioned(known(&context, &named)?);
+        let has_news = !answer.success
+            && tokio::select! {
+                changed = timeout_at(deadline, agreed.changed()) => matches!(changed, Ok(Ok(()))),
+                () = stopping.wait() => false,
+            };
+        if !has_news {
+            return Ok(Json(answer));
+        }
+    }
+}
+
+/// What each tier promises: the three that everybody knows, and own ones.
+#[utoipa::path(get, path = "/v1/tiers", tag = "services", params(AfterSearch), responses((status = 200, body = Tiers)))]
+pub async fn tiers(
+    State(context): State<Arc<Context>>,
+    Search(search): Search<AfterSearch>,
+) -> Result<Json<Tiers>, Problem> {
+    let (own, next) = search.page(&context, TIER, |_| true)?;
+    let mut tiers = BTreeMap::new();
+    for name in ["bronze", "silver", "gold"].map(String::from).into_iter().chain(own) {
+        let own = context.api.replica.read(|view| spec::<TierSpec>(view.records, &ObjectId::new(TIER, &name)))?;
+        let tier = own.and_then(|own| own.tier().ok()).or(Standard::named(&name).map(Standard::tier));
+        tiers.extend(tier.map(|tier| (name, tier)));
+    }
+    Ok(Json(Tiers { tiers, next }))
+}
+
+fn provisioned(Service { guarantees, devices, judgement, alerts, .. }: Service) -> Provisioned {
+    let success = judgement.missing.is_empty();
+    let obstacle = alerts.into_iter().find(|alert| alert.name.ends_with(".no-place"));
+    Provisioned {
+        success,
+        test_root: devices.iter().any(|replica| replica.test_root),
+        allocated_devices: devices.into_iter().map(|replica| replica.device).collect(),
+        diversity_score: f64::from(judgement.score.total) / 1000.0,
+        pricing_multiplier: f64::from(guarantees.price_milli) / 1000.0,
+        guarantees,
+        rests_on: judgement.rests_on,
+        reason: (!success).then(|| obstacle.map_or("two clouds have not placed it yet".into(), |alert| alert.says)),
+    }
+}
+
+fn known(context: &Context, (tenant, name): &(TenantId, HolderId)) -> Result<Service, Problem> {
+    let id = ObjectId::new(SERVICE, format!("{tenant}/{name}"));
+    view(context, &id.name)?.ok_or_else(|| unknown(&id))
+}
+
+fn view(context: &Context, name: &str) -> Result<Option<Service>, Broken> {
+    let fleet = context.api.replica.read(|view| around_service(view.records, name))?;
+    let Some(service) = fleet.services.get(name) else { return Ok(None) };
+    let reports = Reports::of(&context.api.replica, &fleet)?;
+    let replica = |device: &Device| ServiceReplica {
+        device: device.id.clone(),
+        state: reports.state(&device.id, name, service).to_string(),
+        facts: device.clone(),
+        test_root: fleet.has_test_root(&device.id),
+    };
+    let replicas = |devices: &BTreeSet<DeviceId>| fleet.named(devices).into_iter().map(replica).collect();
+    let [placed, target] = [&fleet.placements, &fleet.moves].map(|all| all.get(name).cloned().unwrap_or_default());
+    let running = placed.iter().filter(|device| reports.state(device, name, service) == ReplicaState::Runs);
+    Ok(Some(Service {
+        name: name.into(),
+        service: service.clone(),
+        guarantees: fleet.tier(service).map_err(Broken)?,
+        devices: replicas(&placed),
+        joining: replicas(&(&target - &placed)),
+        has_quorum: 2 * running.count() > placed.len(),
+        judgement: fleet.judge(&fleet.rule(service).map_err(Broken)?, &placed),
+        alerts: alerts::about(context, name)?,
+    }))
+}

@@ -1,0 +1,50 @@
+//! For tests of what is declared: an administrator who changes one object at a time.
+
+use super::fixture::{CLOUDS, Clouds};
+use super::rights::{make, name_administrator, put};
+use serde_json::Value;
+use tercet_core::ids::NodeId;
+use tercet_core::time::WallMillis;
+
+impl Clouds {
+    pub async fn administered() -> Self {
+        let clouds = Self::three(1).await;
+        name_administrator(&clouds).await;
+        clouds
+    }
+
+    /// `null` deletes it.
+    pub async fn declare(&self, kind: &str, name: &str, spec: Value) {
+        self.declare_with(kind, name, spec, &[]).await;
+    }
+
+    pub async fn declare_with(&self, kind: &str, name: &str, spec: Value, secrets: &[[u8; 32]]) {
+        let there = self.get("aws-1", &format!("/v1/objects/{kind}/{}", name.replace('/', "%2F"))).await.json();
+        let mut operation = put(kind, name, &spec);
+        operation.replaces = there["hash"].as_str().and_then(|hash| hash.parse().ok());
+        operation.spec.take_if(|_| spec.is_null());
+        make(self, 0, vec![operation], false, secrets).await;
+    }
+
+    pub fn now(&self) -> WallMillis {
+        self.nodes["aws-1"].api.env.wall.now()
+    }
+
+    pub fn isolate(&self, cloud: &str) {
+        let nodes = CLOUDS.map(|cloud| NodeId::new(format!("{cloud}-1")).unwrap());
+        let (one, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.as_str().starts_with(cloud));
+        self.network.partition(&one, &others);
+    }
+
+    pub async fn alerts(&self, node: &str) -> Vec<String> {
+        let listed = self.get(node, "/v1/alerts").await.expect(200).json();
+        listed["alerts"].as_array().unwrap().iter().map(|alert| alert["name"].as_str().unwrap().into()).collect()
+    }
+
+    /// One field of each endpoint that gets people.
+    pub async fn answered(&self, node: &str, field: &str) -> String {
+        let routes = self.get(node, "/v1/routes").await.expect(200).json();
+        let shares = routes["hosts"][0]["shares"].as_array().unwrap().iter().filter(|share| share["permille"] != 0);
+        shares.map(|share| share[field].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+    }
+}

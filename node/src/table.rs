@@ -1,0 +1,129 @@
+//! The objects of some kinds, in memory. It follows the register link by link, so a large fleet is read once.
+
+use crate::raft::Replica;
+use std::collections::BTreeMap;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::Hash;
+use tercet_core::records::Broken;
+use tercet_core::register::link::Place;
+use tercet_core::register::objects::Object;
+use tercet_core::register::{self, motion};
+use tercet_core::services::Fleet;
+use tercet_core::time::WallMillis;
+use tercet_core::traffic::Traffic;
+use tercet_core::wire::sha256;
+
+/// So many objects are read under one lock.
+const PAGE: usize = 256;
+/// After more changes than these all is read again.
+const MAX_BEHIND: usize = 16_384;
+const MAX_PASSES: usize = 4;
+
+#[derive(Default)]
+pub struct Table {
+    pub fleet: Fleet,
+    pub traffic: Traffic,
+    /// Of the latest link that changed any of them.
+    pub height: u64,
+    kinds: Vec<&'static str>,
+    /// Also of what was deleted.
+    versions: BTreeMap<ObjectId, Version>,
+    head: Option<Place>,
+}
+
+pub struct Version {
+    /// What a change names that replaces it.
+    pub hash: Hash,
+    /// The hash of its spec; `None` where it was deleted.
+    pub spec: Option<Hash>,
+    pub time: WallMillis,
+    pub is_by_hand: bool,
+}
+
+impl Table {
+    pub fn new(kinds: impl IntoIterator<Item = &'static str>) -> Self {
+        Self { kinds: kinds.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Catches up, and says what changed. It ends on one link, unless the list keeps running ahead.
+    pub async fn follow(&mut self, replica: &Replica) -> Result<Vec<ObjectId>, Broken> {
+        let mut changed = Vec::new();
+        for _ in 0..MAX_PASSES {
+            let more = self.pass(replica).await?;
+            if more.is_empty() {
+                break;
+            }
+            changed.extend(more);
+        }
+        Ok(changed)
+    }
+
+    async fn pass(&mut self, replica: &Replica) -> Result<Vec<ObjectId>, Broken> {
+        let (head, changed) = replica.read(|view| {
+            let register = view.state.register();
+            let changed = self.head.map(|since| register.changed_since(view.records, since, MAX_BEHIND));
+            Ok((register.head().place, changed.transpose()?.flatten()))
+        })?;
+        self.head = Some(head);
+        let mut changed = match changed {
+            Some(changed) => changed,
+            None => self.everything(replica).await?,
+        };
+        changed.retain(|id| self.kinds.contains(&id.kind.as_str()));
+        changed.sort_unstable();
+        changed.dedup();
+        for (at, id) in changed.iter().enumerate() {
+            self.put(id, replica.read(|view| register::object(view.records, id))?);
+            if at % PAGE == PAGE - 1 {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(changed)
+    }
+
+    pub fn version(&self, kind: &str, name: &str) -> Option<&Version> {
+        self.versions.get(&ObjectId::new(kind, name))
+    }
+
+    pub fn has(&self, kind: &str, name: &str) -> bool {
+        self.version(kind, name).is_some_and(|version| version.spec.is_some())
+    }
+
+    /// The objects of a kind that are there.
+    pub fn of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a ObjectId> {
+        let all = self.versions.range(ObjectId::new(kind, "")..).take_while(move |(id, _)| id.kind == kind);
+        all.filter(|(_, version)| version.spec.is_some()).map(|(id, _)| id)
+    }
+
+    /// What is there, and what was: a lying cloud can make the list go back.
+    async fn everything(&self, replica: &Replica) -> Result<Vec<ObjectId>, Broken> {
+        let mut all: Vec<ObjectId> = self.versions.keys().cloned().collect();
+        for kind in &self.kinds {
+            let mut after = None;
+            loop {
+                let page = replica.read(|view| register::objects(view.records, Some(kind), after.as_ref(), PAGE))?;
+                let Some((last, _)) = page.last() else { break };
+                after = Some(last.clone());
+                all.extend(page.into_iter().map(|(id, _)| id));
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(all)
+    }
+
+    fn put(&mut self, id: &ObjectId, object: Option<Object>) {
+        let spec = object.as_ref().and_then(|object| object.spec.as_deref());
+        if let Err(why) = self.fleet.put(id, spec).and(self.traffic.put(id, spec)) {
+            tracing::warn!("{id} is left out: {why}");
+        }
+        let spec = spec.map(sha256);
+        match object {
+            Some(object) => {
+                self.height = self.height.max(object.height);
+                let is_by_hand = object.by.as_ref().is_none_or(|by| by.as_str() != motion::BY);
+                self.versions.insert(id.clone(), Version { hash: object.hash(id), spec, time: object.time, is_by_hand })
+            }
+            None => self.versions.remove(id),
+        };
+    }
+}

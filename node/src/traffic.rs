@@ -1,0 +1,39 @@
+//! Zones, endpoints and outages as this node has executed them, for all who answer from them: the API and the DNS. Nothing that this
+//! node sees by itself comes in here.
+
+use crate::raft::Replica;
+use crate::table::Table;
+use std::sync::Arc;
+use tercet_core::ids::CloudId;
+use tercet_core::traffic::{Health, Traffic};
+use tokio::sync::watch;
+
+#[derive(Default)]
+pub struct Committed {
+    pub traffic: Traffic,
+    /// Of the latest link that changed any of it.
+    pub height: u64,
+    /// Clouds that the other two see as down.
+    pub down: Vec<CloudId>,
+}
+
+/// Follows the register for as long as somebody listens.
+pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
+    let (replica, (tell, told)) = (replica.clone(), watch::channel(Arc::default()));
+    tokio::spawn(async move {
+        let (mut table, mut agreed) = (Table::new(Traffic::KINDS), replica.agreed());
+        while let Ok(changed) = table.follow(&replica).await {
+            if !changed.is_empty() {
+                let down = table.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
+                let down = down.filter_map(|(name, _)| CloudId::new(name).ok()).collect();
+                tell.send_replace(Arc::new(Committed { traffic: table.traffic.clone(), height: table.height, down }));
+            }
+            tokio::select! {
+                biased;
+                () = tell.closed() => return,
+                Ok(()) = agreed.changed() => {}
+            }
+        }
+    });
+    told
+}

@@ -1,0 +1,104 @@
+//! Alerts: what two clouds find wrong. One is an object while it lasts, so every cloud shows the same ones, and its history says when it
+//! came and went. People answer with objects of the same name; nobody but the clouds raises or resolves one.
+
+pub use crate::base::severity::Severity;
+
+use crate::base::declared::{Declared, MAX_NAME_BYTES, Needs, ObjectId, Writers};
+use crate::base::time::WallMillis;
+use crate::base::wire::sha256;
+use serde::{Deserialize, Serialize};
+
+pub const ALERT: &str = "alert";
+pub const ACKNOWLEDGEMENT: &str = "acknowledgement";
+pub const SILENCE: &str = "silence";
+
+/// The version of the register's rules that brought these kinds.
+const SINCE: u32 = 3;
+/// Room in a name for what is wrong.
+const MAX_WHAT_BYTES: usize = 16;
+
+/// Something is wrong. Clouds agree on it to the letter, so it names no figure that changes by the second.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AlertSpec {
+    pub says: String,
+    pub severity: Severity,
+}
+
+/// Somebody sees to an alert. It holds until the alert changes or comes again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AcknowledgementSpec {
+    pub alert_version: u64,
+}
+
+/// Nobody is to be called for an alert, or for any of a subject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SilenceSpec {
+    pub until: WallMillis,
+}
+
+/// `SUBJECT.WHAT`, as in `shop/checkout.uptime`. The end of a subject that leaves no room gives way to its hash.
+pub fn name(subject: &str, what: &str) -> String {
+    const HASH_BYTES: usize = 16;
+    let room = MAX_NAME_BYTES - MAX_WHAT_BYTES;
+    match subject.get(..room - HASH_BYTES).filter(|_| subject.len() > room) {
+        Some(begin) => format!("{begin}{}.{what}", &sha256(subject.as_bytes()).to_string()[..HASH_BYTES]),
+        None => format!("{subject}.{what}"),
+    }
+}
+
+/// What an alert is about.
+pub fn subject(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(subject, _)| subject)
+}
+
+/// What is about a tenant's own is that tenant's.
+fn needs(id: &ObjectId, writers: Writers) -> Result<Needs, String> {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-./".contains(&byte);
+    if !id.name.starts_with(char::is_alphanumeric) || !id.name.bytes().all(is_plain) {
+        return Err("name an alert as `tercet alert list` shows it, or what stands before its dot".into());
+    }
+    Ok(Needs { tenant: id.in_tenant().ok().map(|(tenant, _)| tenant), writers, ..Needs::default() })
+}
+
+impl Declared for AlertSpec {
+    const KIND: &'static str = ALERT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        needs(id, Writers::Clouds)
+    }
+}
+
+impl Declared for AcknowledgementSpec {
+    const KIND: &'static str = ACKNOWLEDGEMENT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        needs(id, Writers::Operators)
+    }
+}
+
+impl Declared for SilenceSpec {
+    const KIND: &'static str = SILENCE;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        needs(id, Writers::Operators)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_services_have_alerts_of_their_own_in_their_tenant() {
+        let [one, other] = ["a", "b"].map(|end| name(&format!("{}/{}{end}", "t".repeat(64), "s".repeat(63)), "uptime"));
+        assert!(one != other && one.len() <= MAX_NAME_BYTES, "{one}");
+        assert_eq!(ObjectId::new(ALERT, one).in_tenant().unwrap().0.as_str(), "t".repeat(64));
+        assert_eq!(subject(&name("shop/web", "uptime")), "shop/web");
+    }
+}

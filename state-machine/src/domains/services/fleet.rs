@@ -1,0 +1,111 @@
+//! Devices, tiers and services together, with where these run: what a file names, or what the register has of it.
+
+use super::classify::{Reason, Sources};
+use super::declared::{DeviceSpec, MoveSpec, PlacementSpec, ServiceSpec};
+use super::device::{Device, DeviceId};
+use super::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
+use super::level::{Judgement, Rule};
+use super::region::RegionTable;
+use super::survey::{GridSpec, SurveySpec};
+use super::tier::{Standard, Tier, TierSpec};
+use crate::base::declared::{ObjectId, read_spec, set};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Default)]
+pub struct Fleet {
+    /// With what counts of each.
+    pub devices: BTreeMap<DeviceId, Device>,
+    pub declared: BTreeMap<DeviceId, DeviceSpec>,
+    pub surveys: BTreeMap<DeviceId, SurveySpec>,
+    /// Who reports for a device, as `TENANT/NAME`.
+    pub agents: BTreeMap<DeviceId, String>,
+    pub drained: BTreeSet<DeviceId>,
+    pub services: BTreeMap<String, ServiceSpec>,
+    /// Where services run, and where they are about to, by their names.
+    pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
+    pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
+    tiers: BTreeMap<String, Tier>,
+    grid: RegionTable,
+}
+
+impl Fleet {
+    /// What it is made of. In this order each device is classified once.
+    pub const KINDS: [&str; 7] = [GRID, SURVEY, DEVICE, TIER, SERVICE, PLACEMENT, MOVE];
+
+    /// Takes an object as it is now, or that it is gone. Other kinds do not matter.
+    pub fn put(&mut self, id: &ObjectId, spec: Option<&[u8]>) -> Result<(), String> {
+        let name = id.name.clone();
+        let device = || DeviceId::new(&id.name).map_err(|error| error.to_string());
+        match id.kind.as_str() {
+            DEVICE => {
+                set(&mut self.declared, device()?, read_spec(spec)?);
+                self.classify(device()?)?;
+            }
+            SURVEY => {
+                set(&mut self.surveys, device()?, read_spec(spec)?);
+                self.classify(device()?)?;
+            }
+            GRID => {
+                self.grid = read_spec::<GridSpec>(spec)?.map(|grid| grid.regions).unwrap_or_default();
+                std::mem::take(&mut self.devices).into_keys().try_for_each(|device| self.classify(device))?;
+            }
+            TIER => {
+                set(&mut self.tiers, name.to_lowercase(), read_spec::<TierSpec>(spec)?.map(|it| it.tier()).transpose()?)
+            }
+            SERVICE => set(&mut self.services, name, read_spec(spec)?),
+            PLACEMENT => set(&mut self.placements, name, read_spec::<PlacementSpec>(spec)?.map(|it| it.devices)),
+            MOVE => set(&mut self.moves, name, read_spec::<MoveSpec>(spec)?.map(|it| it.0.devices)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub fn tier(&self, service: &ServiceSpec) -> Result<Tier, String> {
+        let known =
+            self.tiers.get(&service.tier).copied().or_else(|| Standard::named(&service.tier).map(Standard::tier));
+        known.ok_or_else(|| {
+            format!("there is no tier {:?}; use bronze, silver or gold, or add a [[tier]]", service.tier)
+        })
+    }
+
+    /// What the devices of a service have to keep.
+    pub fn rule(&self, service: &ServiceSpec) -> Result<Rule, String> {
+        Ok(self.tier(service)?.rule(service.compliance_requirements.clone()))
+    }
+
+    pub fn named<'a>(&self, devices: impl IntoIterator<Item = &'a DeviceId>) -> Vec<&Device> {
+        devices.into_iter().filter_map(|device| self.devices.get(device)).collect()
+    }
+
+    pub fn judge(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> Judgement {
+        rule.judge(&self.named(devices))
+    }
+
+    pub fn keeps(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> bool {
+        rule.missing(&self.named(devices)).is_empty()
+    }
+
+    /// Why each field of a device is as it is.
+    pub fn reasons(&self, device: &Device) -> Vec<Reason> {
+        self.sources(&device.id).map(|sources| sources.reasons(device)).unwrap_or_default()
+    }
+
+    /// Whether its hardware is attested under a root that proves none.
+    pub fn has_test_root(&self, device: &DeviceId) -> bool {
+        self.surveys.get(device).and_then(|survey| survey.hardware.as_ref()).is_some_and(|hardware| hardware.test)
+    }
+
+    fn sources(&self, device: &DeviceId) -> Option<Sources<'_>> {
+        Some(Sources { spec: self.declared.get(device)?, survey: self.surveys.get(device), grid: &self.grid })
+    }
+
+    fn classify(&mut self, id: DeviceId) -> Result<(), String> {
+        let device = self.sources(&id).map(|sources| sources.device(id.clone())).transpose()?;
+        let spec = self.declared.get(&id);
+        set(&mut self.agents, id.clone(), spec.and_then(|spec| spec.agent.clone()));
+        self.drained.remove(&id);
+        self.drained.extend(spec.filter(|spec| spec.drained).map(|_| id.clone()));
+        set(&mut self.devices, id, device);
+        Ok(())
+    }
+}

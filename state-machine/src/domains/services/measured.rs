@@ -1,0 +1,272 @@
+//! What devices counted of their services, as this cloud heard it. It is fast, so it never enters the register. A device tells all of
+//! a minute again each time: what comes twice, late or out of order is counted once. Rows are used again in a ring, so nothing grows.
+
+use super::declared::MAX_DEVICES;
+use super::device::DeviceId;
+use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::table::{Record, Table};
+use crate::base::time::WallMillis;
+use crate::domains::scope::Scope;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Uptime is counted in slots: a service is up in one if any replica answered in it.
+pub const SLOT_MS: u64 = 5_000;
+pub const MINUTE_MS: u64 = 60_000;
+pub const DAY_MS: u64 = 86_400_000;
+/// For so many minutes counts are taken, and devices keep them for a cloud that is away.
+pub const MAX_LATE_MINUTES: u64 = 360;
+/// The most minutes of one report.
+pub const MAX_MINUTES: usize = 128;
+/// The most probes of one replica in a minute.
+const MAX_PROBES: u64 = 600;
+/// The most starts of agents that count in one minute of a service.
+const MAX_COUNTERS: usize = 4 * MAX_DEVICES;
+const KEPT_MINUTES: u64 = 400;
+const KEPT_DAYS: u64 = 100;
+const KEPT_SCORES: usize = 100;
+const MINUTE_SLOTS: u64 = MINUTE_MS / SLOT_MS;
+const DAY_SLOTS: u64 = DAY_MS / SLOT_MS;
+
+const MINUTES: Table<MinuteRow> = Table::new(b'N');
+const DAYS: Table<DayRow> = Table::new(b'D');
+const COURSES: Table<Course> = Table::new(b'C');
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// `boot` tells the starts of a device's agent apart: each counts from nothing.
+    Count { device: DeviceId, boot: u64, minutes: Vec<Minute> },
+    /// Its diversity is another one from now on, in permille.
+    Score { service: String, at: WallMillis, score: u32 },
+    /// It is gone, or runs no containers any more.
+    Forget { service: String },
+}
+
+/// Counts are no news. What follows from them is told as alerts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fact {}
+
+impl Fact {
+    pub fn tenant(&self) -> Option<&TenantId> {
+        match *self {}
+    }
+}
+
+/// Probes, each counted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Counts {
+    pub good: u64,
+    pub total: u64,
+    /// How many good ones took how long: an HDR histogram of three digits, each bucket by its highest value.
+    pub latency_ms: BTreeMap<u16, u64>,
+}
+
+/// One minute of one replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Minute {
+    pub service: String,
+    /// Since 1970, by the device's clock.
+    pub minute: u64,
+    /// A bit for each slot in which it answered.
+    pub up: u16,
+    pub counts: Counts,
+}
+
+/// All replicas over some time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sum {
+    pub counts: Counts,
+    pub slots: u64,
+    pub up: u64,
+}
+
+/// A service over time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Course {
+    pub service: String,
+    /// The slot in which it answered first. Nothing is promised of the time before.
+    pub since: Option<u64>,
+    /// Each change of its diversity, the latest last.
+    pub scores: Vec<(WallMillis, u32)>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct MinuteRow {
+    minute: u64,
+    up: u16,
+    counters: BTreeMap<(DeviceId, u64), Counts>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct DayRow {
+    day: u64,
+    up: u64,
+    counts: Counts,
+}
+
+impl Record for MinuteRow {}
+impl Record for DayRow {}
+impl Record for Course {}
+
+pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
+    let records = scope.records;
+    match command {
+        Command::Count { device, boot, minutes } => {
+            if minutes.len() > MAX_MINUTES || !minutes.iter().all(Minute::is_sound) {
+                let detail =
+                    format!("a report has up to {MAX_MINUTES} minutes of up to {MAX_PROBES} probes that add up");
+                return Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into());
+            }
+            minutes.iter().try_for_each(|minute| count(records, (device.clone(), *boot), minute))?;
+        }
+        Command::Score { service, at, score } => {
+            let mut course = Course::of(records, service)?;
+            course.scores.push((*at, *score));
+            course.scores.drain(..course.scores.len().saturating_sub(KEPT_SCORES));
+            COURSES.put(records, service.as_bytes(), &course);
+        }
+        Command::Forget { service } => {
+            COURSES.remove(records, service.as_bytes());
+            forget(&MINUTES, records, service)?;
+            forget(&DAYS, records, service)?;
+        }
+    }
+    Ok(())
+}
+
+fn count(records: &mut dyn RecordsMut, counter: (DeviceId, u64), told: &Minute) -> Result<(), Broken> {
+    let Minute { service, minute, up, counts } = told;
+    let (minute, day) = (*minute, minute * MINUTE_MS / DAY_MS);
+    let (of_minute, of_day) = (key(service, minute % KEPT_MINUTES), key(service, day % KEPT_DAYS));
+    let row = MINUTES.get(records, &of_minute)?.filter(|row| row.minute >= minute);
+    let mut row = row.unwrap_or(MinuteRow { minute, ..MinuteRow::default() });
+    if row.minute > minute || (row.counters.len() >= MAX_COUNTERS && !row.counters.contains_key(&counter)) {
+        return Ok(());
+    }
+    let mut sum =
+        DAYS.get(records, &of_day)?.filter(|sum| sum.day == day).unwrap_or(DayRow { day, ..DayRow::default() });
+    let known = row.counters.entry(counter).or_default();
+    if let Some(more) = if mutant!(CountedTwice) { Some(counts.clone()) } else { counts.beyond(known) } {
+        known.add(&more);
+        sum.counts.add(&more);
+    }
+    sum.up += u64::from((up & !row.up).count_ones());
+    row.up |= up;
+    MINUTES.put(records, &of_minute, &row);
+    DAYS.put(records, &of_day, &sum);
+
+    let (course, first) = (Course::of(records, service)?, minute * MINUTE_SLOTS + u64::from(up.trailing_zeros()));
+    if *up != 0 && course.since.is_none_or(|since| first < since) {
+        COURSES.put(records, service.as_bytes(), &Course { since: Some(first), ..course });
+    }
+    Ok(())
+}
+
+fn forget<R: Record>(table: &Table<R>, records: &mut dyn RecordsMut, service: &str) -> Result<(), Broken> {
+    for (key, _) in table.starting(records, &[service.as_bytes(), &[0]].concat(), None, KEPT_MINUTES as usize)? {
+        table.remove(records, &key);
+    }
+    Ok(())
+}
+
+fn key(service: &str, place: u64) -> Vec<u8> {
+    [service.as_bytes(), &[0], &place.to_be_bytes()].concat()
+}
+
+impl Counts {
+    /// One more probe, with how long it took if it was good.
+    pub fn probed(&mut self, took_ms: Option<u16>) {
+        self.total += 1;
+        let Some(took) = took_ms else { return };
+        let width = 1 << (u16::BITS - took.leading_zeros()).saturating_sub(10);
+        *self.latency_ms.entry(took.checked_next_multiple_of(width).unwrap_or(u16::MAX)).or_default() += 1;
+        self.good += 1;
+    }
+
+    fn add(&mut self, more: &Self) {
+        self.good += more.good;
+        self.total += more.total;
+        more.latency_ms.iter().for_each(|(took, count)| *self.latency_ms.entry(*took).or_default() += count);
+    }
+
+    /// What came since; `None` unless these grew from those.
+    fn beyond(&self, before: &Self) -> Option<Self> {
+        let (good, total) = (self.good.checked_sub(before.good)?, self.total.checked_sub(before.total)?);
+        let mut latency_ms = self.latency_ms.clone();
+        for (took, count) in &before.latency_ms {
+            let left = latency_ms.get_mut(took)?;
+            *left = left.checked_sub(*count)?;
+        }
+        (good <= total).then_some(Self { good, total, latency_ms })
+    }
+}
+
+impl Minute {
+    /// The replica answered at this time, which is in this minute.
+    pub fn answered(&mut self, at: WallMillis) {
+        self.up |= 1 << (at.0 % MINUTE_MS / SLOT_MS);
+    }
+
+    fn is_sound(&self) -> bool {
+        let Counts { good, total, latency_ms } = &self.counts;
+        let is_bounded = *total <= MAX_PROBES && latency_ms.values().all(|count| (1..=*total).contains(count));
+        let is_a_time = self.minute <= u64::from(u32::MAX) && self.up >> MINUTE_SLOTS == 0;
+        is_bounded && is_a_time && good <= total && latency_ms.values().sum::<u64>() == *good
+    }
+}
+
+impl Course {
+    pub fn of(records: &dyn Records, service: &str) -> Result<Self, Broken> {
+        Ok(COURSES.get(records, service.as_bytes())?.unwrap_or(Self { service: service.into(), ..Self::default() }))
+    }
+
+    /// By name, behind `after`.
+    pub fn page(records: &dyn Records, after: Option<&str>, limit: usize) -> Result<Vec<Self>, Broken> {
+        Ok(COURSES.starting(records, &[], after.map(str::as_bytes), limit)?.into_iter().map(|(_, it)| it).collect())
+    }
+
+    /// The minute in which `end` lies, up to then, and so many before it.
+    pub fn minutes(&self, records: &dyn Records, minutes: u64, end: WallMillis) -> Result<Sum, Broken> {
+        self.slots(records, (end.0 / MINUTE_MS).saturating_sub(minutes) * MINUTE_SLOTS..end.0 / SLOT_MS)
+    }
+
+    /// From the day in which `begin` lies, up to `end`: a midnight, or a moment ago.
+    pub fn days(&self, records: &dyn Records, begin: WallMillis, end: WallMillis) -> Result<Sum, Broken> {
+        let slots = self.promised(begin.0 / DAY_MS * DAY_SLOTS..end.0 / SLOT_MS);
+        let mut sum = Sum { slots: slots.end - slots.start, ..Sum::default() };
+        for day in slots.start / DAY_SLOTS..slots.end.div_ceil(DAY_SLOTS) {
+            if let Some(row) = DAYS.get(records, &key(&self.service, day % KEPT_DAYS))?.filter(|row| row.day == day) {
+                sum.counts.add(&row.counts);
+                sum.up += row.up;
+            }
+        }
+        // The last day holds what was told of the time since, too.
+        let since = slots.end..slots.end.next_multiple_of(DAY_SLOTS).min(slots.end + 10 * MINUTE_SLOTS);
+        sum.up = sum.up.saturating_sub(self.slots(records, since)?.up).min(sum.slots);
+        Ok(sum)
+    }
+
+    fn slots(&self, records: &dyn Records, slots: Range<u64>) -> Result<Sum, Broken> {
+        let slots = self.promised(slots);
+        let mut sum = Sum { slots: slots.end - slots.start, ..Sum::default() };
+        for minute in slots.start / MINUTE_SLOTS..slots.end.div_ceil(MINUTE_SLOTS) {
+            let row = MINUTES.get(records, &key(&self.service, minute % KEPT_MINUTES))?;
+            let silent =
+                || MinuteRow { up: if mutant!(SilenceIsUptime) { u16::MAX } else { 0 }, ..MinuteRow::default() };
+            let row = row.filter(|row| row.minute == minute).unwrap_or_else(silent);
+            row.counters.values().for_each(|counts| sum.counts.add(counts));
+            let is_up = |slot: &u64| row.up >> slot & 1 == 1 && slots.contains(&(minute * MINUTE_SLOTS + slot));
+            sum.up += (0..MINUTE_SLOTS).filter(is_up).count() as u64;
+        }
+        Ok(sum)
+    }
+
+    fn promised(&self, slots: Range<u64>) -> Range<u64> {
+        self.since.map_or(slots.end, |since| since.max(slots.start).min(slots.end))..slots.end
+    }
+}

@@ -1,0 +1,258 @@
+//! What clouds go by when they look at a device, and what they found. Each verifies and looks up by itself, outside of `apply`; the
+//! register holds the survey that two of them came to.
+
+use super::declared::{asn, short};
+use super::device::{DeviceId, Vendor};
+use super::kind;
+use super::region::{RegionTable, Regions};
+use crate::base::address::Range;
+use crate::base::declared::{Declared, Needs, ObjectId, Writers};
+use crate::base::ids::{FedId, Hash};
+use crate::base::time::WallMillis;
+use crate::base::wire::{Writer, domain};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// For so long an attestation counts, unless something that it rests on ends before.
+pub const ATTESTATION_LIFE_MS: u64 = 30 * 86_400_000;
+/// The name of the one table of own power regions.
+pub const OWN_GRID: &str = "own";
+/// The version of the register's rules that brought these kinds.
+pub(super) const SINCE: u32 = 3;
+const MAX_FILES: usize = 8;
+
+/// What was found out about the device of the same name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct SurveySpec {
+    /// What was looked up. Once the device has another one, `found` says nothing of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub found: BTreeMap<Field, Finding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<Hardware>,
+    /// Why its attestation does not count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+}
+
+/// What can be known of a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Field {
+    Network,
+    Vendor,
+    Country,
+    State,
+    PowerRegion,
+    Interconnection,
+    Provider,
+    Site,
+    NetworkKind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Finding {
+    /// In permille.
+    pub confidence: u16,
+    /// A database, or a network that somebody declared.
+    pub source: String,
+    pub value: String,
+}
+
+/// Trusted hardware whose attestation was verified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Hardware {
+    pub expires: WallMillis,
+    /// Absent where the chip does not tell it.
+    pub id: Option<Hash>,
+    pub remarks: Vec<String>,
+    pub root: String,
+    /// That root is for trying things out, and proves no hardware.
+    pub test: bool,
+    pub vendor: Vendor,
+}
+
+/// What the trusted hardware of the device of the same name signed, with its certificates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AttestationSpec {
+    pub files: Files,
+}
+
+/// What attestations are verified against, beside the roots of AMD and Intel.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct HardwareRootSpec {
+    pub files: Files,
+    /// For AMD: the least versions of boot loader, TEE, SNP firmware and microcode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub least_tcb: Option<[u8; 4]>,
+    #[serde(default)]
+    pub test: bool,
+}
+
+/// In JSON each is a text in base64.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Vec<String>", into = "Vec<String>")]
+pub struct Files(pub Vec<Vec<u8>>);
+
+/// What an operator knows of addresses. It goes before every database, and a narrower one before a wider one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NetworkSpec {
+    #[serde(default, deserialize_with = "asn", skip_serializing_if = "Option::is_none")]
+    pub asn: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub country: Option<String>,
+    /// `data-centre`, `edge` or `home`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub power_region: Option<Regions>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    pub range: Range,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+}
+
+/// Power regions of places, before Tercet's own table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GridSpec {
+    pub regions: RegionTable,
+}
+
+/// An account may register the device of the same name, attest it and report for it, and needs no other right for that.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct EnrolmentSpec {
+    pub account: String,
+}
+
+/// What an attestation has to answer. `before` is the change that brought the one before it: so none counts twice, or for another
+/// device or cluster.
+pub fn challenge(fed: &FedId, device: &DeviceId, before: Option<Hash>) -> Hash {
+    let out = Writer::new(domain::CHALLENGE).raw(&fed.0).lp(device.as_str().as_bytes());
+    out.raw(&before.map_or([0; 32], |change| change.0)).hash()
+}
+
+impl NetworkSpec {
+    /// Puts what it says over what was found before.
+    pub fn correct(&self, name: &str, found: &mut BTreeMap<Field, Finding>) {
+        if self.country.is_some() {
+            found.retain(|field, _| !matches!(field, Field::State | Field::PowerRegion | Field::Site));
+        }
+        for (field, value) in [
+            (Field::Network, self.asn.map(|asn| asn.to_string())),
+            (Field::Country, self.country.clone()),
+            (Field::State, self.state.clone()),
+            (Field::PowerRegion, self.power_region.map(String::from)),
+            (Field::Provider, self.provider.clone()),
+            (Field::Site, self.site.clone()),
+            (Field::NetworkKind, self.kind.clone()),
+        ] {
+            let source = format!("network {name}");
+            found.extend(value.map(|value| (field, Finding { confidence: 1000, source, value })));
+        }
+    }
+}
+
+impl TryFrom<Vec<String>> for Files {
+    type Error = String;
+    fn try_from(texts: Vec<String>) -> Result<Self, String> {
+        if texts.len() > MAX_FILES {
+            return Err(format!("at most {MAX_FILES} files are taken"));
+        }
+        let files = texts.iter().map(|text| STANDARD.decode(text)).collect::<Result<_, _>>();
+        files.map(Self).map_err(|_| "files are written in base64; `tercet device attest` and `pin` do that".into())
+    }
+}
+
+impl From<Files> for Vec<String> {
+    fn from(files: Files) -> Self {
+        files.0.iter().map(|file| STANDARD.encode(file)).collect()
+    }
+}
+
+/// For what is the cluster's, and has a plain name.
+fn plain(id: &ObjectId) -> Result<Needs, String> {
+    DeviceId::new(&id.name).map_err(|_| "its name has up to 64 small letters, digits and '-'".to_owned())?;
+    Ok(Needs::default())
+}
+
+impl Declared for SurveySpec {
+    const KIND: &'static str = kind::SURVEY;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        Ok(Needs { writers: Writers::Clouds, ..plain(id)? })
+    }
+}
+
+impl Declared for AttestationSpec {
+    const KIND: &'static str = kind::ATTESTATION;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let writers = Writers::Delegate(ObjectId::new(kind::ENROLMENT, &id.name));
+        Ok(Needs { writers, objects: vec![ObjectId::new(kind::DEVICE, &id.name)], ..plain(id)? })
+    }
+}
+
+impl Declared for HardwareRootSpec {
+    const KIND: &'static str = kind::HARDWARE_ROOT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        plain(id)
+    }
+}
+
+impl Declared for NetworkSpec {
+    const KIND: &'static str = kind::NETWORK;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        [&self.country, &self.state, &self.provider, &self.site].iter().try_for_each(|text| short(text.as_deref()))?;
+        if self.kind.as_deref().is_some_and(|kind| !["data-centre", "edge", "home"].contains(&kind)) {
+            return Err("its kind is data-centre, edge or home".into());
+        }
+        if let Some(country) = &self.country {
+            RegionTable::default().locate(country, self.state.as_deref()).map_err(|why| why.to_string())?;
+        } else if self.state.is_some() || self.power_region.is_some() {
+            return Err("a state or a power region needs its country, as in `country = \"US\"`".into());
+        }
+        plain(id)
+    }
+}
+
+impl Declared for GridSpec {
+    const KIND: &'static str = kind::GRID;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if id.name != OWN_GRID {
+            return Err(format!("there is one such table, and its name is {OWN_GRID:?}"));
+        }
+        Ok(Needs::default())
+    }
+}
+
+impl Declared for EnrolmentSpec {
+    const KIND: &'static str = kind::ENROLMENT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        short(Some(&self.account))?;
+        Ok(Needs { objects: vec![ObjectId::new("account", &self.account)], ..plain(id)? })
+    }
+}

@@ -1,0 +1,227 @@
+//! Zones, the endpoints of their hosts, and what people say about a host by hand. All are the cluster's, since names are nobody's alone.
+
+use super::outage::Health;
+use super::{ENDPOINT, ROUTE, SINCE, ZONE};
+use crate::base::address::{Probe, Range};
+use crate::base::declared::{Declared, MAX_NAME_BYTES, Needs, ObjectId, Others, Writers};
+use crate::base::ids::CloudId;
+use crate::base::rejection::{Answer, Code, Rejection};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+const MAX_ENDPOINT_BYTES: usize = 100;
+const MAX_NEAR: usize = 256;
+const DAY_MS: u64 = 86_400_000;
+
+/// A zone of the DNS that nodes answer for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct ZoneSpec {
+    /// For so long two clouds see a place fail before it leaves the answers.
+    pub down_after_ms: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub name_servers: Vec<String>,
+    /// Where nodes answer, on the address that they have for clients; 0 if only other name servers do.
+    pub port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub records: Vec<RecordSpec>,
+    /// For so long it is well before it returns the first time.
+    pub return_after_ms: u64,
+    pub ttl_ms: u64,
+}
+
+/// A record that does not move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RecordSpec {
+    /// With its zone or without; `@` for the zone itself.
+    #[serde(deserialize_with = "host")]
+    pub name: String,
+    pub r#type: String,
+    pub value: String,
+}
+
+/// One place where a host is served.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct EndpointSpec {
+    /// An IP address, or another host's name.
+    #[serde(deserialize_with = "host")]
+    pub address: String,
+    pub cloud: CloudId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub country: Option<String>,
+    /// The clouds made it, for the replica on this device of the service that its route names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<String>,
+    #[serde(deserialize_with = "host")]
+    pub host: String,
+    /// Clients that reach it faster than others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub near: BTreeSet<Range>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<Probe>,
+    #[serde(default = "EndpointSpec::usual_weight")]
+    pub weight: u16,
+}
+
+/// What people say of the host of the same name. No controller changes it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct RouteSpec {
+    /// People are sent to endpoints in these alone, whatever fails.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub countries: BTreeSet<String>,
+    /// How its endpoints were when it was frozen. That counts in place of outages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub frozen: Option<BTreeMap<String, Health>>,
+    /// Everybody goes to this cloud, also while it is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin: Option<CloudId>,
+    /// Each replica of this service is an endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shift: Option<Shift>,
+}
+
+/// So much goes to one cloud while it is well, and the rest to the others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Shift {
+    pub percent: u8,
+    pub to: CloudId,
+}
+
+impl Default for ZoneSpec {
+    fn default() -> Self {
+        let (name_servers, records) = Default::default();
+        Self { down_after_ms: 3_000, name_servers, port: 53, records, return_after_ms: 300_000, ttl_ms: 5_000 }
+    }
+}
+
+impl RecordSpec {
+    pub fn name_in(&self, zone: &str) -> String {
+        match self.name.as_str() {
+            "@" | "" => zone.to_owned(),
+            name if zones_around(name).any(|around| around == zone) => name.to_owned(),
+            name => format!("{name}.{zone}"),
+        }
+    }
+}
+
+impl EndpointSpec {
+    pub fn usual_weight() -> u16 {
+        100
+    }
+}
+
+impl Declared for ZoneSpec {
+    const KIND: &'static str = ZONE;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        self.name_servers.iter().chain([&id.name]).try_for_each(|name| check_host(name))?;
+        if [self.ttl_ms, self.down_after_ms, self.return_after_ms].iter().any(|ms| !(1_000..=DAY_MS).contains(ms)) {
+            return Err("ttl, down_after and return_after are a second to a day".into());
+        }
+        Ok(Needs::default())
+    }
+}
+
+impl Declared for EndpointSpec {
+    const KIND: &'static str = ENDPOINT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if id.name.len() > MAX_ENDPOINT_BYTES || id.name.is_empty() || !id.name.bytes().all(is_plain) {
+            return Err(format!("its name has up to {MAX_ENDPOINT_BYTES} small letters, digits and '-'"));
+        }
+        if self.host.len() > MAX_NAME_BYTES || self.near.len() > MAX_NEAR {
+            return Err(format!("a host has at most {MAX_NAME_BYTES} bytes, and `near` {MAX_NEAR} ranges"));
+        }
+        check_host(&self.host)?;
+        if self.address.parse::<IpAddr>().is_err() {
+            check_host(&self.address).map_err(|_| format!("{:?} is neither an IP address nor a host", self.address))?;
+        }
+        self.country.iter().try_for_each(|country| check_country(country))?;
+        let writers = if self.device.is_some() { Writers::Clouds } else { Writers::Administrators };
+        Ok(Needs { cloud: Some(self.cloud.clone()), writers, ..Needs::default() })
+    }
+
+    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
+        if zone_of(id, &self.host, others)? == self.host && self.address.parse::<IpAddr>().is_err() {
+            let detail = format!("{id}: the DNS allows no CNAME for a zone itself; give it an IP address");
+            return Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into());
+        }
+        Ok(())
+    }
+}
+
+impl Declared for RouteSpec {
+    const KIND: &'static str = ROUTE;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        check_host(&id.name)?;
+        self.countries.iter().try_for_each(|country| check_country(country))?;
+        if self.shift.as_ref().is_some_and(|shift| shift.percent > 100 || self.pin.is_some()) {
+            return Err("a route is pinned, or shifted by up to 100 percent".into());
+        }
+        let cloud = self.pin.clone().or_else(|| self.shift.clone().map(|shift| shift.to));
+        let objects = self.service.iter().map(|service| ObjectId::new("service", service)).collect();
+        Ok(Needs { cloud, objects, ..Needs::default() })
+    }
+
+    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
+        zone_of(id, &id.name, others).map(drop)
+    }
+}
+
+/// The names of the zones that a host could be in, the nearest first.
+pub(super) fn zones_around(host: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(host), |name| Some(name.split_once('.')?.1))
+}
+
+fn zone_of<'a>(id: &ObjectId, host: &'a str, others: Others<'_>) -> Answer<&'a str> {
+    for zone in zones_around(host) {
+        if others(&ObjectId::new(ZONE, zone))?.is_some() {
+            return Ok(zone);
+        }
+    }
+    let detail =
+        format!("{id}: {host} is in no zone; write the host in full, and declare a [[zone]] that it ends with");
+    Err(Rejection::Refused { code: Code::MissingReference, detail }.into())
+}
+
+fn host<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let name = String::deserialize(from)?;
+    if !name.is_ascii() {
+        return Err(D::Error::custom(format!("write {name:?} in ASCII, as the DNS has it (xn--...)")));
+    }
+    Ok(name.trim().trim_end_matches('.').to_ascii_lowercase())
+}
+
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-'
+}
+
+fn check_host(name: &str) -> Result<(), String> {
+    let is_label =
+        |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_plain) && !label.starts_with('-');
+    // What ends with a number is a mistyped address.
+    let is_number = name.rsplit('.').next().is_some_and(|last| last.parse::<u64>().is_ok());
+    if name.len() <= 253 && name.split('.').all(is_label) && !is_number {
+        return Ok(());
+    }
+    Err(format!("{name:?} is no name in the DNS; write it in small letters without a last dot, as shop.example"))
+}
+
+fn check_country(code: &str) -> Result<(), String> {
+    if code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return Ok(());
+    }
+    Err(format!("{code:?} is no country's code; write its two letters, as DE"))
+}

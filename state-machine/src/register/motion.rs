@@ -1,0 +1,180 @@
+//! A motion: a change that clouds make themselves, of one object. One cloud writes it, as an event, and another one votes for it only
+//! if it has come to want the very same. Once it is FINAL it waits for a link like any change. So nothing that is seen or decided
+//! rests on one cloud's word, and its certificate names the clouds that said it.
+
+use super::apply::{content, own};
+use super::change::{Operation, key};
+use super::{LINKS, MOTIONS};
+use crate::base::canonical::canonicalise;
+use crate::base::content::Content;
+use crate::base::declared::ObjectId;
+use crate::base::ids::Hash;
+use crate::base::records::{Broken, Records};
+use crate::base::table::{Record, Table};
+use crate::base::time::{Millis, WallMillis};
+use crate::base::wire::sha256;
+use crate::finality::events::{self, Level};
+use crate::finality::ledger::{Ledger, Tx};
+use serde::{Deserialize, Serialize};
+
+/// Who made a version that a motion brought, in histories. It is a label, and gives no account of that name any right.
+pub const BY: &str = "the-clouds";
+/// The version of the rules that brought motions.
+pub const SINCE: u32 = 3;
+/// For so long a cloud's word holds at most, however late it arrives: what one saw last week and another one sees today is no agreement.
+pub const LIFE_MS: u64 = 300_000;
+/// The most wishes of one command.
+pub const MAX_WISHES: usize = 256;
+const MAX_WHY_CHARS: usize = 256;
+/// So many motions for the same are voted on: each cloud may have written one.
+const MAX_ALIKE: usize = 4;
+
+/// Motions by what they want, the latest first.
+const HEARD: Table<Heard> = Table::new(b'M');
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Motion {
+    /// By its writer's clock.
+    pub at: WallMillis,
+    pub operation: Operation,
+    /// For whoever reads the history. It is its writer's word alone.
+    pub why: String,
+}
+
+/// What this cloud wants of an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wish {
+    pub id: ObjectId,
+    /// The version that it was judged by.
+    pub replaces: Option<Hash>,
+    /// JSON; `None` to delete it.
+    pub spec: Option<Vec<u8>>,
+    pub why: String,
+    /// A motion that has been here for longer is not joined: its writer is asked anew, by another one.
+    pub fresh_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Heard {
+    id: Hash,
+    content: Hash,
+    since: Millis,
+    at: WallMillis,
+}
+
+impl Record for Heard {}
+
+impl Motion {
+    /// `None` for what is no canonical JSON.
+    pub fn content(&self) -> Option<Content> {
+        let payload = canonicalise(&serde_json::to_vec(self).ok()?).ok()?;
+        Some(Content {
+            tenant: own(LINKS),
+            key: key(MOTIONS, &sha256(&payload)),
+            attributes: Vec::new(),
+            content_type: "application/json".into(),
+            payload,
+            supersedes: None,
+        })
+    }
+
+    /// `None` for what no honest cloud writes.
+    pub fn read(content: &Content) -> Option<Self> {
+        let motion: Self = serde_json::from_slice(&content.payload).ok()?;
+        (motion.why == plain(&motion.why) && motion.content()? == *content).then_some(motion)
+    }
+
+    /// Where it stands among those that were heard: what it wants, and a number that falls with time.
+    fn row(&self) -> Option<(Hash, [u8; 8])> {
+        let wanted = sha256(&canonicalise(&serde_json::to_vec(&self.operation).ok()?).ok()?);
+        Some((wanted, (u64::MAX >> 1).saturating_sub(self.at.0).to_be_bytes()))
+    }
+}
+
+impl Wish {
+    /// Whether another cloud wants the same, and this one has not voted for that.
+    pub fn is_shared(
+        &self,
+        ledger: &Ledger,
+        records: &dyn Records,
+        logged: Millis,
+        now: WallMillis,
+    ) -> Result<bool, Broken> {
+        for heard in self.alike(records, logged, now)? {
+            let Some(tag) = ledger.tag(&own(LINKS), &key(MOTIONS, &heard.id)) else { continue };
+            if ledger.seen(records, &tag)?.is_some_and(|record| !record.has_vote_of(&ledger.me)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn motion(&self, at: WallMillis) -> Option<Motion> {
+        let spec = self.spec.as_deref().map(serde_json::from_slice).transpose().ok()?;
+        let ObjectId { kind, name } = self.id.clone();
+        Some(Motion { at, operation: Operation { kind, name, replaces: self.replaces, spec }, why: plain(&self.why) })
+    }
+
+    fn alike(&self, records: &dyn Records, logged: Millis, now: WallMillis) -> Result<Vec<Heard>, Broken> {
+        let latest = self.motion(WallMillis(now.0.saturating_add(LIFE_MS))).and_then(|motion| motion.row());
+        let Some((wanted, time)) = latest else { return Ok(Vec::new()) };
+        let found = HEARD.starting(records, &wanted.0, Some(&[&wanted.0[..], &time].concat()), MAX_ALIKE)?;
+        let is_fresh = |it: &Heard| {
+            logged.0.saturating_sub(it.since.0) <= self.fresh_ms && now.0.saturating_sub(it.at.0) <= LIFE_MS
+        };
+        Ok(found
+            .into_iter()
+            .map(|(_, heard)| heard)
+            .filter(|heard| is_fresh(heard) || mutant!(MotionsNeverEnd))
+            .collect())
+    }
+}
+
+/// Votes for the motions of others that want the same; writes one where there is none.
+pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(), Broken> {
+    if !tx.ledger.may_vote() {
+        return Ok(());
+    }
+    for wish in wishes.iter().take(MAX_WISHES) {
+        let mut voted = false;
+        for heard in wish.alike(tx.records, tx.ledger.now(), at)? {
+            voted |= events::confirm(tx, &own(LINKS), &key(MOTIONS, &heard.id), &heard.content)?;
+        }
+        let new = wish.motion(at).and_then(|motion| motion.content()).filter(|new| !voted && new.check().is_ok());
+        if let Some(new) = new
+            && content(tx, LINKS, &new.key, None)?.is_none()
+        {
+            events::write(tx, &new, at)?;
+        }
+    }
+    Ok(())
+}
+
+/// Notes a motion, so that it is found by what it wants.
+pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broken> {
+    let Some(motion) = held(tx, &id)? else { return Ok(()) };
+    if let Some((wanted, time)) = motion.row() {
+        HEARD.put(
+            tx.records,
+            &[&wanted.0[..], &time, &id.0].concat(),
+            &Heard { id, content, since: tx.ledger.now(), at: motion.at },
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn held(tx: &Tx<'_>, id: &Hash) -> Result<Option<Motion>, Broken> {
+    Ok(content(tx, LINKS, &key(MOTIONS, id), None)?.and_then(|(content, _)| Motion::read(&content)))
+}
+
+/// Whether clouds that reach the quorum voted for it.
+pub(super) fn is_carried(tx: &Tx<'_>, id: &Hash) -> Result<bool, Broken> {
+    let Some(tag) = tx.ledger.tag(&own(LINKS), &key(MOTIONS, id)) else { return Ok(false) };
+    let is_final = |level| matches!(level, Level::Final | Level::Sealed) || mutant!(MotionOfOneCloud);
+    Ok(tx.record(&tag)?.is_some_and(|record| is_final(record.level)))
+}
+
+fn plain(why: &str) -> String {
+    why.chars().filter(|char| !char.is_control()).take(MAX_WHY_CHARS).collect()
+}
