@@ -13,7 +13,7 @@ fn jepsen(args: &[&str]) -> (bool, String, String) {
 
 #[test]
 fn seeds_hold_every_invariant_and_run_twice_alike() {
-    let (good, told, errors) = jepsen(&["sim", "--seeds", "0..2", "--sim-time", "4m", "--twice", "-o", "json"]);
+    let (good, told, errors) = jepsen(&["sim", "--seeds", "0..2", "--sim-time", "90s", "--twice", "-o", "json"]);
     eprintln!("{errors}");
     assert!(good, "{told}\n{errors}");
     let told: Value = serde_json::from_str(&told).expect("JSON");

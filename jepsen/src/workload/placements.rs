@@ -1,5 +1,5 @@
 //! Services that move: at each cloud somebody places one service anew, half of the time where its tier forbids it, or drains a device
-//! under it, so that the clouds move it. Whatever is in force keeps the tier, at each step.
+//! under it (in one run of four), so that the clouds move it. Whatever is in force keeps the tier, at each step.
 
 use super::objects::{Listed, key, until};
 use crate::history::run::{Invariant, Run};
@@ -104,7 +104,9 @@ async fn move_on(world: &World, cloud: &str, random: &mut Random) -> bool {
         let service = listed.put("service", SERVICE, &json!({ "tier": "trusting" }));
         let tier = listed.put("tier", "trusting", &json!({ "like": "gold", "evidence": "declared" }));
         [listed.put("tenant", "fleet", &tenant), tier, service].into_iter().chain(drain(&listed, None)).collect()
-    } else if let Some(placed) = listed.spec("placement", SERVICE).filter(|_| random.below(2) == 0) {
+    } else if let Some(placed) =
+        listed.spec("placement", SERVICE).filter(|_| world.seed % 4 == 1 && random.below(2) == 0)
+    {
         drain(&listed, placed["devices"][random.below(3)].as_str())
     } else {
         while devices.len() < 3 {

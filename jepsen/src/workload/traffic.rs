@@ -42,14 +42,14 @@ impl Workload for Traffic {
     }
 
     fn act(self: Arc<Self>, world: &Arc<World>) -> Vec<Actor> {
-        let clouds = world.clouds.iter().cloned().enumerate();
+        let clouds = world.clouds.iter().filter(|_| has_traffic(world)).cloned().enumerate();
         clouds.map(|(number, cloud)| work(world.clone(), cloud, number as u64).boxed()).collect()
     }
 
     /// All honest clouds return to the answers. Then the zone goes, so that the logs come to rest.
     fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>> {
         async move {
-            let Some(first) = world.clouds.first() else { return Ok(()) };
+            let Some(first) = world.clouds.first().filter(|_| has_traffic(world)) else { return Ok(()) };
             let has_all = |(_, to): (u64, BTreeSet<String>)| world.clouds.iter().all(|cloud| to.contains(cloud));
             until(end, "a cloud does not return to the answers", || {
                 ask(world, first).map(|it| it.is_some_and(has_all))
@@ -68,6 +68,11 @@ impl Workload for Traffic {
     fn check(&self) -> &'static [(&'static str, Invariant)] {
         &[("people are sent where committed outages say, also by a cloud that is cut off", check)]
     }
+}
+
+/// In one run of three: probes and motions keep streams busy, which hides what only a quiet cluster shows.
+fn has_traffic(world: &World) -> bool {
+    world.seed.is_multiple_of(3)
 }
 
 async fn work(world: Arc<World>, at: String, number: u64) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::services::Probe;
-use tercet_core::traffic::{Probed, Subject};
+use tercet_core::traffic::{Probed, Subject, TRIES};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -33,7 +33,8 @@ pub struct Probes {
 struct Streak {
     asked: Instant,
     is_under_way: bool,
-    failing_since: Option<Instant>,
+    /// When it answered last, or was asked first.
+    heard: Instant,
     probed: Option<Probed>,
     took: Option<Duration>,
 }
@@ -46,17 +47,19 @@ impl Probes {
             let Some(streak) = self.known.get_mut(&subject) else { continue };
             let failures =
                 if answer.is_some() { 0 } else { streak.probed.map_or(0, |it| it.failures).saturating_add(1) };
-            streak.failing_since = (failures > 0).then(|| streak.failing_since.unwrap_or(streak.asked));
+            streak.heard = answer.map_or(streak.heard, |_| streak.asked + took);
             streak.probed = Some(Probed { failures, failing_ms: 0, is_busy: answer == Some(true) });
             (streak.is_under_way, streak.took) = (false, answer.map(|_| took));
         }
-        let is_due = |streak: &Streak| !streak.is_under_way && streak.asked.elapsed() >= EVERY;
+        // What has just begun to fail is asked again at once.
+        let is_in_doubt = |streak: &Streak| streak.probed.is_some_and(|it| (1..TRIES).contains(&it.failures));
+        let is_due = |it: &Streak| !it.is_under_way && (it.asked.elapsed() >= EVERY || is_in_doubt(it));
         let mut due: Vec<_> =
             all.into_iter().filter(|(subject, _)| self.known.get(subject).is_none_or(is_due)).collect();
         due.sort_by_key(|(it, _)| (matches!(it, Subject::Endpoint(_)), self.known.get(it).map(|streak| streak.asked)));
         for (subject, asking) in due.into_iter().take(MAX_UNDER_WAY - self.under_way.len()) {
             let asked = Instant::now();
-            let new = Streak { asked, is_under_way: true, failing_since: None, probed: None, took: None };
+            let new = Streak { asked, is_under_way: true, heard: asked, probed: None, took: None };
             let streak = self.known.entry(subject.clone()).or_insert(new);
             (streak.asked, streak.is_under_way) = (asked, true);
             self.under_way
@@ -67,7 +70,7 @@ impl Probes {
     /// `None` before the first answer.
     pub fn probed(&self, subject: &Subject) -> Option<Probed> {
         let streak = self.known.get(subject)?;
-        let failing_ms = streak.failing_since.map_or(0, |since| since.elapsed().as_millis() as u64);
+        let failing_ms = streak.heard.elapsed().as_millis() as u64;
         Some(Probed { failing_ms, ..streak.probed? })
     }
 
