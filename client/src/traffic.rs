@@ -18,19 +18,15 @@ impl Client {
         self.send(route, &call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await?.json()
     }
 
-    /// The cloud that the other two see as down, if any cloud says so within a second.
+    /// The cloud that the other two see as down, unless it says so itself: then it hears them again, and is about to be back.
     pub async fn down(&self) -> Option<CloudId> {
-        let ask = |cloud: CloudId| {
-            Box::pin(async move {
-                let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(LOOK)).await;
-                answer
-                    .and_then(|answer| answer.json::<Health>())
-                    .ok()
-                    .and_then(|mut health| health.down.pop())
-                    .ok_or(())
-            })
+        let ask = |cloud: CloudId| async move {
+            let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(LOOK)).await;
+            answer.and_then(|answer| answer.json::<Health>()).ok()
         };
         let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
-        futures::future::select_ok(asked).await.ok().map(|(cloud, _)| cloud)
+        let told: Vec<Health> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let is_back = |cloud: &CloudId| told.iter().any(|own| own.cloud == *cloud && own.down.contains(cloud));
+        told.iter().flat_map(|health| &health.down).find(|cloud| !is_back(cloud)).cloned()
     }
 }

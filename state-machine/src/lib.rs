@@ -45,6 +45,7 @@ pub use base::{
 };
 pub use domains::*;
 pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read};
+pub use parts::needs_of;
 pub use register::accounts;
 
 /// What happened.

@@ -215,6 +215,11 @@ impl Declarable {
     }
 }
 
+/// What an object of a domain would rest on, or why it can never be. `None` for any other kind.
+pub fn needs_of(id: &ObjectId, spec: &[u8]) -> Option<Result<Needs, String>> {
+    Declarable.since(&id.kind).map(|_| Declarable.needs(id, spec))
+}
+
 fn read<T: Declared>(spec: &[u8]) -> Result<T, String> {
     serde_json::from_slice(spec).map_err(|error| error.to_string())
 }

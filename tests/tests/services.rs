@@ -206,3 +206,20 @@ fn nodes_look_addresses_up_in_the_databases_that_they_are_given() {
         });
     }
 }
+
+#[test]
+fn a_plan_names_the_typos_that_the_clouds_would_refuse() {
+    let cluster = Cluster::small();
+    let file = cluster.scratch().join("typo.toml");
+    for (text, code, why) in [
+        ("device = [{ name = 'a', cloud = 'AWS' }]", 0, ""),
+        ("device = [{ name = 'a', cloud = 'awz' }]", 3, "awz"),
+        ("service = [{ name = 'default/a', tier = 'glod' }]", 3, "typo.toml:1: service default/a: it names tier glod"),
+        ("service = [{ name = 'default/a', tier = 'gold', env = { A = 1 } }]", 2, "env: "),
+        ("endpoint = [{ name = 'a', cloud = 'aws', host = 'a.b', address = '192.0.2.300' }]", 3, "neither an IP"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let said = cluster.cli().run(&["apply", "--plan", "-f", file.to_str().unwrap()]).expect(code).stderr;
+        assert!(said.contains(why), "{text}: {said}");
+    }
+}

@@ -122,6 +122,7 @@ fn a_dead_endpoint_leaves_the_answers_and_the_drill_measures_the_loss_of_a_cloud
     assert!(cli.run(&drill).expect(2).stderr.contains("say --yes"));
     let report = cli.json(&[&drill[..], &["--yes"]].concat());
     eprintln!("{report}");
+    cli.run(&["event", "submit", "--id", "back", "--payload", "1", "--wait", "sealed"]).ok();
     assert!(
         report["gaps"]["dns"]["ms"].as_u64() > Some(2_000) && report["gaps"]["events"]["ended"] == true,
         "{report}"

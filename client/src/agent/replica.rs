@@ -107,7 +107,11 @@ impl Replica {
                     .map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
                 if engine.lacks_image(&self.container.image).await? {
                     let fetched = engine.fetch(&self.container.image, self.host.containers.images.as_deref()).await;
-                    fetched.inspect_err(|_| *next = Instant::now() + IMAGE_PAUSE)?;
+                    if let Err(why) = fetched {
+                        *next = Instant::now() + IMAGE_PAUSE;
+                        let goes_on = engine.runs(&self.belongs, &self.container.name).await?;
+                        return Err(if goes_on { format!("its earlier version goes on; {why}") } else { why });
+                    }
                 }
                 let id = engine.ensure(&self.belongs, &self.container, &folder).await?;
                 if self.spec.probe.is_none() {

@@ -23,6 +23,8 @@ type Devices = BTreeSet<DeviceId>;
 #[derive(Default)]
 pub struct Placement {
     unusable: Devices,
+    /// These, and those without an agent: nobody starts a container there.
+    unattended: Devices,
     steps: BTreeMap<String, ((Devices, bool), Step)>,
 }
 
@@ -31,7 +33,12 @@ impl Placement {
         let (table, fleet) = (round.table, &round.table.fleet);
         let unusable = unusable(round, reports);
         if unusable != self.unusable || round.changed.iter().any(|id| Fleet::KINDS.contains(&id.kind.as_str())) {
-            *self = Self { unusable, steps: BTreeMap::new() };
+            let without_agent = fleet.devices.keys().filter(|device| !fleet.agents.contains_key(device));
+            *self = Self {
+                unattended: without_agent.chain(&unusable).cloned().collect(),
+                unusable,
+                steps: BTreeMap::new(),
+            };
         }
         for (name, service) in &fleet.services {
             let Ok(rule) = fleet.rule(service) else { continue };
@@ -42,7 +49,11 @@ impl Placement {
             if self.steps.get(name).is_none_or(|(before, _)| *before != seen) {
                 let is_by_hand = table.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
                 let sight = Sight { unusable: &self.unusable, running: &seen.0, is_overdue, is_by_hand };
-                let step = fleet.next_step(name, &rule, &sight);
+                // An image goes where agents are, if those devices can keep its tier.
+                let step = (service.image.is_some() && !is_by_hand && self.unattended.len() > self.unusable.len())
+                    .then(|| fleet.next_step(name, &rule, &Sight { unusable: &self.unattended, ..sight }))
+                    .filter(|step| !matches!(step, Step::Stuck(_) | Step::EndMove))
+                    .unwrap_or_else(|| fleet.next_step(name, &rule, &sight));
                 self.steps.insert(name.clone(), (seen, step));
                 tokio::task::yield_now().await;
             }
@@ -63,7 +74,7 @@ impl Placement {
                 None => "its first placement".into(),
                 Some(Some(device)) if fleet.drained.contains(device) => format!("{device} is drained"),
                 Some(Some(device)) => format!("{device} is silent"),
-                Some(None) => "its devices fit its tier no more".into(),
+                Some(None) => "other devices fit it better".into(),
             };
             Want::put(kind, name, &PlacementSpec { devices: devices.clone() }, why)
         };
@@ -74,7 +85,9 @@ impl Placement {
             Step::Move(devices) => round.wants.push(put(MOVE, devices)),
             Step::EndMove => round.wants.push(Want::delete(MOVE, name, "it is over")),
             Step::Stuck(why) => {
-                round.alerts.push(Raised::new(name, "no-place", Severity::High, why.to_string()).after(GRACE / 4));
+                let labels = fleet.services[name].compliance_requirements.iter();
+                let says = labels.fold(why.to_string(), |says, label| format!("{says}; it has to declare {label}"));
+                round.alerts.push(Raised::new(name, "no-place", Severity::High, says).after(GRACE / 4));
             }
         }
     }
@@ -107,7 +120,8 @@ fn judge(round: &mut Round<'_>, name: &str, rule: &Rule, running: &Devices) {
         let missing: Vec<String> = judged.missing.iter().map(Miss::to_string).collect();
         round.alerts.push(Raised::new(name, "diversity", judged.severity.unwrap_or(Severity::Low), missing.join("; ")));
     }
-    let (run, all) = (placed.intersection(running).count(), placed.len());
+    let is_started = |device: &&DeviceId| fleet.services[name].image.is_none() || fleet.agents.contains_key(device);
+    let (run, all) = (placed.intersection(running).filter(is_started).count(), placed.len());
     if run < all {
         let severity = if 2 * run > all { Severity::High } else { Severity::Critical };
         round.alerts.push(Raised::new(name, "replicas", severity, format!("{run} of {all} replicas run")).after(GRACE));

@@ -1,9 +1,10 @@
 //! `tercet apply`.
 
-use crate::declared::{ChangeArgs, Cluster, carry_out};
-use crate::exit::Failure;
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out, file};
+use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -43,5 +44,29 @@ pub struct Apply {
 pub async fn run(globals: &Globals, command: &Apply) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let plan = cluster.compare(&command.file).await?;
+    if command.change.plan {
+        foresee(&cluster, &plan).await?;
+    }
     carry_out(&cluster, &command.change, plan).await
+}
+
+/// Refuses wrong fields and names as the clouds would. Rights, and what follows from several objects, only they can judge.
+async fn foresee(cluster: &Cluster<'_>, plan: &Plan) -> Result<(), Failure> {
+    let mut known: BTreeSet<_> = plan.steps.iter().map(|step| step.id.clone()).collect();
+    for step in plan.steps.iter().filter(|step| step.makes.is_empty()) {
+        let refuse = |why: String| {
+            Failure::new(REFUSED, file::place(plan.file.as_deref(), step.line, &format!("{}: {why}", step.id)))
+        };
+        let needs = tercet_core::needs_of(&step.id, serde_json::json!(step.after).to_string().as_bytes());
+        let needs = needs.transpose().map_err(refuse)?.unwrap_or_default();
+        if let Some(cloud) = &needs.cloud {
+            cluster.client.cloud(cloud).map_err(|error| refuse(error.to_string()))?;
+        }
+        for needed in needs.objects {
+            if known.insert(needed.clone()) && cluster.object(&needed).await?.is_none_or(|there| there.spec.is_none()) {
+                return Err(refuse(format!("it names {needed}, which is not there; put both into one file")));
+            }
+        }
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use tercet::events::level_name;
 use tercet::verify::{Checked, CheckedEvidence, VerifyError, read_trust};
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
+use tercet_core::register::{CHANGES, MOTIONS};
 
 /// What no offline check can see.
 const REVIEW_NOTE: &str = "REVIEW cannot be seen offline: whether a cloud that this rests on was caught lying later is known only to the clouds";
@@ -57,6 +58,9 @@ fn refuse(error: VerifyError) -> Failure {
 
 fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle) -> Result<(), Failure> {
     let (content, envelope) = (&verified.content, &verified.envelope);
+    // What a change or a motion says is what its certificate is for.
+    let is_change = content.tenant.is_reserved() && [CHANGES, MOTIONS].contains(&content.key.source());
+    let change = is_change.then(|| serde_json::from_slice::<serde_json::Value>(&content.payload).ok()).flatten();
     if globals.is_json() {
         return output::json(&json!({
             "kind": "certificate",
@@ -68,6 +72,7 @@ fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle)
             "hash": verified.hash,
             "contentType": content.content_type,
             "payloadBytes": content.payload.len(),
+            "change": change,
             "originCloud": envelope.origin_cloud,
             "region": envelope.region,
             "logicalClock": envelope.logical_clock,
@@ -98,7 +103,8 @@ fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle)
         ("auditors", names(&verified.auditors)),
         ("trust bundle", format!("version {}, federation {}", verified.trust_version, trust.genesis.fed_id())),
         ("not shown", REVIEW_NOTE.to_owned()),
-    ]))
+    ]))?;
+    change.map_or(Ok(()), |change| output::print(&format!("\n{change:#}")))
 }
 
 fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBundle) -> Result<(), Failure> {

@@ -92,6 +92,7 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
                 (name.clone(), check_records(&entry.id.name, &field.value).map_err(wrong)?)
             }
             _ if entry.id.kind == ACCOUNT && name == "tokens" => (name.clone(), tokens(&field.value).map_err(wrong)?),
+            _ if name == "cloud" && field.value.is_string() => (name.clone(), json!(text(&field.value).to_lowercase())),
             _ => (camel(name), field.value.clone()),
         };
         if spec.insert(stored, value).is_some() {
@@ -191,7 +192,19 @@ pub fn settled(kind: &str, spec: Spec) -> Result<Spec, String> {
 }
 
 fn through<T: Serialize + DeserializeOwned>(spec: Spec) -> Result<Spec, String> {
-    let typed: T = serde_json::from_value(Value::Object(spec)).map_err(|error| error.to_string())?;
+    let read = |spec: &Spec| T::deserialize(spec).map_err(|error| error.to_string());
+    // A reader does not say in which field it is: it is the one that fails alone in the same way.
+    let typed = read(&spec).map_err(|why| {
+        let fails = |(name, value): &(&String, &Value)| {
+            read(&Spec::from_iter([((*name).clone(), (*value).clone())])).err().as_ref() == Some(&why)
+        };
+        match spec.iter().find(fails).filter(|_| why.starts_with("invalid")) {
+            Some((name, value)) => {
+                format!("{}: {}", written("", name, value).0, why.replace("a sequence", "a list, as [\"a\", \"b\"]"))
+            }
+            None => why,
+        }
+    })?;
     match serde_json::to_value(&typed) {
         Ok(Value::Object(spec)) => Ok(spec),
         _ => Err("it is no object".into()),
@@ -276,7 +289,7 @@ pub fn causes(id: &ObjectId, before: Option<&Spec>, after: Option<&Spec>) -> Vec
         (SERVICE, None, Some(_)) => out.push("the clouds place it, and move it when a device dies".into()),
         (SERVICE, Some(_), None) => out.push("its containers stop, and what was measured of it is forgotten".into()),
         (DEVICE, Some(_), Some(after)) if changes("drained") && after.contains_key("drained") => {
-            out.push("what runs there moves away".into())
+            out.push("what runs there moves away, if other devices keep its tier".into())
         }
         (ATTESTATION, _, Some(_)) => out.push(format!("each cloud verifies it; see `tercet device explain {short}`")),
         (HARDWARE_ROOT, Some(_), None) => out.push("what was attested under it counts no more".into()),

@@ -1,10 +1,12 @@
 //! For tests of what is declared: an administrator who changes one object at a time.
 
 use super::fixture::{CLOUDS, Clouds};
-use super::rights::{make, name_administrator, put};
-use serde_json::Value;
+use super::rights::{make, name_administrator, put, signed};
+use serde_json::{Value, json};
+use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::time::WallMillis;
+use tokio::time::Instant;
 
 impl Clouds {
     pub async fn administered() -> Self {
@@ -46,5 +48,19 @@ impl Clouds {
         let routes = self.get(node, "/v1/routes").await.expect(200).json();
         let shares = routes["hosts"][0]["shares"].as_array().unwrap().iter().filter(|share| share["permille"] != 0);
         shares.map(|share| share[field].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_in_force_within_two_round_trips_at_whichever_cloud() {
+    const ONE_WAY: Duration = Duration::from_millis(50);
+    let clouds = Clouds::administered().await;
+    clouds.network.set_latency(ONE_WAY);
+    for cloud in CLOUDS {
+        tokio::time::sleep(20 * ONE_WAY).await;
+        let (body, begun) = (signed(&clouds, 0, vec![put("account", cloud, &json!({}))], false, &[]), Instant::now());
+        clouds.post(&format!("{cloud}-1"), "/v1/objects", &body).await.expect(200);
+        eprintln!("{cloud}: {:?}", begun.elapsed());
+        assert!(begun.elapsed() <= 4 * ONE_WAY + Duration::from_millis(20), "{cloud}: {:?}", begun.elapsed());
     }
 }

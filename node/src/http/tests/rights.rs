@@ -28,8 +28,7 @@ pub fn put(kind: &str, name: &str, spec: &Value) -> Operation {
     Operation { kind: kind.into(), name: name.into(), replaces: None, spec: Some(to_raw_value(spec).unwrap()) }
 }
 
-/// Makes a change, and waits until every cloud has seen it.
-pub async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots: bool, secrets: &[[u8; 32]]) {
+pub fn signed(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots: bool, secrets: &[[u8; 32]]) -> Value {
     let (key, fed) = (SigningKey::from_seed(&[8; 32]), clouds.directory.genesis.fed_id());
     let (after, nonce, why) = (0, RequestId([nonce; 16]), String::new());
     let mut change = Change { after, key: key.public(), nonce, operations, roots: Vec::new(), why };
@@ -45,10 +44,15 @@ pub async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_r
     let secrets = secrets
         .iter()
         .map(|secret| json!({ "secret": hex::encode(secret), "signature": sign(secret_content(secret).hash()) }));
-    let body = json!({
+    json!({
         "change": serde_json::to_value(&change).unwrap(), "signature": sign(change.content().hash()),
         "secrets": secrets.collect::<Vec<_>>(),
-    });
+    })
+}
+
+/// Makes a change, and waits until every cloud has seen it.
+pub async fn make(clouds: &Clouds, nonce: u8, operations: Vec<Operation>, with_roots: bool, secrets: &[[u8; 32]]) {
+    let body = signed(clouds, nonce, operations, with_roots, secrets);
     let answer = clouds.post("aws-1", "/v1/objects", &body).await.expect(200).json();
     assert_eq!(answer["standing"], "in-force");
     let path = format!("/v1/changes/{}", answer["id"].as_str().unwrap());

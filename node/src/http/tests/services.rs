@@ -74,6 +74,8 @@ async fn devices(clouds: &Clouds, node: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_dead_device_is_replaced_once_the_new_one_runs_and_its_alerts_resolve_by_themselves() {
     let clouds = placed().await;
+    let declared = json!({ "asn": 9, "tee": "intel", "country": "US", "state": "AK" });
+    clouds.declare("device", "cheap-without-an-agent", json!({ "cloud": "aws", "declared": declared })).await;
     play(&clouds, 30, "acd", "ac").await;
     assert_eq!(devices(&clouds, "gcp-1").await, "abc+d");
     assert_eq!(clouds.alerts("gcp-1").await, ["b.silent", "shop/web.replicas"]);

@@ -145,7 +145,7 @@ pub fn table(reports: &[Report]) -> String {
             back,
         ]
     });
-    output::table(&["started", "lost", "events", "roles", "services", "DNS", "SEALED again"], rows)
+    output::table(&["started", "lost", "gap of events", "of roles", "of services", "of DNS", "SEALED again"], rows)
 }
 
 impl Lookout {

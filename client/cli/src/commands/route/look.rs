@@ -103,6 +103,9 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute) -> String {
         route.frozen.as_ref().map(|_| "FROZEN".into()),
         answered().all(|share| share.health == Health::Down).then(|| "NO endpoint that may be answered is up".into()),
     ];
+    if let Some(service) = route.service.as_ref().filter(|_| shares.is_empty()) {
+        return format!("{host} has NO endpoint: no replica of {service} runs on a device that has an `address`");
+    }
     let rows = shares.iter().map(|share| {
         vec![
             share.endpoint.clone(),
