@@ -301,13 +301,14 @@ fn stays(cluster: &Cluster, before: &Value) {
         let vote = |cloud: &Value| Some((cloud["cloud"].as_str()?.to_owned(), cloud["vote"]["renewal"].as_u64()?));
         clouds.filter_map(vote).collect()
     };
-    let first = renewals(&show(cluster));
+    // Each cloud counts from when it first shows a vote: one may elect a leader just now, and another not have voted yet.
+    let mut first = BTreeMap::new();
     eventually("the role was renewed three times", LIMIT, || {
         let shown = show(cluster);
         let held = !shown["holderIdentity"].is_null();
         assert!(!held || shown["fencingToken"] == before["fencingToken"], "{shown}");
         let now = renewals(&shown);
-        let renewed = first.iter().filter(|(cloud, first)| now.get(*cloud).is_some_and(|now| *now >= *first + 3));
+        let renewed = now.into_iter().filter(|(cloud, now)| *now >= *first.entry(cloud.clone()).or_insert(*now) + 3);
         check(renewed.count() >= 2, || shown.to_string())
     });
 }
