@@ -222,6 +222,10 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
         event["level"] == "FINAL" && event["marks"]["conflict"] == true && event["marks"]["review"] == true
     });
     assert_eq!(event["votes"].as_array().unwrap().len(), 4, "gcp's two votes and the honest ones: {event}");
+    eventually("the lie is an alert", LIMIT, || {
+        let listed = lie.cluster.cli().json(&["--cloud", "aws", "alert", "list"]);
+        check(listed["alerts"][0]["name"] == "gcp.convicted", || listed.to_string())
+    });
     an_operator_decides(&lie.cluster, at_aws["contentHash"].as_str().unwrap());
 
     let audited = HONEST.map(|cloud| lie.audited(cloud));

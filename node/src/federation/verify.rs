@@ -4,6 +4,7 @@
 
 use super::Shared;
 use super::board::Stats;
+use super::upgraded::is_upgraded;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
@@ -108,7 +109,8 @@ impl Verifier {
                 tenants.insert(body.content.tenant.clone(), tenant);
             }
             let tenant = tenants.get(&body.content.tenant).and_then(Option::as_ref);
-            if tenant.is_some_and(|tenant| self.admits(shared, tenant, &body, &mut done)) && admits_own(shared, &body)?
+            if tenant.is_some_and(|tenant| self.admits(shared, tenant, &body, &mut done))
+                && admits_own(shared, &body).await?
             {
                 admitted.push(packed);
             } else {
@@ -161,7 +163,7 @@ impl Verifier {
 
 /// What belongs to the register has its own rules: whose key may sign, and that no link comes from the future, unless this cloud's
 /// clock is wrong: then others agree on it. Whatever is refused now is asked for again later.
-fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
+async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
     }
@@ -169,7 +171,10 @@ fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
         let is_past = time.0 <= shared.env.wall.now().0 + MAX_AHEAD_MS;
         return Ok(is_past || shared.replica.read(|view| register::is_agreed(view.state, view.records, &body.content))?);
     }
-    let Some(signature) = &body.signature else { return Ok(Motion::read(&body.content).is_some()) };
+    let Some(signature) = &body.signature else {
+        // A node of this cloud with an older program would not put it into its links, and so part from the others.
+        return Ok(Motion::read(&body.content).is_some() && is_upgraded(shared).await);
+    };
     shared
         .replica
         .read(|view| Ok(register::admits(view.records, view.state.genesis(), &body.content, signature.key())?.is_ok()))

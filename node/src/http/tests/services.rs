@@ -1,8 +1,12 @@
 //! What the clouds do for services by themselves, with devices that are played here.
 
 use super::fixture::{CLOUDS, Clouds, json_request};
+use crate::controllers::Controllers;
+use crate::env::{Env, WallClock};
+use crate::http::Api;
 use crate::raft::Committed;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::agents::{AgentSecret, Report, Standing};
 use tercet_core::command::Command;
@@ -11,7 +15,8 @@ use tercet_core::ids::Hash;
 use tercet_core::register::change::secret_content;
 use tercet_core::register::{self, motion::Wish};
 use tercet_core::services::Files;
-use tercet_core::services::measured::{MINUTE_MS, Minute};
+use tercet_core::services::measured::{self, MINUTE_MS, Minute};
+use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 use tercet_survey::hardware::{Vendor, test_evidence, test_root};
 
@@ -227,4 +232,29 @@ async fn an_enrolled_account_sees_its_own_device_and_nothing_of_any_tenant() {
         assert_eq!(call("GET", &format!("/v1/{list}")).await.expect(200).json()[list], json!([]));
     }
     call("GET", "/v1/routes").await.expect(403);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_month_in_which_a_service_fell_silent_is_credited_after_its_end() {
+    struct NewYear;
+    impl WallClock for NewYear {
+        fn now(&self) -> WallMillis {
+            WallMillis::from_rfc3339("2040-01-01T07:00:00Z").unwrap()
+        }
+    }
+    let clouds = placed().await;
+    let yesterday =
+        Minute { service: "shop/web".into(), minute: NewYear.now().0 / MINUTE_MS - 1_440, up: 1, ..Minute::default() };
+    for node in clouds.nodes.values() {
+        let Api { replica, federation, env, .. } = node.api.clone();
+        let count =
+            measured::Command::Count { device: "a".parse().unwrap(), boot: 1, minutes: vec![yesterday.clone()] };
+        replica.propose(None, Command::Services(count)).await.unwrap().reply.unwrap();
+        tokio::spawn(
+            Controllers { replica, federation, env: Env { wall: Arc::new(NewYear), ..env }, databases: None }.run(),
+        );
+    }
+    play(&clouds, 5, "abcd", "abc").await;
+    let credit = clouds.get("gcp-1", "/v1/objects/credit/shop%2F2039-12").await.expect(200).json();
+    assert_eq!(json!([credit["version"], credit["spec"]]), json!([1, { "percent": { "web": 100 } }]));
 }
