@@ -354,6 +354,12 @@ fn a_planned_handover_under_load_fails_no_request() {
     let mut now = first;
     for _ in 0..handovers {
         let to = (now + 1) % 3;
+        // A cloud notes the release only of a tenure that it voted for, and the third one may join at a renewal.
+        eventually("all clouds have voted for the holder", LIMIT, || {
+            let shown = agents.cluster.cli().json(&["role", "show", "primary"]);
+            let is_for_it = |vote: &Value| vote["token"] == shown["fencingToken"] && vote["holder"] == name(now);
+            check((0..3).all(|at| is_for_it(&shown["clouds"][at]["vote"])), || shown.to_string())
+        });
         eventually("the successor is ready", LIMIT, || {
             let listed = agents.cluster.cli().json(&["agent", "list"]);
             let ready = listed["agents"].as_array().is_some_and(|all| {
