@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
@@ -241,13 +242,16 @@ impl FrameSource for MemorySource {
 }
 
 /// Wall time that starts at a fixed moment and follows tokio's clock.
+#[derive(Default)]
 pub struct SimulatedWall {
     origin: Mutex<Option<Instant>>,
+    off_by_ms: AtomicI64,
 }
 
-impl Default for SimulatedWall {
-    fn default() -> Self {
-        Self { origin: Mutex::new(None) }
+impl SimulatedWall {
+    /// From now on it is wrong by so much.
+    pub fn set_off(&self, ms: i64) {
+        self.off_by_ms.store(ms, Ordering::Relaxed);
     }
 }
 
@@ -256,7 +260,8 @@ impl WallClock for SimulatedWall {
         const START: u64 = 1_700_000_000_000;
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
         let origin = *origin.get_or_insert_with(Instant::now);
-        WallMillis(START + origin.elapsed().as_millis() as u64)
+        let right = START + origin.elapsed().as_millis() as u64;
+        WallMillis(right.saturating_add_signed(self.off_by_ms.load(Ordering::Relaxed)))
     }
 }
 

@@ -161,15 +161,19 @@ impl Verifier {
     }
 }
 
-/// What belongs to the register has its own rules: whose key may sign, and that no link comes from the future, unless this cloud's
-/// clock is wrong: then others agree on it. Whatever is refused now is asked for again later.
+/// What belongs to the register has its own rules: whose key may sign, and that no link comes from the future, unless the list is there
+/// already, or this cloud's clock is wrong: then others agree on it. Whatever is refused now is asked for again later.
 async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
     }
     if let Some(time) = register::link_time(&body.content) {
         let is_past = time.0 <= shared.env.wall.now().0 + MAX_AHEAD_MS;
-        return Ok(is_past || shared.replica.read(|view| register::is_agreed(view.state, view.records, &body.content))?);
+        return Ok(is_past
+            || shared.replica.read(|view| {
+                Ok(register::inherits_time(view.records, &body.content)?
+                    || register::is_agreed(view.state, view.records, &body.content)?)
+            })?);
     }
     let Some(signature) = &body.signature else {
         // A node of this cloud with an older program would not put it into its links, and so part from the others.

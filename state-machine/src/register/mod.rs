@@ -29,7 +29,9 @@ mod turn;
 
 pub use apply::Register;
 pub use execute::delegates;
-pub use read::{Progress, admits, history, is_agreed, link_time, needing, object, objects, why, written};
+pub use read::{
+    Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, why, written,
+};
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Needs, ObjectId, Others};

@@ -110,6 +110,12 @@ pub fn link_time(content: &Content) -> Option<WallMillis> {
     Link::read(content).map(|(_, link)| link.time)
 }
 
+/// Whether a link only carries on the time of its parent, which is here. Its writer may name no earlier one, whatever its clock says.
+pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Broken> {
+    let Some((_, link)) = Link::read(content) else { return Ok(false) };
+    Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
+}
+
 /// Whether a quorum voted for this link. Then its time is right by the clocks of an honest cloud, whatever this one's says.
 pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let (Some(tenant), Some(tag)) = (ledger.tenant(&content.tenant), ledger.tag(&content.tenant, &content.key)) else {

@@ -64,3 +64,22 @@ async fn a_change_is_in_force_within_two_round_trips_at_whichever_cloud() {
         assert!(begun.elapsed() <= 4 * ONE_WAY + Duration::from_millis(20), "{cloud}: {:?}", begun.elapsed());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn changes_go_on_after_clocks_that_were_ahead_are_set_right() {
+    let clouds = Clouds::administered().await;
+    for (name, off_ms) in [("early", 3_600_000), ("late", 0)] {
+        clouds.nodes.values().for_each(|node| node.wall.set_off(off_ms));
+        clouds.declare("account", name, json!({})).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_clock_does_not_take_the_list_into_the_future() {
+    let clouds = Clouds::administered().await;
+    clouds.nodes["aws-1"].wall.set_off(3_600_000);
+    clouds.declare("account", "eve", json!({})).await;
+    let api = &clouds.nodes["gcp-1"].api;
+    let link = api.replica.read(|view| view.state.register().last_link(view.records)).unwrap().unwrap();
+    assert!(link.time.0 < api.env.wall.now().0 + 60_000);
+}

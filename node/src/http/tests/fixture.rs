@@ -3,7 +3,8 @@
 
 use crate::config::{CloudEntry, Directory, NodeEntry};
 use crate::controllers::Controllers;
-use crate::env::memory::MemoryNetwork;
+use crate::env::Env;
+use crate::env::memory::{MemoryNetwork, SimulatedWall};
 use crate::federation::Federation;
 use crate::http::{Api, router};
 use crate::peer::{PeerClient, PeerServer};
@@ -35,6 +36,7 @@ const LOOK: Duration = Duration::from_millis(10);
 pub struct Node {
     pub router: Router,
     pub api: Api,
+    pub wall: Arc<SimulatedWall>,
     _server: PeerServer,
     _controllers: AbortOnDropHandle<()>,
 }
@@ -156,7 +158,8 @@ impl Clouds {
     }
 
     async fn start_node(&self, entry: &CloudEntry, node: &NodeId) -> Node {
-        let env = self.network.env(node.clone(), 1);
+        let wall = Arc::new(SimulatedWall::default());
+        let env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
         let peers = PeerClient::new(env.clone());
         let members: Vec<NodeId> = entry.nodes.iter().map(|entry| entry.node.clone()).collect();
         let config = ReplicaConfig {
@@ -185,7 +188,7 @@ impl Clouds {
         let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
-        Node { router: router(api.clone()), api, _server: server, _controllers }
+        Node { router: router(api.clone()), api, wall, _server: server, _controllers }
     }
 
     async fn until_ready(&self, node: &str) {
