@@ -1,5 +1,5 @@
 //! From what controllers want to this cloud's votes. It joins another cloud's motion at once, and writes its own only when none comes:
-//! one cloud after the other, and ever more rarely if nobody agrees.
+//! one cloud after the other, and ever more rarely if nobody agrees. One that it cannot join for its date it answers.
 
 use super::{Round, TICK};
 use serde::Serialize;
@@ -80,7 +80,7 @@ impl Motions {
         let turn = replica
             .read(|view| Ok(view.state.genesis().position(view.state.me()).filter(|_| view.state.may_vote())))?;
         let Some(turn) = turn else { return Ok(Vec::new()) };
-        let (now, mut wishes) = (Instant::now(), Vec::new());
+        let (now, mut wishes, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let last_round = self.last_round.replace(now);
         for Want { id, spec, why, after, fresh_ms } in wants {
             let (there, wanted) = (table.version(&id.kind, &id.name), spec.as_deref().map(sha256));
@@ -105,10 +105,14 @@ impl Motions {
             if is_due || replica.read(|view| wish.is_shared(view.state, view.records, view.now, at))? {
                 (open.write_at, open.pause) = (Some(now + open.pause), MAX_PAUSE.min(open.pause * 2));
                 wishes.push(wish);
+            } else if let Some(date) = replica.read(|view| wish.unanswered(view.state, view.records, view.now))? {
+                answers.push((date, wish));
             }
         }
         self.open.retain(|_, open| now < open.seen + MEMORY);
-        let command = |wishes: &[Wish]| Command::Register(register::Command::Move { at, wishes: wishes.to_vec() });
-        Ok(wishes.chunks(MAX_WISHES).map(command).collect())
+        let moves = wishes.chunks(MAX_WISHES).map(|wishes| register::Command::Move { at, wishes: wishes.to_vec() });
+        let answers =
+            answers.chunks(MAX_WISHES).map(|wishes| register::Command::Answer { at, wishes: wishes.to_vec() });
+        Ok(moves.chain(answers).map(Command::Register).collect())
     }
 }

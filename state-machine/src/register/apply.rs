@@ -151,6 +151,7 @@ impl Register {
                 rules::learn(tx.records, *rules)
             }
             Command::Move { at, wishes } => motion::make(tx, *at, wishes),
+            Command::Answer { at, wishes } => motion::answer(tx, *at, wishes),
         }
     }
 

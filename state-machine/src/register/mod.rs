@@ -79,6 +79,8 @@ pub enum Command {
     Learn { rules: u32 },
     /// This cloud wants these changes.
     Move { at: WallMillis, wishes: Vec<motion::Wish> },
+    /// It wants what others moved under these dates, and cannot tell how long ago that was.
+    Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

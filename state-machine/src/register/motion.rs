@@ -1,6 +1,10 @@
 //! A motion: a change that clouds make themselves, of one object. One cloud writes it, as an event, and another one votes for it only
 //! if it has come to want the very same. Once it is FINAL it waits for a link like any change. So nothing that is seen or decided
 //! rests on one cloud's word, and its certificate names the clouds that said it.
+//!
+//! A motion whose date is far from a cloud's clock was under way for long, or one of two clocks is wrong. Only its writer can tell
+//! which. So that cloud does not vote for it, and **answers** with a motion of its own under the same date: the writer joins that
+//! one if it is recent by its own clock, and still what it wants.
 
 use super::apply::{content, own};
 use super::change::{Operation, key};
@@ -28,6 +32,8 @@ pub const MAX_WISHES: usize = 256;
 const MAX_WHY_CHARS: usize = 256;
 /// So many motions for the same are voted on: each cloud may have written one.
 const MAX_ALIKE: usize = 4;
+/// So many are looked through for one to answer.
+const MAX_ANSWERED: usize = 32;
 
 /// Motions by what they want, the latest first.
 const HEARD: Table<Heard> = Table::new(b'M');
@@ -64,6 +70,13 @@ struct Heard {
 }
 
 impl Record for Heard {}
+
+impl Heard {
+    fn lacks_own_vote(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
+        let Some(tag) = ledger.tag(&own(LINKS), &key(MOTIONS, &self.id)) else { return Ok(false) };
+        Ok(ledger.seen(records, &tag)?.is_some_and(|record| !record.has_vote_of(&ledger.me)))
+    }
+}
 
 impl Motion {
     /// `None` for what is no canonical JSON.
@@ -102,12 +115,36 @@ impl Wish {
         now: WallMillis,
     ) -> Result<bool, Broken> {
         for heard in self.alike(records, logged, now)? {
-            let Some(tag) = ledger.tag(&own(LINKS), &key(MOTIONS, &heard.id)) else { continue };
-            if ledger.seen(records, &tag)?.is_some_and(|record| !record.has_vote_of(&ledger.me)) {
+            if heard.lacks_own_vote(ledger, records)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// The date of a motion for the same that has just come, if this cloud has voted for none of that date.
+    pub fn unanswered(
+        &self,
+        ledger: &Ledger,
+        records: &dyn Records,
+        logged: Millis,
+    ) -> Result<Option<WallMillis>, Broken> {
+        let Some((wanted, _)) = self.motion(WallMillis(0)).and_then(|motion| motion.row()) else { return Ok(None) };
+        let found = HEARD.starting(records, &wanted.0, None, MAX_ANSWERED)?;
+        for dated in found.chunk_by(|(_, one), (_, other)| one.at == other.at) {
+            let mut is_open = dated.iter().any(|(_, heard)| self.has_just_come(heard, logged));
+            for (_, heard) in dated {
+                is_open = is_open && heard.lacks_own_vote(ledger, records)?;
+            }
+            if is_open {
+                return Ok(Some(dated[0].1.at));
+            }
+        }
+        Ok(None)
+    }
+
+    fn has_just_come(&self, heard: &Heard, logged: Millis) -> bool {
+        logged.0.saturating_sub(heard.since.0) <= self.fresh_ms
     }
 
     fn motion(&self, at: WallMillis) -> Option<Motion> {
@@ -120,9 +157,7 @@ impl Wish {
         let latest = self.motion(WallMillis(now.0.saturating_add(LIFE_MS))).and_then(|motion| motion.row());
         let Some((wanted, time)) = latest else { return Ok(Vec::new()) };
         let found = HEARD.starting(records, &wanted.0, Some(&[&wanted.0[..], &time].concat()), MAX_ALIKE)?;
-        let is_fresh = |it: &Heard| {
-            logged.0.saturating_sub(it.since.0) <= self.fresh_ms && now.0.saturating_sub(it.at.0) <= LIFE_MS
-        };
+        let is_fresh = |it: &Heard| self.has_just_come(it, logged) && now.0.saturating_sub(it.at.0) <= LIFE_MS;
         Ok(found
             .into_iter()
             .map(|(_, heard)| heard)
@@ -141,12 +176,31 @@ pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(
         for heard in wish.alike(tx.records, tx.ledger.now(), at)? {
             voted |= events::confirm(tx, &own(LINKS), &key(MOTIONS, &heard.id), &heard.content)?;
         }
-        let new = wish.motion(at).and_then(|motion| motion.content()).filter(|new| !voted && new.check().is_ok());
-        if let Some(new) = new
-            && content(tx, LINKS, &new.key, None)?.is_none()
-        {
-            events::write(tx, &new, at)?;
+        if !voted {
+            write(tx, wish, at, at)?;
         }
+    }
+    Ok(())
+}
+
+/// Writes a motion for each wish under the date beside it, and votes for no other.
+pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wish)]) -> Result<(), Broken> {
+    if !tx.ledger.may_vote() {
+        return Ok(());
+    }
+    for (date, wish) in wishes.iter().take(MAX_WISHES) {
+        // With the same words it would be the very motion that it answers.
+        let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
+        write(tx, &Wish { why, ..wish.clone() }, *date, at)?;
+    }
+    Ok(())
+}
+
+fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Result<(), Broken> {
+    if let Some(new) = wish.motion(date).and_then(|motion| motion.content()).filter(|new| new.check().is_ok())
+        && content(tx, LINKS, &new.key, None)?.is_none()
+    {
+        events::write(tx, &new, at)?;
     }
     Ok(())
 }

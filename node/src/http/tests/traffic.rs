@@ -45,6 +45,17 @@ async fn two_clouds_leave_the_third_out_and_it_keeps_the_last_answer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_clouds_agree_although_their_clocks_are_an_hour_apart() {
+    for off_ms in [3_600_000, -3_600_000] {
+        let clouds = served().await;
+        clouds.nodes["aws-1"].wall.set_off(off_ms);
+        clouds.isolate("azure");
+        // Links of the cloud that is ahead are not taken, and the other one waits for up to 12 s until it writes.
+        assert_eq!(after(&clouds, 20, "gcp-1").await, "aws gcp", "{off_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn links_that_are_cut_one_after_the_other_are_no_outage() {
     let clouds = served().await;
     for other in ["aws-1", "gcp-1"] {
