@@ -140,6 +140,7 @@ fn answer(answer: &Answer) -> String {
         Answer::Bodies(bodies) => format!("{} Bodies", bodies.len()),
         Answer::Evidence(found) => format!("{} Evidence", found.len()),
         Answer::Openings(found) => format!("{} Openings", found.len()),
+        Answer::Outdated => "Outdated".to_owned(),
         Answer::Note(note) => match note {
             Some(note) => format!("Note of {} at {}", note.body.origin.cloud, note.body.size),
             None => "no Note".to_owned(),

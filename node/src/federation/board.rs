@@ -77,6 +77,8 @@ pub(super) struct Peer {
     pub greeted_by: Option<NodeId>,
     /// Whether it showed what it holds of our log since this process started.
     pub answered: bool,
+    /// Whether that is enough without the third cloud (`guard.rs`).
+    pub vouches: bool,
     /// A valid note of our own log that it showed and that we have not yet found in our log.
     pub shown: Option<SignedNote>,
     pub refusal: Option<String>,
@@ -212,9 +214,14 @@ impl Board {
         self.lock().values().all(|peer| peer.answered)
     }
 
-    /// Whether any other cloud has shown, since this process started, what it holds of our log.
-    pub fn any_answered(&self) -> bool {
-        self.lock().values().any(|peer| peer.answered)
+    /// Whether enough was shown of our log, since this process started, to tell an old state by it.
+    pub fn is_vouched_for(&self) -> bool {
+        self.all_answered() || self.lock().values().any(|peer| peer.vouches)
+    }
+
+    /// Whether another cloud showed something that this one signed and does not hold.
+    pub fn is_outdated(&self, shared: &Shared) -> Result<bool, Broken> {
+        Ok(self.judged(shared)?.iter().any(|(_, _, refusal)| refusal.is_some()))
     }
 
     /// This node no longer leads: it has no connections, and whether the cloud may sign is for its
@@ -261,10 +268,9 @@ impl Board {
     /// Whether signing must wait, because a peer holds more of our log than we do, or another one.
     /// Notes that our log turns out to contain are forgotten.
     pub async fn refuses(&self, shared: &Shared) -> Result<bool, Broken> {
-        let refused = |(_, _, refusal): &(CloudId, SignedNote, Option<String>)| refusal.is_some();
         // A leader that was deposed while it was cut off has less than its cloud signed since. That is no
         // reason for an alarm: it is no leader, and learns so by asking its members.
-        if self.judged(shared)?.iter().any(refused) && shared.replica.linearize().await.is_err() {
+        if self.is_outdated(shared)? && shared.replica.linearize().await.is_err() {
             return Ok(true);
         }
         // Nobody would ever count what is signed or taken now.

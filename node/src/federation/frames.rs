@@ -127,7 +127,12 @@ pub enum Answer {
     Note(Option<Box<SignedNote>>),
     Root(Option<Hash>),
     Leaf(Option<(Leaf, Vec<Hash>)>),
-    Testimony { statements: Vec<Statement>, strays: Vec<SignedNote> },
+    Testimony {
+        statements: Vec<Statement>,
+        strays: Vec<SignedNote>,
+    },
+    /// To a cloud that asks for its own note: the state here is an old one, so what it holds says nothing.
+    Outdated,
 }
 
 /// The sending half: encodes, and gives up on a peer that does not read.

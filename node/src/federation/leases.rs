@@ -138,8 +138,11 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         return Ok(LeaseAnswer::BadSignature);
     }
     // As with notes: a state put back from an old copy must not speak before somebody showed what it holds.
-    if !shared.board.any_answered() {
+    if !shared.board.is_vouched_for() {
         return Ok(LeaseAnswer::Refused(Rejection::NothingShown));
+    }
+    if shared.board.is_outdated(shared).map_err(stopped)? {
+        return Ok(LeaseAnswer::Refused(Rejection::EpochNotOpen));
     }
     let claim = signed.claim;
     let Some(lease) = read(shared, &claim.tenant, &claim.lease)? else {

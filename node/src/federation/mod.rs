@@ -8,6 +8,7 @@ mod board;
 mod elsewhere;
 mod epochs;
 pub mod frames;
+mod guard;
 mod ingest;
 mod investigate;
 mod leases;
@@ -287,6 +288,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     for cloud in shared.board.clouds() {
         work.spawn(pull::run(shared.clone(), cloud));
     }
+    work.spawn(guard::lead(shared.clone()));
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));

@@ -199,7 +199,7 @@ impl Stream<'_> {
                 }
             }
             Request::Ask { id, question } => {
-                let answer = answer(self.shared, &question).map_err(io::Error::other)?;
+                let answer = answer(self.shared, &self.cloud, &question).map_err(io::Error::other)?;
                 self.sender.send(&Reply::Answer { id, answer }).await?;
             }
         }
@@ -251,7 +251,7 @@ pub(super) fn next_chunk(
     })
 }
 
-fn answer(shared: &Shared, question: &Question) -> Result<Answer, Broken> {
+fn answer(shared: &Shared, to: &CloudId, question: &Question) -> Result<Answer, Broken> {
     let replica = &shared.replica;
     Ok(match question {
         Question::Bodies(tags) => {
@@ -267,6 +267,7 @@ fn answer(shared: &Shared, question: &Question) -> Result<Answer, Broken> {
             let known = replica.read(|view| Ok(view.state.openings()))?;
             Answer::Openings(known.into_iter().take(MAX_OPENINGS).collect())
         }
+        Question::Note(cloud) if cloud == to && shared.board.is_outdated(shared)? => Answer::Outdated,
         Question::Note(cloud) => Answer::Note(match *cloud == shared.me {
             true => shared.signed.borrow().as_ref().map(|note| Box::new(SignedNote::clone(note))),
             false => replica.read(|view| Ok(view.state.note(cloud).cloned().map(Box::new)))?,

@@ -74,7 +74,7 @@ pub(super) async fn lead(shared: Arc<Shared>) {
 /// The first signature of a process waits until each other cloud showed what it holds of our log,
 /// or could not be reached for a while.
 async fn wait_for_peers(shared: &Shared) {
-    if shared.board.guarded.swap(true, Ordering::Relaxed) {
+    if shared.board.guarded.load(Ordering::Relaxed) {
         return;
     }
     let mut board = shared.board.watch();
@@ -86,6 +86,7 @@ async fn wait_for_peers(shared: &Shared) {
         }
     };
     let _ = tokio::time::timeout(GUARD_WAIT, all_answered).await;
+    shared.board.guarded.store(true, Ordering::Relaxed);
 }
 
 async fn sign_on(shared: &Shared) -> Result<(), Broken> {
@@ -96,6 +97,8 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     loop {
         applied.mark_unchanged();
         board.mark_unchanged();
+        // Before what was shown is judged: an answer that comes in between must not count unseen.
+        let heard = shared.board.is_vouched_for();
         if shared.board.refuses(shared).await? {
             tokio::select! {
                 biased;
@@ -109,9 +112,6 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
             epochs::open_own(shared).await;
             opened = true;
         }
-        // With no other cloud in reach a signature gains nothing, and a state put back from an old copy
-        // would fork its log unseen: first somebody must have shown what it holds.
-        let heard = shared.board.any_answered();
         let Some((index, body, opening)) = due(shared, last.as_ref())?.filter(|_| heard) else {
             tokio::select! {
                 biased;

@@ -73,6 +73,7 @@ pub(super) async fn run(
     shared.board.shown(shared, cloud, &welcome.notes);
     shared.board.update(cloud, |peer| {
         peer.answered = true;
+        peer.vouches |= welcome.notes.iter().any(|note| note.body.origin.cloud == *cloud);
         (peer.link, peer.via) = (Some(link.clone()), Some(node.clone()));
     });
     let mut session = Session {

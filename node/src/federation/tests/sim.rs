@@ -182,6 +182,17 @@ impl Sim {
         self.start_node(&node, LateLog::default()).await;
     }
 
+    /// Stops clouds of one node, and then starts each from this log.
+    pub async fn restore(&mut self, copies: [(&str, LateLog); 2]) {
+        let copies = copies.map(|(name, log)| (self.nodes_of(name).remove(0), log));
+        for (node, _) in &copies {
+            self.kill(node).await;
+        }
+        for (node, log) in copies {
+            self.start_node(&node, log).await;
+        }
+    }
+
     /// The operator of a cloud that lost its state gives it a new epoch.
     pub async fn recover(&mut self, name: &str) {
         let node = self.leader(name).await;

@@ -20,6 +20,12 @@ struct Held {
 }
 
 impl LateLog {
+    /// Another disk with the same on it.
+    #[cfg(test)]
+    pub fn copied(&self) -> Self {
+        Self { log: self.log.copied(), held: Arc::default() }
+    }
+
     /// From now on syncs do not end.
     pub fn hold(&self) {
         self.held.lock().unwrap().holding = true;

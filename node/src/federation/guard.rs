@@ -1,0 +1,38 @@
+//! A state that was put back from an old copy would fork its log, and only the other clouds can tell. So a process signs nothing
+//! until both have shown what they hold of its log, or one that signs itself (`pull/session.rs`). One that does not may be an old
+//! copy too. Its word counts once it has had time to find that out, and has not: two clouds go on while the third is gone.
+
+use super::Shared;
+use super::frames::{Answer, Question};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Longer than the third cloud takes to elect a leader, or to dial again.
+const DOUBT: Duration = Duration::from_secs(3);
+/// Between two questions.
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) async fn lead(shared: Arc<Shared>) {
+    let mut calm_since = None;
+    loop {
+        sleep(PAUSE).await;
+        if shared.board.is_vouched_for() {
+            return;
+        }
+        let Some(link) = shared.board.links().pop() else {
+            calm_since = None;
+            continue;
+        };
+        let asked = Instant::now();
+        let Some(Answer::Note(held)) = link.ask(Question::Note(shared.me.clone())).await else {
+            calm_since = None;
+            continue;
+        };
+        // It may have taken more of our log from the third cloud since it greeted.
+        shared.board.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
+        if asked >= *calm_since.get_or_insert_with(Instant::now) + DOUBT {
+            shared.board.update(&link.cloud, |peer| peer.vouches = true);
+        }
+    }
+}
