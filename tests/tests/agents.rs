@@ -354,7 +354,7 @@ fn a_planned_handover_under_load_fails_no_request() {
     let mut now = first;
     for _ in 0..handovers {
         let to = (now + 1) % 3;
-        // A cloud notes the release only of a tenure that it voted for, and the third one may join at a renewal.
+        // A cloud notes the release only of a tenure that it knows, and the third one may join at a renewal.
         eventually("all clouds have voted for the holder", LIMIT, || {
             let shown = agents.cluster.cli().json(&["role", "show", "primary"]);
             let is_for_it = |vote: &Value| vote["token"] == shown["fencingToken"] && vote["holder"] == name(now);

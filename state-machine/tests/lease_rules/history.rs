@@ -81,3 +81,18 @@ fn history_tells_why_a_lease_changed_hands_and_how_long_nobody_held_it() {
     world.show("gcp", &claim("eve", 6, 0));
     assert_eq!(acquired(&world), (Because::Released, Some(41)));
 }
+
+#[test]
+fn a_cloud_notes_the_release_of_a_tenure_that_it_never_voted_for() {
+    let mut world = World::new("global");
+    let ada = claim("ada", 2, 0);
+    world.vote("gcp", &claim("eve", 1, 0), None).unwrap();
+    world.show("gcp", &ada);
+    world.release("gcp", &ada, None);
+    world.release("gcp", &ada, None);
+    assert_eq!(world.refused("gcp", &claim("bob", 3, 0), None), "lease_held", "its vote for eve stands");
+    world.show("gcp", &claim("bob", 3, 0));
+    let history = world.history("gcp");
+    assert!(matches!(history[0], What::Acquired { because: Because::Released, .. }), "{history:?}");
+    assert!(matches!(history[1..3], [What::Released { token: 2, .. }, What::Acquired { .. }]), "{history:?}");
+}

@@ -117,7 +117,7 @@ fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, 
     let vote = Vote { epoch, cloud, claim: claim.clone(), scope: lease.spec.scope.clone(), voted_at };
     lease.vote = Some(vote.clone());
     lease.released = None;
-    if let Some(tenure) = lease.tenure.as_mut().filter(|tenure| tenure.is_of(claim)) {
+    if let Some(tenure) = lease.tenure.as_mut().filter(|tenure| tenure.is_of(claim) && !tenure.released) {
         tenure.ends = Millis(scope.now.0 + u64::from(claim.duration_ms));
     }
     if begins {
@@ -130,22 +130,21 @@ fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, 
 
 fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis) -> Answer {
     let mut lease = expect(scope, &release.tenant, &release.lease)?;
-    let of_vote = |vote: &&Vote| (vote.claim.token, vote.claim.session) == (release.token, release.session);
-    let Some(vote) = lease.vote.clone().filter(|vote| of_vote(&vote)) else {
-        // Another tenure has the vote already, or this cloud never voted for that one.
-        return Ok(());
-    };
-    if lease.released.is_some() {
-        return Ok(());
+    let named = (release.token, release.session);
+    let mut holder = None;
+    let claim = lease.vote.as_ref().map(|vote| &vote.claim);
+    if let Some(claim) = claim.filter(|claim| (claim.token, claim.session) == named && lease.released.is_none()) {
+        holder = Some(claim.holder.clone());
+        lease.released = Some(release.to.clone());
     }
-    lease.released = Some(release.to.clone());
-    let holder = vote.claim.holder.clone();
-    let now = scope.now;
-    if let Some(tenure) = lease.tenure.as_mut().filter(|tenure| tenure.is_of(&vote.claim)) {
-        (tenure.ends, tenure.released) = (now, true);
+    // Also one that this cloud was only shown. That frees no vote which it gave to another.
+    if let Some(tenure) = lease.tenure.as_mut().filter(|it| (it.token, it.session) == named && !it.released) {
+        (tenure.ends, tenure.released) = (scope.now, true);
+        let holder = holder.insert(tenure.holder.clone());
         let what = What::Released { holder: holder.clone(), token: release.token, to: release.to.clone() };
-        change(scope, &mut lease, Asked::by(&holder, at), what);
+        change(scope, &mut lease, Asked::by(&*holder, at), what);
     }
+    let Some(holder) = holder else { return Ok(()) };
     let Release { tenant, lease: name, token, to, .. } = release.clone();
     scope.tell(Fact::LeaseReleased { tenant, lease: name, token, holder, to });
     keep(scope, &lease);
