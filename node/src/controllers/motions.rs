@@ -30,7 +30,7 @@ pub struct Want {
     spec: Option<Vec<u8>>,
     why: String,
     after: Duration,
-    fresh_ms: u64,
+    is_lasting: bool,
 }
 
 impl Want {
@@ -40,12 +40,12 @@ impl Want {
     }
 
     pub fn delete(kind: &str, name: &str, why: impl Into<String>) -> Self {
-        Self { id: ObjectId::new(kind, name), spec: None, why: why.into(), after: Duration::ZERO, fresh_ms: FRESH_MS }
+        Self { id: ObjectId::new(kind, name), spec: None, why: why.into(), after: Duration::ZERO, is_lasting: false }
     }
 
     /// For what does not change by the second.
     pub fn lasting(self) -> Self {
-        Self { fresh_ms: LIFE_MS, ..self }
+        Self { is_lasting: true, ..self }
     }
 
     /// Only once it was wanted in every round for so long.
@@ -82,7 +82,7 @@ impl Motions {
         let Some(turn) = turn else { return Ok(Vec::new()) };
         let (now, mut wishes, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let last_round = self.last_round.replace(now);
-        for Want { id, spec, why, after, fresh_ms } in wants {
+        for Want { id, spec, why, after, is_lasting } in wants {
             let (there, wanted) = (table.version(&id.kind, &id.name), spec.as_deref().map(sha256));
             if there.and_then(|there| there.spec) == wanted {
                 continue;
@@ -93,14 +93,14 @@ impl Motions {
             if Some(std::mem::replace(&mut open.seen, now)) != last_round {
                 open.since = now;
                 // What is seen anew is said anew. What lasts only waited for its turn.
-                if fresh_ms == FRESH_MS {
+                if !is_lasting {
                     open.write_at = open.write_at.min(Some(now + after + FIRST_PAUSE / 4));
                 }
             }
             if now < open.since + after {
                 continue;
             }
-            let wish = Wish { id, replaces, spec, why, fresh_ms };
+            let wish = Wish { id, replaces, spec, why, fresh_ms: if is_lasting { LIFE_MS } else { FRESH_MS } };
             let is_due = *open.write_at.get_or_insert(now + TICK * turn as u32) <= now;
             if is_due || replica.read(|view| wish.is_shared(view.state, view.records, view.now, at))? {
                 (open.write_at, open.pause) = (Some(now + open.pause), MAX_PAUSE.min(open.pause * 2));

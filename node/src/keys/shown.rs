@@ -8,9 +8,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, SignatureScheme};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use tercet_core::time::WallMillis;
-
-const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+use tercet_core::time::{DAY_MS, WallMillis};
 
 /// When a certificate ends, or that of its authority if that is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +21,7 @@ impl CertificateEnd {
     /// Whole days; negative once it has ended.
     pub fn days_left(&self, now: WallMillis) -> i64 {
         let millis = |time: WallMillis| i64::try_from(time.0).unwrap_or(i64::MAX);
-        millis(self.ends).saturating_sub(millis(now)).div_euclid(DAY_MS)
+        millis(self.ends).saturating_sub(millis(now)).div_euclid(DAY_MS as i64)
     }
 }
 

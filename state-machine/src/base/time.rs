@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+pub const DAY_MS: u64 = 86_400_000;
+
 /// Logged time in milliseconds. It starts at zero with the cluster and advances only with a
 /// leader's monotonic clock, so a wrong wall clock can expire nothing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+pub use crate::base::time::DAY_MS;
+
 /// Uptime is counted in slots: a service is up in one if any replica answered in it.
 pub const SLOT_MS: u64 = 5_000;
 pub const MINUTE_MS: u64 = 60_000;
-pub const DAY_MS: u64 = 86_400_000;
 /// For so many minutes counts are taken, and devices keep them for a cloud that is away.
 pub const MAX_LATE_MINUTES: u64 = 360;
 /// The most minutes of one report.

@@ -8,7 +8,7 @@ use super::region::{RegionTable, Regions};
 use crate::base::address::Range;
 use crate::base::declared::{Declared, Needs, ObjectId, Writers};
 use crate::base::ids::{FedId, Hash};
-use crate::base::time::WallMillis;
+use crate::base::time::{DAY_MS, WallMillis};
 use crate::base::wire::{Writer, domain};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// For so long an attestation counts, unless something that it rests on ends before.
-pub const ATTESTATION_LIFE_MS: u64 = 30 * 86_400_000;
+pub const ATTESTATION_LIFE_MS: u64 = 30 * DAY_MS;
 /// The name of the one table of own power regions.
 pub const OWN_GRID: &str = "own";
 /// The version of the register's rules that brought these kinds.

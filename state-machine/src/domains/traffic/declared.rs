@@ -6,6 +6,7 @@ use crate::base::address::{Probe, Range};
 use crate::base::declared::{Declared, MAX_NAME_BYTES, Needs, ObjectId, Others, Writers};
 use crate::base::ids::CloudId;
 use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::time::DAY_MS;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,6 @@ use std::net::IpAddr;
 
 const MAX_ENDPOINT_BYTES: usize = 100;
 const MAX_NEAR: usize = 256;
-const DAY_MS: u64 = 86_400_000;
 
 /// A zone of the DNS that nodes answer for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
