@@ -4,13 +4,14 @@ use crate::raft::Replica;
 use std::collections::BTreeMap;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
+use tercet_core::queues::QUEUE;
 use tercet_core::records::Broken;
 use tercet_core::register::link::Place;
 use tercet_core::register::objects::Object;
 use tercet_core::register::{self, motion};
 use tercet_core::services::Fleet;
 use tercet_core::time::WallMillis;
-use tercet_core::traffic::Traffic;
+use tercet_core::traffic::{Subject, Timing, Traffic, ZoneSpec};
 use tercet_core::wire::sha256;
 
 /// So many objects are read under one lock.
@@ -87,6 +88,18 @@ impl Table {
 
     pub fn has(&self, kind: &str, name: &str) -> bool {
         self.version(kind, name).is_some_and(|version| version.spec.is_some())
+    }
+
+    /// Zones and queues have to know when a cloud is down.
+    pub fn watches_clouds(&self) -> bool {
+        !self.traffic.zones.is_empty() || self.of(QUEUE).next().is_some()
+    }
+
+    /// Without a zone, clouds go by what a zone usually says. `None` for what nobody has to watch.
+    pub fn timing(&self, subject: &Subject) -> Option<Timing> {
+        let ZoneSpec { down_after_ms, return_after_ms, .. } = ZoneSpec::default();
+        let is_watched = || matches!(subject, Subject::Cloud(_)) && self.watches_clouds();
+        self.traffic.timing(subject).or_else(|| is_watched().then_some(Timing { down_after_ms, return_after_ms }))
     }
 
     /// The objects of a kind that are there.

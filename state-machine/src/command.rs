@@ -9,6 +9,7 @@ use crate::base::time::Millis;
 use crate::domains::leases::Vote;
 use crate::finality::events::Receipt;
 use crate::finality::mirrors::ChunkOutcome;
+use crate::queues::Done;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,7 @@ pub enum Reply {
     Submitted(Vec<Result<Receipt, Rejection>>),
     Ingested(Vec<ChunkOutcome>),
     LeaseVote(Box<Vote>),
+    Queued(Vec<Result<Done, Rejection>>),
 }
 
 impl From<()> for Reply {

@@ -36,6 +36,7 @@ mod finality;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 mod parts;
+pub mod queues;
 pub mod register;
 pub mod state;
 

@@ -131,6 +131,20 @@ planted! {
     ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
     MinorityAnswersForItself, Simulation, "node/src/http/traffic.rs", "a node leaves out the clouds that it does not hear itself";
 
+    // ---- queues ----
+    QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";
+    QueueGroupsOvertake, Core, "state-machine/src/queues/line.rs", "messages of one group are handed out side by side";
+    QueueAnyReceiptCounts, Core, "state-machine/src/queues/line.rs", "the receipt of an earlier delivery settles a later one";
+    QueueUnknownCausesAreDone, Core, "state-machine/src/queues/work.rs", "a message does not wait for one that has not come yet";
+    QueueBroadcastOfOne, Core, "state-machine/src/queues/work.rs", "a broadcast ends once one cloud has delivered it";
+    QueueLapseAcknowledges, Core, "state-machine/src/queues/work.rs", "a message whose lease runs out counts as acknowledged";
+    QueueRepeatsAreNew, Core, "state-machine/src/queues/serve.rs", "a message that was acknowledged is taken again";
+    QueueSkipsQuorum, Core, "state-machine/src/queues/quorum.rs", "a message is handed out before its quorum";
+    QueueLateQuorumCounts, Core, "state-machine/src/queues/quorum.rs", "a quorum counts that comes after the message's time";
+    QueueCopyIsQuorum, Core, "state-machine/src/queues/quorum.rs", "a new home takes the old one's word for a quorum";
+    QueueOldMarksCount, Core, "state-machine/src/queues/copies.rs", "a renewed cloud sends no copies of pages whose numbers it used before";
+    QueueCopiesNotPassedOn, Core, "state-machine/src/queues/copies.rs", "a cloud keeps another one's copies to itself";
+
     // ---- the register ----
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";

@@ -9,6 +9,7 @@ use crate::domains::scope::{Facts, Scope};
 use crate::domains::*;
 use crate::finality::ledger::{self, Tx};
 use crate::finality::{epochs, events, evidence, mirrors};
+use crate::queues;
 use crate::register::{self, Effect, Kinds};
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +104,7 @@ domains! {
     Agents: agents, Box<agents::Command>, Leases;
     Register: register, register::Command, Clouds;
     Services: services, services::Command, Clients;
+    Queues: queues, Box<queues::Command>, Clients;
 }
 
 macro_rules! kinds {
@@ -202,6 +204,8 @@ kinds! {
         traffic::EndpointSpec;
         traffic::RouteSpec;
         traffic::OutageSpec;
+        queues::QueueSpec;
+        queues::HomeSpec;
     }
 }
 

@@ -16,6 +16,7 @@ use crate::domains::tenants;
 use crate::finality::ledger::{self, Hot, Ledger, Tx};
 use crate::finality::{epochs, events, evidence};
 use crate::parts::{Declarable, Fact};
+use crate::queues::Queues;
 use crate::register::{self, Effect, Register};
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -50,6 +51,7 @@ pub struct State {
     ledger: Ledger,
     replies: Replies,
     register: Register,
+    queues: Queues,
 }
 
 impl Deref for State {
@@ -66,7 +68,7 @@ impl State {
         let mut ledger = Ledger::new(genesis, me, region);
         let own = register::own_tenants(&ledger.fed).map(|tenant| (tenant.id.clone(), Arc::new(tenant)));
         ledger.tenants.extend(own);
-        Self { ledger, replies: VecDeque::new(), register: Register::default() }
+        Self { ledger, replies: VecDeque::new(), register: Register::default(), queues: Queues::default() }
     }
 
     /// The state as flushed: hot rows are read from the records. Empty records give `new`.
@@ -79,6 +81,7 @@ impl State {
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
         state.register = Register::load(records)?;
+        state.queues = Queues::load(records)?;
         // Until the next change, this is the note for whatever index a leader asks for.
         state.ledger.remember_note(0);
         Ok(state)
@@ -101,7 +104,10 @@ impl State {
         }
         let before = self.ledger.note_signature();
         let (mut tx, mut facts) = (Tx::new(&mut self.ledger, records), Vec::new());
-        let reply = reply(entry.command.execute(&mut tx, &mut facts))?;
+        let reply = reply(match &entry.command {
+            Command::Queues(command) => self.queues.take((&mut tx, &mut facts), command).map(Reply::Queued),
+            command => command.execute(&mut tx, &mut facts),
+        })?;
         for fact in &facts {
             follow(&mut tx, fact)?;
         }
@@ -113,8 +119,10 @@ impl State {
         Declarable::sort(&mut effects);
         for effect in effects {
             declare(&mut tx, &effect, &mut facts)?;
+            self.queues.declare(tx.records, &effect.id)?;
         }
         tx.write_changed();
+        self.queues.settle((&mut tx, &mut facts))?;
         facts.extend(tx.facts.into_iter().map(Fact::Ledger));
         if let Some((id, reply)) = entry.request_id.zip(to_remember(&reply)) {
             if self.replies.len() == MAX_REPLIES {
@@ -132,6 +140,10 @@ impl State {
     /// The list of changes that all clouds execute alike.
     pub fn register(&self) -> &Register {
         &self.register
+    }
+
+    pub fn queues(&self) -> &Queues {
+        &self.queues
     }
 
     /// The latest requests that were done, the oldest first.

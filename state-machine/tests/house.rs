@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use tercet_core::records::{BODIES, EVENTS, LEDGER};
 
-const FLOORS: [&str; 4] = ["base", "domains", "finality", "register"];
+const FLOORS: [&str; 5] = ["base", "domains", "finality", "register", "queues"];
 /// How many parts may know each other: events, mirrors, evidence, epochs, their backlog and the ledger that they share.
 const MOST_IN_A_CIRCLE: usize = 6;
 

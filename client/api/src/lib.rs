@@ -16,6 +16,7 @@ pub mod health;
 pub mod leases;
 pub mod objects;
 pub mod problem;
+pub mod queues;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 pub mod services;

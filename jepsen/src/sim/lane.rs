@@ -105,6 +105,8 @@ fn question(question: &Question) -> String {
     match question {
         Question::Bodies(tags) => format!("Bodies of {} tags", tags.len()),
         Question::Evidence(ids) => format!("Evidence {} ids", ids.len()),
+        Question::Errand(errand) => format!("Errand for {} by {:?}", errand.queue, errand.route.path),
+        Question::Copies(parcel) => format!("Copies up to page {:?}", parcel.as_ref().map(|it| it.upto.page)),
         Question::Openings => "Openings".to_owned(),
         Question::Note(cloud) => format!("Note of {cloud}"),
         Question::Root { cloud, size } => format!("Root of {cloud} at {size}"),
@@ -145,6 +147,8 @@ fn answer(answer: &Answer) -> String {
             Some(note) => format!("Note of {} at {}", note.body.origin.cloud, note.body.size),
             None => "no Note".to_owned(),
         },
+        Answer::Errand(served) => format!("Errand {:?}", served.as_ref().map(|served| &served.path)),
+        Answer::Copies(has) => format!("Copies {:?}", has.as_ref().map(|has| has.read.map(|mark| mark.page))),
         Answer::Root(root) => format!("Root {}", root.map_or("unknown".to_owned(), |root| short(&root))),
         Answer::Leaf(leaf) => if leaf.is_some() { "Leaf" } else { "no Leaf" }.to_owned(),
         Answer::Testimony { statements, strays } => {

@@ -8,6 +8,7 @@ mod lies;
 mod motions;
 mod placement;
 mod probes;
+mod queues;
 mod survey;
 mod traffic;
 
@@ -24,13 +25,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::ALERT;
 use tercet_core::declared::ObjectId;
+use tercet_core::queues::{HOME, QUEUE};
 use tercet_core::records::Broken;
 use tercet_core::services::{Fleet, kind};
 use tercet_core::time::WallMillis;
 use tercet_core::traffic::Traffic;
 
 /// Kinds of which only the versions are kept in memory.
-const OTHER_KINDS: [&str; 5] = [ALERT, kind::ATTESTATION, kind::CREDIT, kind::HARDWARE_ROOT, kind::NETWORK];
+const OTHER_KINDS: [&str; 7] =
+    [ALERT, HOME, QUEUE, kind::ATTESTATION, kind::CREDIT, kind::HARDWARE_ROOT, kind::NETWORK];
 /// Between two rounds.
 const TICK: Duration = Duration::from_millis(500);
 
@@ -85,9 +88,10 @@ impl Controllers {
             placement.look(&mut round, &reports).await;
             traffic::look(&mut round, self, &reports, &mut probes)?;
             let commands = compliance.look(&mut round).await?;
+            queues::look(&mut round)?;
             lies::look(&mut round)?;
             alerts::reconcile(&mut round)?;
-            let is_idle = round.wants.is_empty() && table.fleet.devices.is_empty() && table.traffic.zones.is_empty();
+            let is_idle = round.wants.is_empty() && table.fleet.devices.is_empty() && !table.watches_clouds();
             // What a cloud sees while it is cut off says something of itself alone.
             if !self.federation.peers().iter().any(|peer| peer.connected) {
                 (motions, probes, round.wants) = Default::default();

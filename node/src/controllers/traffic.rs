@@ -1,4 +1,4 @@
-//! Once a zone is declared: says which clouds and endpoints this cloud sees fail, and makes endpoints of the replicas of services.
+//! Once a zone or a queue is declared: says which clouds and endpoints this cloud sees fail, and makes endpoints of the replicas of services.
 
 use super::probes::{self, Asking, Probes};
 use super::{Controllers, Raised, Round, Want, alerts};
@@ -17,7 +17,7 @@ pub fn look(round: &mut Round<'_>, seat: &Controllers, reports: &Reports, probes
     let traffic = &round.table.traffic;
     follow_services(round, reports);
     let mut asking = subjects(round, seat, reports, probes)?;
-    asking.retain(|subject, _| traffic.timing(subject).is_some());
+    asking.retain(|subject, _| round.table.timing(subject).is_some());
     let watched: BTreeMap<String, Subject> =
         asking.keys().map(|subject| (subject.to_string(), subject.clone())).collect();
     probes.run(asking);
@@ -72,7 +72,7 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
             }
         });
     }
-    let (Some(probed), Some(timing)) = (probes.probed(subject), traffic.timing(subject)) else { return Ok(()) };
+    let (Some(probed), Some(timing)) = (probes.probed(subject), round.table.timing(subject)) else { return Ok(()) };
     let returns = match health {
         Health::Returning => alerts::deletions(round, &ObjectId::new(OUTAGE, name), DAY_MS)?,
         _ => 0,

@@ -11,6 +11,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId, Tag};
 use tercet_core::mutant;
 use tercet_core::records::Broken;
+use tercet_core::rejection::Code;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -46,12 +47,16 @@ pub(super) struct Link {
 impl Link {
     /// `None` if the connection ended or no answer came in time.
     pub async fn ask(&self, question: Question) -> Option<Answer> {
+        self.ask_within(question, ASK_TIMEOUT).await
+    }
+
+    pub async fn ask_within(&self, question: Question, limit: Duration) -> Option<Answer> {
         let (answer, asked) = oneshot::channel();
         let exchange = async {
             self.wishes.send(Wish::Ask { question, answer }).await.ok()?;
             asked.await.ok()
         };
-        tokio::time::timeout(ASK_TIMEOUT, exchange).await.ok().flatten()
+        tokio::time::timeout(limit, exchange).await.ok().flatten()
     }
 
     /// Leaves a wish if there is room for one; whoever wishes will wish again.
@@ -116,6 +121,9 @@ pub struct Stats {
     pub convictions: AtomicU64,
     pub lease_votes: AtomicU64,
     pub lease_votes_refused: AtomicU64,
+    pub errands_looped: AtomicU64,
+    pub errands_without_hops: AtomicU64,
+    pub errands_without_way: AtomicU64,
 }
 
 impl Stats {
@@ -123,7 +131,17 @@ impl Stats {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Every counter under its name.
+    /// Requests to queues that were not passed on, by the code of their refusal.
+    pub fn errands_refused(&self) -> [(Code, u64); 3] {
+        [
+            (Code::LoopDetected, &self.errands_looped),
+            (Code::NoHopsLeft, &self.errands_without_hops),
+            (Code::HomeUnreachable, &self.errands_without_way),
+        ]
+        .map(|(code, counter)| (code, counter.load(Ordering::Relaxed)))
+    }
+
+    /// Every other counter under its name.
     pub fn counts(&self) -> [(&'static str, u64); 11] {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [

@@ -3,6 +3,7 @@
 //! collection has a bound, and whatever matters is verified by signature afterwards. The messages
 //! are public so that the fault injection can read them, and change them on the way.
 
+use super::queues::{Errand, Failed, Served};
 use crate::env::{Connection, FrameSink, FrameSource};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -14,9 +15,11 @@ use tercet_core::events::PackedBody;
 use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::ids::{CloudId, EpochId, FedId, Hash, NodeId, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES};
+use tercet_core::queues::copies::{Has, Parcel};
 use tercet_core::transparency::{Leaf, SignedNote};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The version of this protocol; a server refuses any other.
 pub(super) const PROTOCOL: u32 = 1;
@@ -117,6 +120,10 @@ pub enum Question {
     },
     /// What convicted clouds answered for these tags, and their notes that fit no mirror.
     Testimony(Vec<Tag>),
+    /// What a client wants of a queue.
+    Errand(Box<Errand>),
+    /// Which copies of queues are held, once this parcel is.
+    Copies(Option<Box<Parcel>>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +140,8 @@ pub enum Answer {
     },
     /// To a cloud that asks for its own note: the state here is an old one, so what it holds says nothing.
     Outdated,
+    Errand(Result<Served, Failed>),
+    Copies(Result<Has, Failed>),
 }
 
 /// The sending half: encodes, and gives up on a peer that does not read.
@@ -145,6 +154,34 @@ impl Sender {
             Ok(sent) => sent,
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read")),
         }
+    }
+}
+
+/// A sending half with a task of its own. If both ends waited for their large messages to be read, neither would read.
+pub(super) struct Outbox {
+    requests: mpsc::Sender<Request>,
+    _task: AbortOnDropHandle<io::Result<()>>,
+}
+
+impl Outbox {
+    pub fn new(mut sender: Sender, room: usize) -> Self {
+        let (requests, mut waiting) = mpsc::channel::<Request>(room);
+        let task = tokio::spawn(async move {
+            while let Some(request) = waiting.recv().await {
+                sender.send(&request).await?;
+            }
+            Ok(())
+        });
+        Self { requests, _task: AbortOnDropHandle::new(task) }
+    }
+
+    pub async fn send(&self, request: Request) -> io::Result<()> {
+        self.requests.send(request).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    pub async fn failed(&self) -> io::Error {
+        self.requests.closed().await;
+        io::ErrorKind::BrokenPipe.into()
     }
 }
 

@@ -13,6 +13,7 @@ mod ingest;
 mod investigate;
 mod leases;
 mod pull;
+pub mod queues;
 mod register;
 mod relay;
 mod serve;
@@ -74,6 +75,8 @@ struct Shared {
     signers: signers::Signers,
     leases: leases::Clock,
     upgraded: upgraded::Upgraded,
+    /// While this node leads.
+    desk: Mutex<Option<Arc<queues::Desk>>>,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -149,6 +152,7 @@ impl Federation {
             signers: signers::Signers::default(),
             leases: leases::Clock::default(),
             upgraded: upgraded::Upgraded::default(),
+            desk: Mutex::default(),
             probes: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -164,7 +168,8 @@ impl Federation {
         let sign: Handler = Arc::new(move |from, request| Box::pin(sign::answer(notes.clone(), from, request)));
         let sign_lease: Handler = Arc::new(move |_, request| Box::pin(leases::sign(votes.clone(), request)));
         let ask_lease = leader::method::<LeaseQuestion>(self.shared.clone());
-        vec![(Method::Sign, sign), (Method::SignLease, sign_lease), ask_lease, upgraded::method()]
+        let errands = leader::method::<queues::Forwarded>(self.shared.clone());
+        vec![(Method::Sign, sign), (Method::SignLease, sign_lease), ask_lease, errands, upgraded::method()]
     }
 
     /// This cloud's signed vote on a claim, from its leader.
@@ -274,6 +279,7 @@ async fn follow_leadership(shared: Arc<Shared>) {
         };
         work.shutdown().await;
         shared.signed.send_replace(None);
+        *board::lock(&shared.desk) = None;
         shared.board.disconnect();
         board::lock(&shared.probes).clear();
         shared.replica.refuse_events(false);
@@ -292,6 +298,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));
+    work.spawn(queues::lead(shared.clone()));
     work.spawn(relay::run(shared.clone()));
     work.spawn(testimony::run(shared.clone()));
 }

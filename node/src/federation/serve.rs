@@ -7,6 +7,7 @@ use super::frames::{
     Answer, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS, MAX_OPENINGS, PROTOCOL, Question,
     Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
 };
+use super::queues::{self, MAX_ERRANDS};
 use super::{Shared, epochs};
 use crate::env::Connection;
 use crate::raft::Leadership;
@@ -23,6 +24,7 @@ use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::transparency::{NoteBody, SignedNote};
 use tokio::sync::broadcast::error::RecvError;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +46,8 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         before.cancel();
     }
     let (sender, receiver) = split(connection);
-    let mut stream = Stream { shared: &shared, cloud, sender, subscriptions: BTreeMap::new(), unanswered: None };
+    let (subscriptions, answers) = Default::default();
+    let mut stream = Stream { shared: &shared, cloud, sender, subscriptions, unanswered: None, answers };
     let ended = tokio::select! {
         biased;
         () = replaced.cancelled() => Err(io::Error::other("the peer opened another connection")),
@@ -86,12 +89,14 @@ impl Subscription {
 }
 
 struct Stream<'a> {
-    shared: &'a Shared,
+    shared: &'a Arc<Shared>,
     cloud: CloudId,
     sender: Sender,
     subscriptions: BTreeMap<CloudId, Subscription>,
     /// Since when chunks wait and none was acknowledged.
     unanswered: Option<Instant>,
+    /// Those that wait for Raft, or for messages.
+    answers: JoinSet<(u64, Result<Answer, Broken>)>,
 }
 
 impl Stream<'_> {
@@ -144,6 +149,10 @@ impl Stream<'_> {
                     Err(RecvError::Lagged(_)) => self.announce_all().await?,
                     Err(RecvError::Closed) => return Ok(()),
                 },
+                Some(answered) = self.answers.join_next() => {
+                    let (id, answer) = answered?;
+                    self.sender.send(&Reply::Answer { id, answer: answer.map_err(io::Error::other)? }).await?;
+                }
             }
         }
     }
@@ -198,8 +207,15 @@ impl Stream<'_> {
                     subscription.unacknowledged = subscription.unacknowledged.saturating_sub(1);
                 }
             }
+            Request::Ask { id, question: question @ (Question::Errand(_) | Question::Copies(_)) } => {
+                // Twice what a cloud asks at once, since it may have given up on some. Beyond that it waits in vain.
+                if self.answers.len() < 2 * MAX_ERRANDS {
+                    let (shared, from) = (self.shared.clone(), self.cloud.clone());
+                    self.answers.spawn(async move { (id, answer(&shared, &from, question).await) });
+                }
+            }
             Request::Ask { id, question } => {
-                let answer = answer(self.shared, &self.cloud, &question).map_err(io::Error::other)?;
+                let answer = answer(self.shared, &self.cloud, question).await.map_err(io::Error::other)?;
                 self.sender.send(&Reply::Answer { id, answer }).await?;
             }
         }
@@ -251,10 +267,12 @@ pub(super) fn next_chunk(
     })
 }
 
-fn answer(shared: &Shared, to: &CloudId, question: &Question) -> Result<Answer, Broken> {
+async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer, Broken> {
     let replica = &shared.replica;
     Ok(match question {
-        Question::Bodies(tags) => {
+        Question::Errand(errand) => Answer::Errand(queues::run_for(shared, from, *errand).await),
+        Question::Copies(parcel) => Answer::Copies(queues::take(shared, from, parcel).await),
+        Question::Bodies(ref tags) => {
             let held = |tag| replica.read(|view| view.state.bodies(view.records, std::slice::from_ref(tag)));
             Answer::Bodies(fitting(tags, held, PackedBody::size)?)
         }
@@ -267,20 +285,20 @@ fn answer(shared: &Shared, to: &CloudId, question: &Question) -> Result<Answer, 
             let known = replica.read(|view| Ok(view.state.openings()))?;
             Answer::Openings(known.into_iter().take(MAX_OPENINGS).collect())
         }
-        Question::Note(cloud) if cloud == to && shared.board.is_outdated(shared)? => Answer::Outdated,
-        Question::Note(cloud) => Answer::Note(match *cloud == shared.me {
+        Question::Note(cloud) if cloud == *from && shared.board.is_outdated(shared)? => Answer::Outdated,
+        Question::Note(ref cloud) => Answer::Note(match *cloud == shared.me {
             true => shared.signed.borrow().as_ref().map(|note| Box::new(SignedNote::clone(note))),
             false => replica.read(|view| Ok(view.state.note(cloud).cloned().map(Box::new)))?,
         }),
-        Question::Root { cloud, size } => {
-            Answer::Root(replica.read(|view| view.state.root_at(view.records, cloud, *size))?)
+        Question::Root { ref cloud, size } => {
+            Answer::Root(replica.read(|view| view.state.root_at(view.records, cloud, size))?)
         }
-        Question::Leaf { cloud, index, size } => Answer::Leaf(replica.read(|view| {
-            let Some(leaf) = view.state.leaf(view.records, cloud, *index)? else { return Ok(None) };
-            let proof = view.state.proof(view.records, cloud, *index, *size)?;
+        Question::Leaf { ref cloud, index, size } => Answer::Leaf(replica.read(|view| {
+            let Some(leaf) = view.state.leaf(view.records, cloud, index)? else { return Ok(None) };
+            let proof = view.state.proof(view.records, cloud, index, size)?;
             Ok(proof.map(|proof| (leaf, proof)))
         })?),
-        Question::Testimony(tags) => replica.read(|view| {
+        Question::Testimony(ref tags) => replica.read(|view| {
             // Whoever asks about one event may need every proof of it, for a certificate.
             let held = |tag| match tags.len() {
                 1 => view.state.full_testimony(view.records, tag),

@@ -6,7 +6,7 @@ use super::error::Problem;
 use super::rights::Caller;
 use super::serve::Guest;
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub async fn require_token(State(context): State<Arc<Context>>, mut request: Req
     // A report to `/federation/consensus` is signed by itself.
     let guarded = path == "/v1" || path.starts_with("/v1/") || path == "/federation/leader";
     if guarded {
-        let caller = match bearer(&request).map(|token| Caller::of(&context, token)).transpose() {
+        let caller = match bearer(request.headers()).map(|token| Caller::of(&context, token)).transpose() {
             Ok(caller) => caller.flatten(),
             Err(problem) => return problem.into_response(),
         };
@@ -38,8 +38,8 @@ pub async fn require_token(State(context): State<Arc<Context>>, mut request: Req
     next.run(request).await
 }
 
-fn bearer(request: &Request) -> Option<&str> {
-    let value = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
+pub fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

@@ -13,7 +13,6 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use std::collections::HashMap;
 use std::sync::Arc;
 use tercet_api::events::{Batch, BatchAnswer, BatchResult, BatchSignature, MAX_BATCH_BYTES};
 use tercet_api::schemas::{CloudEvent, IdempotencyKey, Name};
@@ -22,10 +21,8 @@ use tercet_core::cloudevents;
 use tercet_core::content::Content;
 use tercet_core::events::{MAX_SUBMIT, Receipt, Submission};
 use tercet_core::ids::{Hash, TenantId};
-use tercet_core::records::Broken;
 use tercet_core::rejection::Rejection;
 use tercet_core::tenants::TenantSignature;
-use tercet_core::transparency::{Frontier, Nodes, inclusion_proof, leaf_hash};
 
 /// One signature for a whole batch of CloudEvents, as JSON.
 pub const BATCH_SIGNATURE: &str = "tercet-batch-signature";
@@ -206,27 +203,7 @@ fn sign_each(events: Vec<Parsed>, signature: &BatchSignature) -> Result<Vec<Pars
         }
         contents.push(content);
     }
-    let (mut frontier, mut tree) = (Frontier::default(), Tree::default());
-    for content in &contents {
-        frontier.append_to(leaf_hash(&content.hash().0), |level, index, hash| {
-            tree.0.insert((level, index), hash);
-        });
-    }
-    let size = contents.len() as u64;
-    let signed = contents.into_iter().zip(0..).map(|(content, index)| {
-        let path = inclusion_proof(&tree, index, size)?;
-        let BatchSignature { key, signature } = signature.clone();
-        Ok(Ok((content, Some(TenantSignature::Batch { key, signature, index, size, path }))))
-    });
-    signed.collect::<Result<_, Broken>>().map_err(Problem::from)
-}
-
-/// The complete subtrees of one batch.
-#[derive(Default)]
-struct Tree(HashMap<(u8, u64), Hash>);
-
-impl Nodes for Tree {
-    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
-        self.0.get(&(level, index)).copied().ok_or_else(|| Broken(format!("no node {index} of level {level}")))
-    }
+    let hashes: Vec<Hash> = contents.iter().map(Content::hash).collect();
+    let signatures = TenantSignature::of_batch(&hashes, &signature.key, &signature.signature);
+    Ok(contents.into_iter().zip(signatures).map(|(content, signature)| Ok((content, Some(signature)))).collect())
 }

@@ -51,7 +51,7 @@ impl Problem {
         Duration::from_secs(named.unwrap_or(DEFAULT_RETRY_AFTER_S))
     }
 
-    fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.extra.insert(name.to_owned(), value.into());
         self
     }

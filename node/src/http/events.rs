@@ -151,7 +151,7 @@ fn location(tenant: &TenantId, key: &EventKey) -> String {
 }
 
 /// Content and signature from whichever form the headers declare.
-fn read_event(
+pub fn read_event(
     tenant: &TenantId,
     headers: &HeaderMap,
     body: &[u8],

@@ -160,7 +160,7 @@ pub fn unsupported(found: &str, expected: &[&str]) -> Problem {
 
 /// The client's own name for a request: a string in quotes, as the IETF's draft has it (draft-ietf-httpapi-idempotency-key-header), or bare, as
 /// many clients send it.
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let key = value.to_str().ok().and_then(|text| read_key(text.trim()));

@@ -35,10 +35,14 @@ enum Need {
 }
 
 fn need(method: &Method, route: &str) -> Need {
-    let Some(of_tenant) = route.strip_prefix("/v1/tenants/{tenant}") else {
+    let Some(of_tenant) =
+        route.strip_prefix("/v1/tenants/{tenant}").or_else(|| route.strip_prefix("/v1/queues/{tenant}"))
+    else {
         return match route {
             "/v1/tenants" | "/v1/objects" | "/v1/changes/{id}" | "/v1/watch" | "/v1/status" | "/v1/trust"
-            | "/v1/version" | "/v1/services" | "/v1/tiers" | "/v1/alerts" | "/v1/routes" => Need::Account,
+            | "/v1/version" | "/v1/services" | "/v1/tiers" | "/v1/alerts" | "/v1/routes" | "/v1/queues" => {
+                Need::Account
+            }
             // Its handlers let only the device's own account in.
             _ if route.starts_with("/v1/devices/") => Need::Account,
             _ if route.starts_with("/v1/objects/") && method == Method::GET => Need::Account,

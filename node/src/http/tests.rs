@@ -6,6 +6,7 @@ mod declaring;
 mod fixture;
 mod leases;
 mod overload;
+mod queues;
 mod reading;
 mod refusals;
 mod rights;

@@ -36,7 +36,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 use utoipa::IntoParams;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
-const EVENT_STREAM: &str = "text/event-stream";
+pub const EVENT_STREAM: &str = "text/event-stream";
 /// How long a stream lasts that only says to come back.
 const HELD: Duration = Duration::from_secs(1);
 /// How often a stream says where it is, which also says that it is alive.

@@ -81,6 +81,7 @@ struct Live {
     outgoing: mpsc::Sender<Bytes>,
     calls: Arc<Mutex<Calls>>,
     proposals: Arc<Semaphore>,
+    errands: Arc<Semaphore>,
     requests: Arc<Semaphore>,
 }
 
@@ -182,7 +183,7 @@ impl Live {
         tokio::spawn(run(connection, queue, calls.clone()));
         let slots = |method: Method| Arc::new(Semaphore::new(method.in_flight_limit()));
         let (proposals, requests) = (slots(Method::Propose), slots(Method::RaftAppend));
-        Arc::new(Self { outgoing, calls, proposals, requests })
+        Arc::new(Self { outgoing, calls, proposals, errands: slots(Method::Queue), requests })
     }
 
     fn is_broken(&self) -> bool {
@@ -194,7 +195,11 @@ impl Live {
         method: Method,
         request: Bytes,
     ) -> io::Result<impl Future<Output = io::Result<Bytes>> + use<>> {
-        let slots = if method == Method::Propose { &self.proposals } else { &self.requests };
+        let slots = match method {
+            Method::Propose => &self.proposals,
+            Method::Queue => &self.errands,
+            _ => &self.requests,
+        };
         let slot = slots.clone().acquire_owned().await.map_err(|_| disconnected())?;
         let (answer, answered) = oneshot::channel();
         let call = self.begin(answer).ok_or_else(disconnected)?;

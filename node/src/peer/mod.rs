@@ -62,10 +62,12 @@ pub enum Method {
     RaftTransfer = 9,
     /// Which rules of the register a node knows.
     Rules = 10,
+    /// A follower forwards what a client wants of a queue.
+    Queue = 11,
 }
 
 impl Method {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -76,6 +78,7 @@ impl Method {
         Self::SignLease,
         Self::RaftTransfer,
         Self::Rules,
+        Self::Queue,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {
@@ -85,7 +88,7 @@ impl Method {
     /// Requests of one kind share a bound, so that waiting proposals never hold up heartbeats.
     fn in_flight_limit(self) -> usize {
         match self {
-            Self::Propose => MAX_PROPOSALS_IN_FLIGHT,
+            Self::Propose | Self::Queue => MAX_PROPOSALS_IN_FLIGHT,
             _ => MAX_REQUESTS_IN_FLIGHT,
         }
     }

@@ -98,6 +98,7 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
     let Connection { peer, sink, mut source } = connection;
     let (answers, queue) = mpsc::channel(ANSWER_QUEUE_FRAMES);
     let proposals = Arc::new(Semaphore::new(Method::Propose.in_flight_limit()));
+    let errands = Arc::new(Semaphore::new(Method::Queue.in_flight_limit()));
     let requests = Arc::new(Semaphore::new(Method::RaftAppend.in_flight_limit()));
     // Raft answers nothing while it puts a snapshot in place, so its requests pile up. Who asks how far that is must hear.
     let snapshots = Arc::new(Semaphore::new(Method::RaftSnapshot.in_flight_limit()));
@@ -118,6 +119,7 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
         };
         let slots = match method {
             Method::Propose => &proposals,
+            Method::Queue => &errands,
             Method::RaftSnapshot => &snapshots,
             _ => &requests,
         };

@@ -88,7 +88,7 @@ impl Limits {
 
     fn refuses(&self, command: &Command) -> bool {
         let votes = match command {
-            Command::Events(_) => true,
+            Command::Events(_) | Command::Queues(_) => true,
             Command::Leases(command) => matches!(**command, leases::Command::Vote { .. }),
             _ => false,
         };

@@ -1,10 +1,12 @@
 //! A tenant's signature on what it wants: clouds vote on nothing else.
 
 use crate::base::ids::{FedId, Hash};
+use crate::base::records::Broken;
 use crate::base::signature::{PublicKey, Signature, SignatureError, SigningKey};
-use crate::base::transparency::{leaf_hash, root_from_inclusion};
+use crate::base::transparency::{Frontier, Nodes, inclusion_proof, leaf_hash, root_from_inclusion};
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most events that one batch signature covers.
 pub const MAX_BATCH: u64 = 1 << 20;
@@ -31,6 +33,21 @@ pub fn batch_message(fed: &FedId, size: u64, root: &Hash) -> Vec<u8> {
 impl TenantSignature {
     pub fn sign(fed: &FedId, content: &Hash, key: &SigningKey) -> Self {
         Self::Single { key: key.public(), signature: key.sign(&single_message(fed, content)) }
+    }
+
+    /// The signature of each content of a batch: the batch's, and the path to its root.
+    pub fn of_batch(contents: &[Hash], key: &PublicKey, signature: &Signature) -> impl Iterator<Item = Self> {
+        let (mut frontier, mut tree) = (Frontier::default(), Tree::default());
+        for content in contents {
+            frontier.append_to(leaf_hash(&content.0), |level, index, hash| {
+                tree.0.insert((level, index), hash);
+            });
+        }
+        let size = contents.len() as u64;
+        (0..size).map(move |index| {
+            let path = inclusion_proof(&tree, index, size).expect("the tree is whole");
+            Self::Batch { key: *key, signature: *signature, index, size, path }
+        })
     }
 
     pub fn key(&self) -> &PublicKey {
@@ -63,5 +80,15 @@ impl TenantSignature {
     pub fn verify(&self, fed: &FedId, content: &Hash) -> Result<(), SignatureError> {
         let message = self.message(fed, content).ok_or(SignatureError::BadSignature)?;
         self.key().verify(&message, self.signature())
+    }
+}
+
+/// The complete subtrees of one batch.
+#[derive(Default)]
+struct Tree(BTreeMap<(u8, u64), Hash>);
+
+impl Nodes for Tree {
+    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
+        self.0.get(&(level, index)).copied().ok_or_else(|| Broken(format!("no node {index} of level {level}")))
     }
 }

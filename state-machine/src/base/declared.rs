@@ -53,6 +53,8 @@ pub struct Needs {
     pub objects: Vec<ObjectId>,
     /// The cloud that it is in.
     pub cloud: Option<CloudId>,
+    /// Further clouds that it names.
+    pub other_clouds: Vec<CloudId>,
     /// Secrets that it names by their hashes.
     pub secrets: Vec<Hash>,
     /// Tenants, of those objects, in which clouds write events because of it.

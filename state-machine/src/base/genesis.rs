@@ -31,7 +31,7 @@ pub struct Genesis {
 }
 
 /// Some of the voters, as bits: the rule of finality is computed for each event several times.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloudSet(u8);
 
 impl CloudSet {

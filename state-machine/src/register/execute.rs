@@ -146,7 +146,7 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
         return refuse(Code::NotFound, format!("{id} is not there"));
     }
     let (needs, needed_before) = (needs_of(spec.as_ref()).map_err(invalid)?, needs_of(held).map_err(invalid)?);
-    if let Some(cloud) = needs.cloud.as_ref().filter(|cloud| at.genesis.voter(cloud).is_none()) {
+    if let Some(cloud) = needs.cloud.iter().chain(&needs.other_clouds).find(|cloud| at.genesis.voter(cloud).is_none()) {
         let clouds: Vec<&str> = at.genesis.clouds().map(CloudId::as_str).collect();
         return Err(invalid(format!("there is no cloud {cloud}; there are {}", clouds.join(", "))).into());
     }

@@ -58,7 +58,8 @@ pub const MOTIONS: &str = "/motions";
 /// theirs, and programs that know only lower ones stop before them.
 /// 2: devices, tiers, services and placements.
 /// 3: motions, and what clouds find out and decide of services and traffic.
-pub const RULES: u32 = 3;
+/// 4: queues and their homes.
+pub const RULES: u32 = 4;
 /// The most changes of a link, and the most bytes of them unless it is a single one.
 pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;

@@ -5,6 +5,7 @@ mod clouds;
 mod followed;
 mod measured;
 mod motions;
+mod queues;
 
 use clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;
@@ -33,9 +34,15 @@ struct Register {
 }
 
 impl Default for Register {
-    /// With ann as the first administrator, named by root keys, and bob as an account without rights.
     fn default() -> Self {
-        let mut this = Self { clouds: Clouds::default(), written: 0 };
+        Self::of(Clouds::default())
+    }
+}
+
+impl Register {
+    /// With ann as the first administrator, named by root keys, and bob as an account without rights.
+    fn of(clouds: Clouds) -> Self {
+        let mut this = Self { clouds, written: 0 };
         let keys = |of| json!({"keys": [key(of).public()]});
         let mut first = this.change(
             "ann",
@@ -55,9 +62,7 @@ impl Default for Register {
         assert_eq!(this.refusal("azure", &first), None);
         this
     }
-}
 
-impl Register {
     /// A change as somebody writes it who looks at one cloud.
     fn change(&mut self, by: &str, at: &str, puts: &[(&str, &str, serde_json::Value)]) -> Change {
         self.written += 1;

@@ -3,8 +3,9 @@
 
 use super::Welcome;
 use crate::federation::board::{Link, Stats, Wish};
-use crate::federation::frames::{Answer, MAX_ASKED_EVIDENCE, Question, Receiver, Reply, Request, Sender};
+use crate::federation::frames::{Answer, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender};
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
+use crate::federation::queues::MAX_ERRANDS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
 use crate::federation::{Shared, epochs, investigate, testimony};
 use std::collections::{BTreeMap, VecDeque};
@@ -40,6 +41,8 @@ struct Subscription {
 /// Who waits for an answer.
 enum Waiter {
     Link(oneshot::Sender<Answer>),
+    /// These are many, and must leave room for the others.
+    Errand(oneshot::Sender<Answer>),
     Bodies,
     Evidence,
     Openings,
@@ -50,7 +53,7 @@ struct Session<'a> {
     /// The cloud at the other end.
     cloud: CloudId,
     link: Link,
-    sender: Sender,
+    sender: Outbox,
     subscriptions: BTreeMap<CloudId, Subscription>,
     serials: u64,
     asked: BTreeMap<u64, Waiter>,
@@ -80,7 +83,7 @@ pub(super) async fn run(
         shared,
         cloud: cloud.clone(),
         link,
-        sender,
+        sender: Outbox::new(sender, 2 * MAX_ERRANDS),
         subscriptions: BTreeMap::new(),
         serials: 0,
         asked: BTreeMap::new(),
@@ -117,6 +120,7 @@ impl Session<'_> {
                     Some(outcome) => self.settle(outcome).await?,
                     None => return Err(io::Error::other("proposing ended")),
                 },
+                error = self.sender.failed() => return Err(error),
                 wish = wished.recv() => match wish {
                     Some(Wish::Restart) => return Err(io::Error::other("nothing arrives")),
                     Some(wish) => self.grant(wish).await?,
@@ -167,7 +171,7 @@ impl Session<'_> {
         let resting = epoch.is_none().then(|| Instant::now() + rest);
         self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, resting, rest });
         match epoch {
-            Some(epoch) => self.sender.send(&Request::Subscribe { cloud, epoch, from, serial }).await,
+            Some(epoch) => self.sender.send(Request::Subscribe { cloud, epoch, from, serial }).await,
             None => self.ask(Question::Openings, Waiter::Openings).await,
         }
     }
@@ -196,7 +200,7 @@ impl Session<'_> {
         if *cloud == self.cloud {
             self.shared.board.update(cloud, |peer| peer.misfit = true);
         }
-        self.sender.send(&Request::Unsubscribe { cloud: cloud.clone() }).await
+        self.sender.send(Request::Unsubscribe { cloud: cloud.clone() }).await
     }
 
     async fn wake_rested(&mut self) -> io::Result<()> {
@@ -277,13 +281,16 @@ impl Session<'_> {
             let now = Some(Instant::now());
             self.shared.board.with(cloud, |peer| (peer.progress, peer.misfit) = (now, false));
         }
-        self.sender.send(&Request::Ack { cloud: cloud.clone(), serial }).await
+        self.sender.send(Request::Ack { cloud: cloud.clone(), serial }).await
     }
 
     // ---- wishes, questions and news ----
 
     async fn grant(&mut self, wish: Wish) -> io::Result<()> {
         match wish {
+            Wish::Ask { question: question @ Question::Errand(_), answer } => {
+                self.ask(question, Waiter::Errand(answer)).await
+            }
             Wish::Ask { question, answer } => self.ask(question, Waiter::Link(answer)).await,
             Wish::Bodies(tags) => self.ask(Question::Bodies(tags), Waiter::Bodies).await,
             Wish::Relay(cloud) if !self.subscriptions.contains_key(&cloud) => {
@@ -292,7 +299,7 @@ impl Session<'_> {
             }
             Wish::StopRelay(cloud) if self.subscriptions.remove(&cloud).is_some() => {
                 tracing::info!(log = %cloud, via = %self.cloud, "the detour ends");
-                self.sender.send(&Request::Unsubscribe { cloud }).await
+                self.sender.send(Request::Unsubscribe { cloud }).await
             }
             Wish::FollowEpochs => self.follow_epochs().await,
             Wish::Relay(_) | Wish::StopRelay(_) | Wish::Restart => Ok(()),
@@ -301,13 +308,17 @@ impl Session<'_> {
 
     async fn ask(&mut self, question: Question, waiter: Waiter) -> io::Result<()> {
         // Whoever stopped waiting makes room.
-        self.asked.retain(|_, waiter| !matches!(waiter, Waiter::Link(answer) if answer.is_closed()));
+        self.asked
+            .retain(|_, waiter| !matches!(waiter, Waiter::Link(answer) | Waiter::Errand(answer) if answer.is_closed()));
         let full = match waiter {
             // The answer on its way is made after whatever this question is about.
             Waiter::Openings => self.asked.values().any(|waiter| matches!(waiter, Waiter::Openings)),
             // One at a time.
             Waiter::Evidence => false,
-            Waiter::Link(_) | Waiter::Bodies => self.asked.len() >= MAX_ASKED,
+            Waiter::Link(_) | Waiter::Bodies => {
+                self.asked.values().filter(|waiter| !matches!(waiter, Waiter::Errand(_))).count() >= MAX_ASKED
+            }
+            Waiter::Errand(_) => self.asked.len() >= MAX_ERRANDS,
         };
         if full {
             return Ok(());
@@ -315,7 +326,7 @@ impl Session<'_> {
         self.questions += 1;
         let id = self.questions;
         self.asked.insert(id, waiter);
-        self.sender.send(&Request::Ask { id, question }).await
+        self.sender.send(Request::Ask { id, question }).await
     }
 
     async fn answered(&mut self, id: u64, answer: Answer) -> io::Result<Option<Piece>> {
@@ -323,7 +334,7 @@ impl Session<'_> {
             (None, _) if id == 0 || id > self.questions => return Err(io::Error::other("an answer to no question")),
             // Whoever asked has stopped waiting.
             (None, _) => {}
-            (Some(Waiter::Link(waiting)), answer) => {
+            (Some(Waiter::Link(waiting) | Waiter::Errand(waiting)), answer) => {
                 // Whoever asked may have stopped waiting.
                 let _ = waiting.send(answer);
             }

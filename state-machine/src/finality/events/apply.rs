@@ -39,7 +39,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Res
     }
 }
 
-fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission) -> Answer<Receipt> {
+pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission) -> Answer<Receipt> {
     let content = &item.content;
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).cloned() else {
         return Err(Rejection::UnknownTenant(content.tenant.clone()).into());

@@ -6,7 +6,7 @@ mod record;
 mod stored;
 
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
-pub(crate) use apply::{answer_again, apply, confirm, note, receive, vote_on_held, write};
+pub(crate) use apply::{answer_again, apply, confirm, note, receive, submit, vote_on_held, write};
 pub use level::{Judgement, Level, Marks, VoteFact, judge};
 pub(crate) use record::BodyRef;
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};

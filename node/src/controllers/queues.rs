@@ -1,0 +1,35 @@
+//! Gives a queue another home while its own is down or convicted, and says what may wait there.
+
+use super::{Raised, Round, Want};
+use tercet_core::alerts::Severity;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::{HOME, HomeSpec, QUEUE};
+use tercet_core::records::Broken;
+use tercet_core::traffic::{Health, Subject};
+
+pub fn look(round: &mut Round<'_>) -> Result<(), Broken> {
+    let table = round.table;
+    round.replica.read(|view| {
+        let health = |cloud: &CloudId| match view.state.is_flagged(cloud) {
+            true => Health::Down,
+            false => table.traffic.health(&Subject::Cloud(cloud.clone())),
+        };
+        let best = view.state.genesis().clouds().filter(|it| health(it) != Health::Down).min_by_key(|it| health(it));
+        for (name, queue) in view.state.queues().declared() {
+            let (name, own, home) = (name.to_string(), &queue.spec.home, &queue.home);
+            if health(own) == Health::Up {
+                round.wants.push(Want::delete(HOME, &name, format!("{own} is well")));
+            } else if let Some(cloud) = best.filter(|_| health(home) == Health::Down).cloned() {
+                round.wants.push(Want::put(HOME, &name, &HomeSpec { cloud }, format!("{home} is down, or convicted")));
+            }
+            if own != home && health(own) == Health::Down {
+                let says = format!("the queue lives at {home}; messages that only {own} holds wait until it is back");
+                round.alerts.push(Raised::new(&name, "away", Severity::Medium, says));
+            }
+        }
+        Ok(())
+    })?;
+    let left = table.of(HOME).filter(|home| !table.has(QUEUE, &home.name));
+    round.wants.extend(left.map(|home| Want::delete(HOME, &home.name, "its queue is gone")));
+    Ok(())
+}

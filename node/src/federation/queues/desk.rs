@@ -1,0 +1,137 @@
+//! What a leader keeps for queues, and what it proposes: requests, together if they wait together, and that time has passed. Nothing
+//! here wakes as long as no queue is declared.
+
+use super::{Failed, copies};
+use crate::federation::Shared;
+use crate::federation::board::lock;
+use crate::raft::ProposeError;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_core::command::{Command, Reply};
+use tercet_core::genesis::CLOUDS;
+use tercet_core::queues::{self, Done, MAX_BATCH, QueueName, Request, Step, message};
+use tercet_core::records::Broken;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// Requests that wait for Raft, and their bytes.
+const MAX_WAITING: usize = 8_192;
+const MAX_WAITING_BYTES: usize = 64 << 20;
+/// Commands in Raft's hands. More would only make each smaller.
+const MAX_UNDER_WAY: usize = 2;
+/// A command with so many bytes takes no further request; a message counts for at least a batch's share of them.
+const FULL_BYTES: usize = 256 << 10;
+/// Between two looks at what is due.
+const TICK: Duration = Duration::from_millis(20);
+/// Logged time goes on from the last entry when another node leads, so while anything waits for it there is one so often.
+const MAX_SILENCE_MS: u64 = 10_000;
+
+pub(in crate::federation) struct Desk {
+    pub session: u64,
+    /// How many pages of this cloud's journal each cloud has.
+    pub copied: watch::Sender<[u64; CLOUDS]>,
+    /// The page that somebody waits to see copied.
+    pub urgent: watch::Sender<u64>,
+    /// Of those who wait for messages of a queue, one looks.
+    pub lookouts: Mutex<BTreeMap<QueueName, Arc<tokio::sync::Mutex<()>>>>,
+    requests: mpsc::Sender<Pending>,
+    room: Semaphore,
+}
+
+struct Pending {
+    request: (QueueName, Request),
+    bytes: usize,
+    answer: oneshot::Sender<Result<Done, Failed>>,
+}
+
+pub(in crate::federation) async fn lead(shared: Arc<Shared>) {
+    let mut session = [0; 8];
+    shared.env.entropy.fill(&mut session);
+    let (requests, pending) = mpsc::channel(MAX_WAITING);
+    let (session, room) = (u64::from_be_bytes(session), Semaphore::new(MAX_WAITING_BYTES));
+    let (copied, urgent, lookouts) = Default::default();
+    let desk = Arc::new(Desk { session, copied, urgent, lookouts, requests, room });
+    *lock(&shared.desk) = Some(desk.clone());
+    let mut agreed = shared.replica.agreed();
+    while shared.replica.read(|view| Ok(view.state.queues().is_unused())).unwrap_or(true) {
+        if agreed.changed().await.is_err() {
+            return;
+        }
+    }
+    let copying = join_all(shared.board.clouds().into_iter().map(|cloud| copies::send(&shared, &desk, cloud)));
+    // These end only with the replica, which says why.
+    let _ = tokio::join!(gather(&shared, &desk, pending), keep_time(&shared, &desk), copying);
+}
+
+impl Desk {
+    pub(super) async fn request(&self, queue: &QueueName, request: Request) -> Result<Done, Failed> {
+        const LEAST: usize = FULL_BYTES / MAX_BATCH;
+        let bytes = match &request {
+            Request::Publish { messages, .. } => messages.iter().map(|it| message::size(it).max(LEAST)).sum(),
+            Request::Receive { max, .. } => MAX_BATCH.min(*max) * LEAST,
+            Request::Settle { receipts, .. } => receipts.len() * LEAST,
+            Request::Redrive { .. } | Request::Purge { .. } => FULL_BYTES,
+        };
+        // Consumers make room, and are not refused for lack of it.
+        let takes = if matches!(request, Request::Publish { .. }) { bytes } else { 0 };
+        let _room = self.room.try_acquire_many(takes as u32).map_err(|_| ProposeError::Overloaded)?;
+        let (answer, answered) = oneshot::channel();
+        let pending = Pending { request: (queue.clone(), request), bytes, answer };
+        self.requests.try_send(pending).map_err(|_| ProposeError::Overloaded)?;
+        answered.await.map_err(|_| ProposeError::OutcomeUnknown)?
+    }
+
+    pub(super) async fn propose(&self, shared: &Shared, step: Step) -> Result<Reply, Failed> {
+        let command = Command::Queues(Box::new(queues::Command { session: self.session, step }));
+        Ok(shared.replica.propose(None, command).await?.reply?)
+    }
+}
+
+async fn gather(shared: &Arc<Shared>, desk: &Arc<Desk>, mut pending: mpsc::Receiver<Pending>) {
+    let mut under_way = JoinSet::new();
+    while let Some(first) = pending.recv().await {
+        if under_way.len() == MAX_UNDER_WAY {
+            under_way.join_next().await;
+        }
+        let (mut bytes, mut all) = (first.bytes, vec![first]);
+        while bytes < FULL_BYTES
+            && let Ok(next) = pending.try_recv()
+        {
+            bytes += next.bytes;
+            all.push(next);
+        }
+        let wanted = all.into_iter().filter(|it| !it.answer.is_closed());
+        let (requests, answers): (Vec<_>, Vec<_>) = wanted.map(|it| (it.request, it.answer)).unzip();
+        let (shared, desk) = (shared.clone(), desk.clone());
+        under_way.spawn(async move {
+            let results = match desk.propose(&shared, Step::Requests { at: shared.env.wall.now(), requests }).await {
+                Ok(Reply::Queued(results)) => results.into_iter().map(|result| Ok(result?)).collect(),
+                Ok(_) => Vec::new(),
+                Err(failed) => vec![Err(failed); answers.len()],
+            };
+            // Whoever asked may be gone.
+            answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result)));
+        });
+    }
+}
+
+async fn keep_time(shared: &Shared, desk: &Desk) -> Result<(), Broken> {
+    let mut applied = shared.replica.applied();
+    loop {
+        applied.mark_unchanged();
+        let left = shared.replica.read(|view| {
+            let due = view.state.queues().due().map(|due| due.0.min(view.state.now().0 + MAX_SILENCE_MS));
+            Ok(due.map(|due| due.saturating_sub(view.now.0)))
+        })?;
+        match left {
+            // What fails is still due.
+            Some(0) => drop(desk.propose(shared, Step::Tick).await),
+            Some(ms) => drop(timeout(Duration::from_millis(ms), applied.changed()).await),
+            None => drop(applied.changed().await),
+        }
+        sleep(TICK).await;
+    }
+}

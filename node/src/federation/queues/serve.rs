@@ -1,0 +1,178 @@
+//! An errand at its goal: what is checked before Raft, and what its answer waits for.
+
+use super::{Desk, Failed, Found, MAX_POLL, Published, Task, Waiting, refusal};
+use crate::federation::Shared;
+use crate::federation::board::lock;
+use crate::raft::{ProposeError, View};
+use std::time::Duration;
+use tercet_core::content::Content;
+use tercet_core::genesis::{CLOUDS, CloudSet};
+use tercet_core::ids::Hash;
+use tercet_core::queues::message::Key;
+use tercet_core::queues::{Done, Guarantee, QueueName, Request, Stage};
+use tercet_core::records::Broken;
+use tercet_core::rejection::{Code, Rejection};
+use tercet_core::signature::{PublicKey, Signature};
+use tercet_core::tenants::TenantSignature;
+use tokio::time::timeout;
+
+/// So long a sender waits for other clouds to hold its messages.
+const COPYING: Duration = Duration::from_secs(3);
+/// So long the next one who waits for messages leaves them to the one before.
+const HEAD_START: Duration = Duration::from_millis(10);
+
+pub(super) async fn serve(shared: &Shared, desk: &Desk, name: &QueueName, task: Task) -> Result<Found, Failed> {
+    let (replica, limit) = (&shared.replica, task.limit());
+    Ok(match task {
+        Task::Do(Request::Publish { messages, signature, timeout_ms }, waiting) => {
+            let published = publish(shared, desk, name, (messages, signature, timeout_ms), waiting.copied);
+            timeout(limit, published).await.map_err(|_| ProposeError::OutcomeUnknown)??
+        }
+        Task::Do(Request::Receive { max, lease_ms }, waiting) => {
+            receive(shared, desk, name, (max, lease_ms), waiting).await?
+        }
+        Task::Do(request, _) => Found::Done(desk.request(name, request).await?),
+        Task::Show(key) => {
+            Found::Messages(Vec::from_iter(replica.read(|view| view.state.queues().message(view.records, name, key))?))
+        }
+        Task::Peek { stage, after, limit } => {
+            Found::Messages(replica.read(|view| view.state.queues().peek(view.records, name, stage, after, limit))?)
+        }
+        Task::Stats => Found::Stats(Box::new(replica.read(|view| Ok(view.state.queues().stats(name, view.now)))?)),
+    })
+}
+
+type Signed = Option<(PublicKey, Signature)>;
+
+async fn publish(
+    shared: &Shared,
+    desk: &Desk,
+    name: &QueueName,
+    (messages, signature, timeout_ms): (Vec<Content>, Signed, Option<u64>),
+    wants_copy: bool,
+) -> Result<Found, Failed> {
+    let spec = shared.replica.read(|view| Ok(view.state.queues().declaration(name).cloned()))??.spec;
+    let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
+    let signature = if needs_quorum { verified(shared, name, &messages, signature)? } else { None };
+    let keys: Vec<Key> = messages.iter().filter(|_| needs_quorum).map(|it| Key::of(it.key.id())).collect();
+    let Done::Published(taken) = desk.request(name, Request::Publish { messages, signature, timeout_ms }).await? else {
+        return Err(ProposeError::OutcomeUnknown.into());
+    };
+    let mut results: Vec<_> = taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
+    until(shared, |view| keys.iter().all(|key| view.state.queues().stage(name, *key) != Some(Stage::Voting))).await?;
+    let page = shared.replica.read(|view| {
+        let queues = view.state.queues();
+        for (result, key) in
+            results.iter_mut().zip(&keys).filter(|(it, key)| it.is_ok() && queues.stage(name, **key).is_none())
+        {
+            if let Some(ended) =
+                queues.message(view.records, name, *key)?.filter(|it| it.stage == Stage::TimeoutExceeded)
+            {
+                *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing });
+            }
+        }
+        // A repeat may be known from another cloud's parcel.
+        Ok(if results.contains(&Ok(Published::Accepted { new: false })) { queues.pages() } else { queues.own_pages() })
+    })?;
+    let genesis = &shared.directory.genesis;
+    let me = genesis.set([&shared.me]);
+    if !results.iter().any(|result| matches!(result, Ok(Published::Accepted { .. }))) {
+        return Ok(Found::Published { results, held_by: CloudSet::default() });
+    }
+    // The next home has to learn that the quorum came in time. Of a broadcast the sender is told who is missing.
+    let needs_copy = wants_copy || needs_quorum;
+    let links = shared.board.links();
+    let targets = genesis.set(links.iter().map(|link| &link.cloud).filter(|cloud| spec.is_target(cloud)));
+    let holders = |copied: &[u64; CLOUDS]| me.union((0..CLOUDS).filter(|cloud| copied[*cloud] >= page).collect());
+    let is_enough =
+        |copied: &[u64; CLOUDS]| holders(copied).holds_all(targets) && (!needs_copy || holders(copied) != me);
+    if !is_enough(&desk.copied.borrow()) {
+        desk.urgent.send_modify(|urgent| *urgent = page.max(*urgent));
+        let _ = timeout(COPYING, desk.copied.subscribe().wait_for(is_enough)).await;
+    }
+    let held_by = holders(&desk.copied.borrow());
+    if needs_copy && held_by == me {
+        let detail = format!("{} took it, and no other cloud has a copy yet; ask again with the same ids", shared.me);
+        return Err(refusal(Code::OutcomeUnknown, detail));
+    }
+    Ok(Found::Published { results, held_by })
+}
+
+/// Clouds vote on nothing that its tenant has not signed.
+fn verified(shared: &Shared, name: &QueueName, messages: &[Content], signature: Signed) -> Result<Signed, Failed> {
+    let tenant = shared.replica.read(|view| Ok(view.state.tenant(&name.tenant).cloned()))?;
+    let tenant = tenant.ok_or_else(|| Rejection::UnknownTenant(name.tenant.clone()))?;
+    if tenant.unsigned || messages.is_empty() {
+        return Ok(None);
+    }
+    let hashes: Vec<Hash> = messages.iter().map(Content::hash).collect();
+    let covers = |key, signature| {
+        TenantSignature::of_batch(&hashes, key, signature)
+            .next()
+            .is_some_and(|it| it.verify(&shared.fed, &hashes[0]).is_ok())
+    };
+    let why = match &signature {
+        None => "there is no signature".to_owned(),
+        Some((key, _)) if !tenant.keys.contains(key) => format!("{key} is none of its keys"),
+        Some((key, bytes)) if covers(key, bytes) => return Ok(signature),
+        Some(_) => format!("the signature does not cover them; the first one has content hash {}", hashes[0]),
+    };
+    Err(refusal(
+        Code::BadSignature,
+        format!("messages of {name} are events that tenant {} signs, and {why}", tenant.id),
+    ))
+}
+
+async fn receive(
+    shared: &Shared,
+    desk: &Desk,
+    name: &QueueName,
+    (max, lease_ms): (usize, Option<u64>),
+    Waiting { poll, mut holding, .. }: Waiting,
+) -> Result<Found, Failed> {
+    let has_some = |view: View<'_>| view.state.queues().deliverable(name) > 0;
+    let is_ready = shared.replica.read(|view| {
+        holding.retain(|receipt| view.state.queues().is_leased(name, receipt, view.now));
+        Ok(has_some(view))
+    })?;
+    let max = max.saturating_sub(holding.len());
+    if max == 0 || !is_ready {
+        let waiting = async {
+            if max == 0 {
+                return until(shared, |view| {
+                    !holding.iter().all(|it| view.state.queues().is_leased(name, it, view.now))
+                })
+                .await;
+            }
+            let lookout = lock(&desk.lookouts).entry(name.clone()).or_default().clone();
+            let is_first = lookout.try_lock().is_ok();
+            let _turn = lookout.lock().await;
+            if !is_first {
+                let _ = timeout(HEAD_START, shared.replica.applied().changed()).await;
+            }
+            until(shared, has_some).await
+        };
+        timeout(poll.min(MAX_POLL), waiting).await.unwrap_or(Ok(()))?;
+        return Ok(Found::Received { messages: Vec::new(), holding });
+    }
+    let Done::Received(receipts) = desk.request(name, Request::Receive { max, lease_ms }).await? else {
+        return Err(ProposeError::OutcomeUnknown.into());
+    };
+    let messages = shared.replica.read(|view| {
+        let mut messages = Vec::with_capacity(receipts.len());
+        for receipt in receipts {
+            let held = view.state.queues().message(view.records, name, receipt.key)?.filter(|it| it.message.is_some());
+            messages.extend(held.map(|shown| (receipt, shown)));
+        }
+        Ok(messages)
+    })?;
+    Ok(Found::Received { messages, holding })
+}
+
+async fn until(shared: &Shared, holds: impl Fn(View<'_>) -> bool) -> Result<(), Broken> {
+    let mut applied = shared.replica.applied();
+    while !shared.replica.read(|view| Ok(holds(view)))? {
+        applied.changed().await.map_err(|_| Broken("the replica is gone".into()))?;
+    }
+    Ok(())
+}

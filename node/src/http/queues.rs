@@ -1,0 +1,258 @@
+//! Queues: the catalog, and looking at messages. Every cloud answers for every queue, by an errand to the one that has to do it.
+
+mod consume;
+mod publish;
+
+use super::Context;
+use super::error::Problem;
+use super::metrics::{Measure, Number};
+use super::objects::AfterSearch;
+use super::request::{Params, Search};
+use super::rights::Caller;
+use super::routes::{Routes, routes};
+use crate::federation::queues::{Errand, Failed, Found, Served, Task};
+use axum::Json;
+use axum::extract::State;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use serde::Deserialize;
+use serde_json::value::to_raw_value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_api::queues::{Message, Messages, QueueStats, Queues};
+use tercet_api::schemas::{EventId, Name};
+use tercet_core::cloudevents::is_json;
+use tercet_core::genesis::CloudSet;
+use tercet_core::ids::{CloudId, TenantId};
+use tercet_core::queues::message::{Key, PLAIN};
+use tercet_core::queues::route::{HOPS, Route};
+use tercet_core::queues::{Declaration, Guarantee, QUEUE, QueueId, QueueName, Shown, Stage, Stats};
+use tercet_core::quote::shown;
+use tercet_core::rejection::Code;
+use tokio::time::timeout;
+use utoipa::IntoParams;
+
+/// The most requests that wait for messages at one node, and streams of them.
+pub const MAX_CONSUMERS: usize = 512;
+const DEFAULT_PEEK: usize = 100;
+/// So long the home is asked for its figures, until those of this cloud will do.
+const COUNTING: Duration = Duration::from_secs(2);
+/// So long this node may lag behind the one that said that a queue is declared.
+const DECLARING: Duration = Duration::from_secs(1);
+
+pub fn routes() -> Routes {
+    routes![list, stats: [UnknownQueue], peek: [UnknownQueue, HomeUnreachable], get: [UnknownQueue, HomeUnreachable, NotFound]]
+        .and(publish::routes())
+        .and(consume::routes())
+        .measure(measure)
+}
+
+/// Metrics need no token, so they name no queue.
+fn measure(registry: &mut Registry) -> Measure {
+    let messages = Family::<[(&str, &str); 1], Number>::default();
+    registry.register("queue_messages", "Messages by stage, in the queues that this cloud delivers", messages.clone());
+    let refused = Family::<[(&str, &str); 1], Number>::default();
+    registry.register(
+        "queue_requests_stopped",
+        "Requests that this node did not pass on to another cloud",
+        refused.clone(),
+    );
+    Box::new(move |context| {
+        for (code, count) in context.api.federation.stats().errands_refused() {
+            refused.get_or_create(&[("code", code.as_str())]).set(count);
+        }
+        let mut sums = counts(&Stats::default());
+        context.api.replica.read(|view| {
+            let queues = view.state.queues();
+            let delivered = queues.declared().iter().filter(|(_, queue)| queue.delivers_at(&context.cloud));
+            for (stage, count) in delivered.flat_map(|(name, _)| counts(&queues.stats(name, view.now))) {
+                *sums.entry(stage).or_default() += count;
+            }
+            Ok(())
+        })?;
+        for (stage, sum) in sums {
+            messages.get_or_create(&[("stage", stage.as_str())]).set(sum);
+        }
+        Ok(())
+    })
+}
+
+/// The queues that the caller may see, and where they live. The figures are this cloud's.
+#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(AfterSearch), responses((status = 200, body = Queues)))]
+pub async fn list(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Search(search): Search<AfterSearch>,
+) -> Result<Json<Queues>, Problem> {
+    let (names, next) = search.page(&context, QUEUE, |id| caller.sees(id))?;
+    let mut queues = Vec::new();
+    for name in names.iter().filter_map(|name| name.parse().ok()) {
+        let declared = context.api.replica.read(|view| Ok(view.state.queues().declared().get(&name).cloned()))?;
+        queues.extend(declared.map(|declared| context.queue_stats(&name, declared, None)).transpose()?);
+    }
+    Ok(Json(Queues { queues, next }))
+}
+
+/// One queue, with the figures of its home if that answers.
+#[utoipa::path(
+    get, path = "/v1/queues/{tenant}/{queue}", tag = "queues", params(("tenant" = Name, Path), ("queue" = Name, Path)),
+    responses((status = 200, body = QueueStats)),
+)]
+pub async fn stats(
+    State(context): State<Arc<Context>>,
+    Params(name): Params<QueueName>,
+) -> Result<Json<QueueStats>, Problem> {
+    let declared = context.queue(&name).await?;
+    let counted = match timeout(COUNTING, context.errand(&name, HOPS, Task::Stats)).await {
+        Ok(Ok(Served { mut path, found: Found::Stats(stats) })) => path.pop().zip(Some(*stats)),
+        _ => None,
+    };
+    Ok(Json(context.queue_stats(&name, declared, counted)?))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct PeekSearch {
+    /// Those of one stage, such as `dead`. If absent, all that are held but the dead letters.
+    #[param(value_type = Option<String>)]
+    stage: Option<Stage>,
+    /// The `seq` of the last message of the answer before. An empty answer is the last one.
+    after: Option<u64>,
+    /// 100 if absent, 1,024 at most.
+    limit: Option<usize>,
+}
+
+/// Shows messages, and hands out none.
+#[utoipa::path(
+    get, path = "/v1/queues/{tenant}/{queue}/messages", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path), PeekSearch), responses((status = 200, body = Messages)),
+)]
+pub async fn peek(
+    State(context): State<Arc<Context>>,
+    Params(name): Params<QueueName>,
+    Search(PeekSearch { stage, after, limit }): Search<PeekSearch>,
+) -> Result<Json<Messages>, Problem> {
+    if stage.is_some_and(|stage| !Stage::HELD.contains(&stage)) {
+        return Err(Problem::invalid("messages that have ended are not listed; ask for one by its id"));
+    }
+    let task = Task::Peek { stage, after: after.unwrap_or(0), limit: limit.unwrap_or(DEFAULT_PEEK) };
+    let Found::Messages(found) = context.errand(&name, HOPS, task).await?.found else { return Err(misfit()) };
+    Ok(Json(Messages { messages: found.into_iter().map(|shown| context.message(shown)).collect() }))
+}
+
+/// What became of a message, however long ago.
+#[utoipa::path(
+    get, path = "/v1/queues/{tenant}/{queue}/messages/{id}", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path), ("id" = EventId, Path)), responses((status = 200, body = Message)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    Params((tenant, queue, id)): Params<(TenantId, QueueId, String)>,
+) -> Result<Json<Message>, Problem> {
+    let name = QueueName { tenant, queue };
+    let served = context.errand(&name, HOPS, Task::Show(Key::of(&id))).await?;
+    let Found::Messages(mut found) = served.found else { return Err(misfit()) };
+    let found = found
+        .pop()
+        .ok_or_else(|| Problem::new(Code::NotFound, format!("queue {name} knows no message {}", shown(&id))))?;
+    Ok(Json(Message { id, ..context.message(found) }))
+}
+
+fn misfit() -> Problem {
+    Problem::new(Code::OutcomeUnknown, "the queue's home answered another question")
+}
+
+fn counts(Stats { held, totals, .. }: &Stats) -> BTreeMap<Stage, u64> {
+    let ended = [
+        (Stage::Acknowledged, totals.acknowledged),
+        (Stage::Expired, totals.expired),
+        (Stage::Purged, totals.purged),
+        (Stage::TimeoutExceeded, totals.timed_out),
+    ];
+    Stage::HELD.into_iter().zip(*held).chain(ended).collect()
+}
+
+impl Context {
+    async fn queue(&self, name: &QueueName) -> Result<Declaration, Problem> {
+        let mut agreed = self.api.replica.agreed();
+        let look = || {
+            Ok(self.api.replica.read(|view| {
+                let queues = view.state.queues();
+                Ok(queues.goal(view.state, name, None).and_then(|_| queues.declaration(name).cloned()))
+            })??)
+        };
+        if let Ok(declared) = look() {
+            return Ok(declared);
+        }
+        let _ = timeout(DECLARING, async { while agreed.changed().await.is_ok() && look().is_err() {} }).await;
+        look()
+    }
+
+    async fn errand(&self, name: &QueueName, hops: u8, task: Task) -> Result<Served, Problem> {
+        self.queue(name).await?;
+        let served = self.api.federation.run(Errand { queue: name.clone(), route: Route::new(hops), task }).await;
+        served.map_err(|failed| match failed {
+            Failed::Refused(rejection) => rejection.into(),
+            Failed::Raft(error) => self.refused(error),
+        })
+    }
+
+    fn names(&self, clouds: CloudSet) -> Vec<CloudId> {
+        self.api.directory.genesis.names(clouds).cloned().collect()
+    }
+
+    fn queue_stats(
+        &self,
+        name: &QueueName,
+        declared: Declaration,
+        counted: Option<(CloudId, Stats)>,
+    ) -> Result<QueueStats, Problem> {
+        let here = || self.api.replica.read(|view| Ok((self.cloud.clone(), view.state.queues().stats(name, view.now))));
+        let ((counted_at, stats), Declaration { spec, home, fencing }) = (counted.map_or_else(here, Ok)?, declared);
+        let behind = self.api.directory.genesis.clouds().cloned().zip(stats.behind);
+        Ok(QueueStats {
+            name: name.to_string(),
+            guarantee: spec.guarantee,
+            waits_for: self.down().into_iter().filter(|down| *down == home || home != spec.home).collect(),
+            home,
+            fencing,
+            lease_ms: spec.lease_ms,
+            timeout_ms: (spec.guarantee == Guarantee::GlobalQuorum).then_some(stats.timeout_ms),
+            counted_at,
+            messages: counts(&stats),
+            bytes: stats.bytes,
+            oldest_ms: stats.oldest_ms,
+            behind: behind.filter(|(cloud, _)| spec.is_target(cloud)).collect(),
+            declared_home: spec.home,
+        })
+    }
+
+    fn message(&self, Shown { stage, message, deliveries, waits_for, reached, missing }: Shown) -> Message {
+        let (seq, content) = message.unzip();
+        let (id, content_type, bytes, attributes) =
+            content.map(|it| (it.key.id().to_owned(), it.content_type, it.payload, it.attributes)).unwrap_or_default();
+        let payload = match std::str::from_utf8(&bytes) {
+            Ok(json) if is_json(&content_type) => serde_json::from_str(json).ok(),
+            Ok(text) if content_type.starts_with("text/") => to_raw_value(text).ok(),
+            _ => None,
+        };
+        Message {
+            id,
+            stage,
+            deliveries,
+            receipt: String::new(),
+            fencing: None,
+            seq,
+            content_type,
+            payload_base64: (payload.is_none() && !bytes.is_empty()).then(|| BASE64_STANDARD.encode(bytes)),
+            payload,
+            attributes: attributes.into_iter().filter(|(name, value)| name != "type" || value != PLAIN).collect(),
+            waits_for,
+            reached: self.names(reached),
+            missing: self.names(missing),
+        }
+    }
+}

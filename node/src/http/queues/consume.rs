@@ -1,0 +1,237 @@
+//! Receiving messages, and what consumers and operators do with them.
+
+use super::{MAX_CONSUMERS, misfit};
+use crate::federation::queues::{Found, MAX_POLL, Task, Waiting};
+use crate::http::auth::bearer;
+use crate::http::error::Problem;
+use crate::http::forms::JSON;
+use crate::http::request::{Params, Search, expect_type, from_json, read_body};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::http::waits::MAX_WAIT;
+use crate::http::watch::EVENT_STREAM;
+use crate::http::{Context, Stopping};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{self, FromRequest, FromRequestParts};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use futures::stream::{StreamExt, iter, unfold};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_api::queues::{Message, Messages, Moved, Purge, Receive, Redrive, Settle, Settled};
+use tercet_api::schemas::Name;
+use tercet_core::accounts::Right;
+use tercet_core::queues::message::Key;
+use tercet_core::queues::route::HOPS;
+use tercet_core::queues::{Done, MAX_BATCH, QueueName, Receipt, Request, Settlement, lease_within_limits};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+/// A batch of the longest ids.
+const MAX_BODY_BYTES: usize = 512 << 10;
+
+pub fn routes() -> Routes {
+    routes![
+        receive: [UnknownQueue, HomeUnreachable, LoopDetected],
+        stream: [UnknownQueue, HomeUnreachable, LoopDetected],
+        acknowledge: [UnknownQueue, HomeUnreachable, LoopDetected, StaleReceipt],
+        give_back: [UnknownQueue, HomeUnreachable, LoopDetected, StaleReceipt],
+        extend: [UnknownQueue, HomeUnreachable, LoopDetected, StaleReceipt],
+        redrive: [UnknownQueue, HomeUnreachable, LoopDetected],
+        purge: [UnknownQueue, HomeUnreachable, LoopDetected],
+    ]
+}
+
+/// What is asked of a queue. No body is an empty object.
+pub struct Asked<T> {
+    context: Arc<Context>,
+    name: QueueName,
+    body: T,
+}
+
+impl<T: DeserializeOwned> FromRequest<Arc<Context>> for Asked<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: extract::Request, context: &Arc<Context>) -> Result<Self, Problem> {
+        /// `messages:purge?dead=true` must not purge the living.
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Nothing {}
+
+        let (mut parts, body) = request.into_parts();
+        let Params(name) = Params::from_request_parts(&mut parts, context).await?;
+        let search = Search::<Nothing>::from_request_parts(&mut parts, context).await;
+        search.map_err(|_| Problem::invalid("this route takes no query; say it in the body, as JSON"))?;
+        let bytes = read_body(&parts.headers, body, MAX_BODY_BYTES).await?;
+        let json = if bytes.is_empty() { b"{}" } else { expect_type(&parts.headers, JSON).map(|()| &bytes[..])? };
+        Ok(Self { context: context.clone(), name, body: from_json(json)? })
+    }
+}
+
+/// Leases messages to the caller, and waits for the first one if asked to.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:receive", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Receive,
+    responses((status = 200, body = Messages)),
+)]
+pub async fn receive(stopping: Stopping, asked: Asked<Receive>) -> Result<Json<Messages>, Problem> {
+    let wait = Duration::from_millis(asked.body.wait_ms.unwrap_or(0)).min(MAX_WAIT);
+    let (deadline, _seat) = (Instant::now() + wait, (!wait.is_zero()).then(|| asked.seat()).transpose()?);
+    let mut holding = Vec::new();
+    loop {
+        let messages = tokio::select! {
+            biased;
+            messages = asked.poll(deadline - Instant::now(), &mut holding) => messages?,
+            () = stopping.wait() => return Ok(Json(Messages { messages: Vec::new() })),
+        };
+        if !messages.is_empty() || Instant::now() >= deadline {
+            return Ok(Json(Messages { messages }));
+        }
+    }
+}
+
+/// Leases messages as they come, `max` of them at a time: the next one follows when one is settled, or its lease is over.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:stream", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Receive,
+    responses((status = 200, content_type = "text/event-stream", body = String, description = "`data:` is a Message")),
+)]
+pub async fn stream(stopping: Stopping, headers: HeaderMap, asked: Asked<Receive>) -> Result<Response, Problem> {
+    let (seat, mut holding) = (asked.seat()?, Vec::new());
+    let first = events(&asked.poll(Duration::ZERO, &mut holding).await?);
+    let rest = unfold((Arc::new((asked, headers, seat)), holding), |(kept, mut holding)| async move {
+        let (asked, headers, _) = &*kept;
+        // A stream ends with the right to it.
+        Caller::of(&asked.context, bearer(headers)?).ok()?.filter(|it| it.may(&asked.name.tenant, Right::Operator))?;
+        let text = match asked.poll(MAX_POLL, &mut holding).await {
+            Ok(messages) => events(&messages),
+            Err(problem) if problem.code.retryable() => {
+                sleep(problem.retry_after()).await;
+                format!(": {}\n\n", problem.code)
+            }
+            Err(_) => return None,
+        };
+        Some((text, (kept, holding)))
+    });
+    let all = iter([first]).chain(rest.take_until(async move { stopping.wait().await })).map(Ok::<_, Infallible>);
+    Ok(([(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-cache")], Body::from_stream(all))
+        .into_response())
+}
+
+/// The comment at the end says that the stream lives.
+fn events(messages: &[Message]) -> String {
+    let event = |message| format!("data: {}\n\n", serde_json::to_string(message).expect("it has string keys"));
+    messages.iter().map(event).chain([":\n\n".to_owned()]).collect()
+}
+
+/// Says that deliveries are done. The refusal of a single receipt is the request's.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:acknowledge", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+pub async fn acknowledge(asked: Asked<Settle>) -> Result<Json<Settled>, Problem> {
+    asked.settle(Settlement::Acknowledge).await
+}
+
+/// Ends deliveries, so that their messages come again after `delayMs`.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:give-back", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+pub async fn give_back(asked: Asked<Settle>) -> Result<Json<Settled>, Problem> {
+    asked.settle(Settlement::GiveBack { delay_ms: asked.body.delay_ms.unwrap_or(0) }).await
+}
+
+/// Keeps deliveries for `leaseMs` from now on, and 12 hours in all.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:extend", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Settle,
+    responses((status = 200, body = Settled)),
+)]
+pub async fn extend(asked: Asked<Settle>) -> Result<Json<Settled>, Problem> {
+    asked.settle(Settlement::Extend { lease_ms: asked.body.lease_ms }).await
+}
+
+/// Sends dead letters again. They stand last, and wait for no other message.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:redrive", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Redrive,
+    responses((status = 200, body = Moved)),
+)]
+pub async fn redrive(asked: Asked<Redrive>) -> Result<Json<Moved>, Problem> {
+    let keys = asked.body.ids.as_ref().map(|ids| ids.iter().map(|id| Key::of(id)).collect());
+    asked.moved(Request::Redrive { keys }).await
+}
+
+/// Ends messages without delivering them.
+#[utoipa::path(
+    post, path = "/v1/queues/{tenant}/{queue}/messages:purge", tag = "queues",
+    params(("tenant" = Name, Path), ("queue" = Name, Path)), request_body = Purge,
+    responses((status = 200, body = Moved)),
+)]
+pub async fn purge(asked: Asked<Purge>) -> Result<Json<Moved>, Problem> {
+    asked.moved(Request::Purge { dead: asked.body.dead }).await
+}
+
+impl<T> Asked<T> {
+    async fn run(&self, request: Request, waiting: Waiting) -> Result<Found, Problem> {
+        Ok(self.context.errand(&self.name, HOPS, Task::Do(request, waiting)).await?.found)
+    }
+
+    async fn moved(&self, request: Request) -> Result<Json<Moved>, Problem> {
+        let Found::Done(Done::Moved { count, left }) = self.run(request, Waiting::default()).await? else {
+            return Err(misfit());
+        };
+        Ok(Json(Moved { count, left }))
+    }
+}
+
+impl Asked<Receive> {
+    fn seat(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        self.context
+            .consumers
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Problem::overloaded("waiting consumers", MAX_CONSUMERS))
+    }
+
+    async fn poll(&self, poll: Duration, holding: &mut Vec<Receipt>) -> Result<Vec<Message>, Problem> {
+        let (max, lease_ms) = (self.body.max.unwrap_or(1), self.body.lease_ms.map(lease_within_limits).transpose()?);
+        if !(1..=MAX_BATCH).contains(&max) {
+            return Err(Problem::invalid(format!("1 to {MAX_BATCH} messages are received at once, not {max}")));
+        }
+        let waiting = Waiting { poll, holding: holding.clone(), ..Waiting::default() };
+        let found = self.run(Request::Receive { max, lease_ms }, waiting).await?;
+        let Found::Received { messages, holding: still } = found else { return Err(misfit()) };
+        *holding = still.into_iter().chain(messages.iter().map(|(receipt, _)| *receipt)).collect();
+        let deliveries = messages.into_iter().map(|(receipt, shown)| Message {
+            receipt: receipt.to_string(),
+            fencing: Some(receipt.fencing),
+            ..self.context.message(shown)
+        });
+        Ok(deliveries.collect())
+    }
+}
+
+impl Asked<Settle> {
+    async fn settle(&self, settlement: Settlement) -> Result<Json<Settled>, Problem> {
+        let receipts = self.body.receipts.iter().map(|text| text.parse().map_err(Problem::invalid));
+        let request = Request::Settle { receipts: receipts.collect::<Result<_, _>>()?, settlement };
+        let Found::Done(Done::Settled(results)) = self.run(request, Waiting::default()).await? else {
+            return Err(misfit());
+        };
+        if let [Err(refused)] = &results[..] {
+            return Err(refused.clone().into());
+        }
+        let refused = self.body.receipts.iter().zip(results).filter_map(|(receipt, result)| {
+            result.err().map(|refused| (receipt.clone(), Problem::from(refused).into()))
+        });
+        Ok(Json(Settled { refused: refused.collect() }))
+    }
+}

@@ -1,0 +1,170 @@
+//! Queues across clouds, over HTTP.
+
+use super::fixture::{Answer, Clouds, json_request, request};
+use axum::body::Body;
+use futures::StreamExt;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tercet_core::register::change::secret_content;
+use tokio::time::{Instant, sleep, timeout};
+use tower::ServiceExt;
+
+const QUEUE: &str = "/v1/queues/post/jobs";
+const MESSAGES: &str = "/v1/queues/post/jobs/messages";
+
+async fn declared(guarantee: &str) -> Clouds {
+    let clouds = Clouds::administered().await;
+    let secret = secret_content(&[7; 32]).key.id().to_owned();
+    let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 100, "unsigned": true, "secret": secret });
+    clouds.declare_with("tenant", "post", tenant, &[[7; 32]]).await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "gcp", "guarantee": guarantee })).await;
+    sleep(Duration::from_secs(1)).await;
+    clouds
+}
+
+impl Clouds {
+    async fn messages(&self, node: &str, end: &str, body: Value) -> Answer {
+        self.post(node, &format!("{MESSAGES}{end}"), &body).await
+    }
+
+    /// The ids of what comes within a while, which is acknowledged.
+    async fn consume(&self, node: &str) -> Value {
+        let got = self.messages(node, ":receive", json!({ "max": 10, "waitMs": 20_000 })).await.expect(200).json();
+        let all =
+            |field: &str| Value::from_iter(got["messages"].as_array().unwrap().iter().map(|it| it[field].clone()));
+        self.messages(node, ":acknowledge", json!({ "receipts": all("receipt") })).await.expect(200);
+        all("id")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_moves_under_a_new_token_says_what_waits_and_returns() {
+    let clouds = declared("at-least-once").await;
+    let before = clouds.get("aws-1", QUEUE).await.json();
+    clouds.messages("azure-1", "?copied=true", json!({ "id": "copied" })).await.expect(200);
+    clouds.isolate("gcp");
+    assert_eq!(clouds.messages("gcp-1", "", json!({ "id": "alone" })).await.json()["heldBy"], json!(["gcp"]));
+    clouds.messages("gcp-1", "?copied=true", json!({ "id": "alone" })).await.expect(504);
+    sleep(Duration::from_secs(5)).await;
+    let moved = clouds.get("azure-1", QUEUE).await.json();
+    assert_eq!((&moved["home"], &moved["waitsFor"]), (&json!("aws"), &json!(["gcp"])));
+    assert!(moved["fencing"].as_u64() > before["fencing"].as_u64());
+    assert_eq!(clouds.alerts("aws-1").await, ["gcp.down", "post/jobs.away"]);
+    assert_eq!(clouds.consume("azure-1").await, json!(["copied"]));
+    clouds.network.heal_all();
+    assert_eq!(clouds.consume("azure-1").await, json!(["alone"]));
+    sleep(Duration::from_secs(330)).await;
+    let back = clouds.get("azure-1", QUEUE).await.json();
+    assert_eq!((&back["home"], &back["messages"]["acknowledged"]), (&json!("gcp"), &json!(2)));
+    assert!(back["fencing"].as_u64() > moved["fencing"].as_u64());
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_and_copies_go_round_a_cut_link_as_far_as_hops_last() {
+    let clouds = declared("broadcast").await;
+    clouds.network.cut(&"aws-1".parse().unwrap(), &"gcp-1".parse().unwrap());
+    sleep(Duration::from_secs(5)).await;
+    let told = clouds.messages("aws-1", "", json!({ "id": "a" })).await.expect(200).json();
+    assert_eq!((&told["path"], &told["missing"]), (&json!(["aws", "azure", "gcp"]), &json!(["aws"])));
+    assert_eq!(clouds.consume("aws-1").await, json!(["a"]));
+    assert_eq!(clouds.get("aws-1", QUEUE).await.json()["behind"], json!({ "aws": 0, "azure": 1, "gcp": 1 }));
+    assert_eq!(clouds.messages("aws-1", "?hops=1", json!({})).await.json()["code"], "no_hops_left");
+    assert!(clouds.get("azure-1", "/metrics").await.text().contains("queue_requests_stopped{code=\"no_hops_left\"} 1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_comes_back_is_refused_and_counted() {
+    use crate::federation::queues::{Errand, Task};
+    let clouds = declared("at-least-once").await;
+    let route = tercet_core::queues::route::Route { hops: 4, path: vec!["gcp".parse().unwrap()] };
+    let errand = Errand { queue: "post/jobs".parse().unwrap(), route, task: Task::Stats };
+    let refused = clouds.nodes["aws-1"].api.federation.run(errand).await.unwrap_err();
+    assert!(refused.to_string().contains("gcp > aws > gcp"), "{refused}");
+    assert!(clouds.get("gcp-1", "/metrics").await.text().contains("queue_requests_stopped{code=\"loop_detected\"} 1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_had_its_quorum_outlives_the_home_and_what_timed_out_never_comes() {
+    let clouds = declared("global-quorum").await;
+    clouds.messages("gcp-1", "", json!({ "id": "a" })).await.expect(200);
+    clouds.isolate("gcp");
+    let late = clouds.messages("gcp-1", "", json!({ "id": "late" })).await.expect(409).json();
+    assert_eq!(
+        (&late["code"], &late["voted"], &late["missing"]),
+        (&json!("timeout_exceeded"), &json!(["gcp"]), &json!(["aws", "azure"]))
+    );
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(clouds.consume("azure-1").await, json!(["a"]));
+    clouds.network.heal_all();
+    assert_eq!(clouds.consume("azure-1").await, json!([]));
+    assert_eq!(clouds.get("aws-1", "/v1/tenants/post/events/late?source=/queues/jobs").await.json()["level"], "SEALED");
+    assert_eq!(clouds.get("aws-1", &format!("{MESSAGES}/late")).await.json()["stage"], "timeout-exceeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_poll_ends_with_the_first_message_and_one_that_was_given_up_takes_none() {
+    let clouds = declared("at-least-once").await;
+    assert!(timeout(Duration::from_secs(1), clouds.consume("azure-1")).await.is_err());
+    let begun = Instant::now();
+    clouds.messages("gcp-1", "", json!({ "id": "a", "delayMs": 2_000 })).await.expect(200);
+    assert_eq!(clouds.consume("aws-1").await, json!(["a"]));
+    assert!((2_000..2_200).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_sends_the_next_message_when_one_is_settled() {
+    let clouds = declared("at-least-once").await;
+    clouds.messages("gcp-1", "", json!({ "messages": [{ "id": "a" }, { "id": "b" }] })).await.expect(200);
+    let asked = json_request("POST", &format!("{MESSAGES}:stream"), &json!({ "max": 1 }));
+    let mut stream = clouds.nodes["aws-1"].router.clone().oneshot(asked).await.unwrap().into_body().into_data_stream();
+    let mut next = async || loop {
+        let text = String::from_utf8(stream.next().await.unwrap().unwrap().into()).unwrap();
+        if let Some(data) = text.lines().find_map(|line| line.strip_prefix("data: ")) {
+            return serde_json::from_str::<Value>(data).unwrap();
+        }
+    };
+    let first = next().await;
+    assert!(timeout(Duration::from_secs(10), next()).await.is_err());
+    clouds.messages("azure-1", ":acknowledge", json!({ "receipts": [first["receipt"]] })).await.expect(200);
+    assert_eq!((&first["id"], &next().await["id"]), (&json!("a"), &json!("b")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_is_the_same_in_every_form_and_under_its_idempotency_key() {
+    let clouds = declared("at-least-once").await;
+    let event = json!({ "specversion": "1.0", "id": "e", "source": "/s", "type": "t", "data": { "n": 1 } });
+    let post = |kind| request("POST", MESSAGES).header("content-type", kind);
+    let binary = post("application/json")
+        .header("ce-specversion", "1.0")
+        .header("ce-id", "e")
+        .header("ce-source", "/s")
+        .header("ce-type", "t");
+    let keyed = || post("application/json").header("idempotency-key", "k");
+    for (head, body, new) in [
+        (post("application/cloudevents+json"), event.clone(), json!(true)),
+        (post("application/cloudevents-batch+json"), json!([event]), json!(false)),
+        (binary, json!({ "n": 1 }), json!(false)),
+        (keyed(), json!({ "payload": 1 }), json!(true)),
+        (keyed(), json!({ "payload": 1 }), json!(false)),
+        (keyed(), json!({ "payload": 2 }), Value::Null),
+    ] {
+        let told = clouds.call("aws-1", head.body(Body::from(body.to_string())).unwrap()).await.json();
+        assert_eq!(told["results"][0]["new"], new, "{body}: {told}");
+    }
+    let first = &clouds.get("azure-1", MESSAGES).await.json()["messages"][0];
+    assert_eq!(
+        (&first["payload"], &first["attributes"]),
+        (&json!({ "n": 1 }), &json!({ "originsource": "/s", "type": "t" }))
+    );
+    clouds.messages("aws-1", ":purge?dead=true", json!({})).await.expect(400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_a_full_queue_no_smaller_message_overtakes_one_of_its_group() {
+    let clouds = declared("at-least-once").await;
+    clouds.declare("queue", "post/jobs", json!({ "home": "aws", "maxBytes": 1_024 })).await;
+    let large = json!({ "group": "g", "payload": "x".repeat(600) });
+    let told = clouds.messages("aws-1", "", json!([large, large, { "group": "g" }, {}])).await.expect(200).json();
+    let codes = Value::from_iter(told["results"].as_array().unwrap().iter().map(|it| it["error"]["code"].clone()));
+    assert_eq!(codes, json!([null, "queue_full", "queue_full", null]));
+}

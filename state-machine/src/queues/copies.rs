@@ -1,0 +1,248 @@
+//! Copies between clouds. Each cloud writes a **journal** of the messages that it has news of, and sends the others **parcels**: what
+//! it knows by now of the messages on the next pages. The receiver remembers how far it has read. So one that lost its state gets
+//! everything again, but for contents that nobody needs any more; and what it learns goes into its own journal, for the third.
+
+use super::MAX_BATCH;
+use super::line::{Line, Stage};
+use super::message::{Key, QueueName};
+use super::tables::{ENDED, Ended};
+use super::work::Work;
+use crate::base::codec::list;
+use crate::base::content::Content;
+use crate::base::genesis::{CLOUDS, CloudSet};
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table};
+use crate::base::time::Millis;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A page or a parcel that has so many bytes of messages takes no more.
+const FULL_BYTES: u64 = 512 << 10;
+/// What came from one cloud is passed on after so long: by then the third has it too, unless those two are cut.
+const PASS_ON_MS: u64 = 500;
+
+pub(super) const JOURNAL: Table<Journal> = Table::new(b'I');
+const PAGES: Table<Page> = Table::new(b'J');
+
+impl Record for Journal {}
+impl Record for Page {}
+
+/// Names a page of a journal. A cloud that was put back from a backup, or renewed, uses its number again, but not the rest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub page: u64,
+    session: u64,
+    at: Millis,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Journal {
+    pub session: u64,
+    pub end: Mark,
+    /// The last page with news of this cloud's own.
+    pub own: u64,
+    /// How far the other clouds' journals were read.
+    pub read: [Mark; CLOUDS],
+}
+
+#[derive(Serialize, Deserialize)]
+struct Page {
+    mark: Mark,
+    queue: QueueName,
+    keys: Vec<Key>,
+    /// Of news from another cloud: whoever has read that one's journal so far knows it all.
+    known_by: Option<Mark>,
+}
+
+/// What a receiver has. It holds for that leadership alone: the next one may begin from a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Has {
+    pub session: u64,
+    pub read: [Mark; CLOUDS],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parcel {
+    /// The session of the receiver that it was packed for.
+    pub session: u64,
+    /// The last page that it covers, and the last one that there was.
+    pub upto: Mark,
+    pub(super) end: Mark,
+    #[serde(deserialize_with = "list::<MAX_BATCH, _, _>")]
+    pub(super) queues: Vec<Copies>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Copies {
+    pub queue: QueueName,
+    #[serde(deserialize_with = "list::<{ 2 * MAX_BATCH }, _, _>")]
+    pub copies: Vec<Copied>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Copied {
+    /// Times are what is left of them: clouds share no clock.
+    Held {
+        message: Box<Content>,
+        turns: u32,
+        targets: CloudSet,
+        done: CloudSet,
+        delay_ms: u64,
+        ttl_ms: Option<u64>,
+    },
+    Ended(Key, Ended),
+}
+
+impl Has {
+    fn covers(&self, mark: &Mark) -> bool {
+        mark.session == self.session || self.read.iter().any(|it| it.session == mark.session && it.page >= mark.page)
+    }
+}
+
+impl Journal {
+    /// Writes news down, in the order of the queue.
+    pub fn write(
+        &mut self,
+        records: &mut dyn RecordsMut,
+        (queue, line): (&QueueName, &Line),
+        news: &[Key],
+        known_by: Option<Mark>,
+        at: Millis,
+    ) {
+        let placed = |key: &Key| line.find(*key).map_or((0, *key, 0), |held| (held.seq, *key, held.bytes));
+        let mut news = news.iter().map(placed).collect::<BTreeSet<_>>().into_iter().peekable();
+        while news.peek().is_some() {
+            let (mut keys, mut bytes) = (Vec::new(), 0);
+            while let Some((_, key, size)) = news.next_if(|_| keys.len() < MAX_BATCH && bytes < FULL_BYTES) {
+                keys.push(key);
+                bytes += size;
+            }
+            self.end = Mark { page: self.end.page + 1, session: self.session, at };
+            self.own = known_by.map_or(self.end.page, |_| self.own);
+            PAGES.put(
+                records,
+                &self.end.page.to_be_bytes(),
+                &Page { mark: self.end, queue: queue.clone(), keys, known_by },
+            );
+        }
+    }
+
+    /// How many pages somebody has who has read up to a mark: none, if that is of another journal.
+    pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
+        let is_ours =
+            *mark == self.end || PAGES.get(records, &mark.page.to_be_bytes())?.is_some_and(|it| it.mark == *mark);
+        Ok(if is_ours || mutant!(QueueOldMarksCount) { mark.page } else { 0 })
+    }
+
+    /// Whether the page behind `after` has waited long enough to go, whatever it tells of. It is twice what is asked of the last page
+    /// of a parcel, so that parcels of what is only passed on are few.
+    pub fn is_overdue(&self, records: &dyn Records, after: u64, now: Millis) -> Result<bool, Broken> {
+        let next = if after < self.end.page { PAGES.get(records, &(after + 1).to_be_bytes())? } else { None };
+        Ok(next.is_some_and(|page| page.mark.at.0 + 2 * PASS_ON_MS <= now.0))
+    }
+
+    /// The pages behind `after`; `None` if none is due.
+    pub fn pack(
+        &self,
+        records: &dyn Records,
+        lines: &BTreeMap<QueueName, Line>,
+        (after, has): (u64, &Has),
+        now: Millis,
+    ) -> Result<Option<Parcel>, Broken> {
+        let mut queues = BTreeMap::<QueueName, (BTreeSet<Key>, Vec<Copied>)>::new();
+        let (mut upto, mut count, mut bytes) = (None, 0, 0);
+        for number in (after + 1..=self.end.page).take(MAX_BATCH) {
+            let page = PAGES.get(records, &number.to_be_bytes())?;
+            let page = page.ok_or_else(|| Broken(format!("the journal of queues lacks page {number}")))?;
+            if count >= MAX_BATCH || bytes >= FULL_BYTES || (number > self.own && now.0 < page.mark.at.0 + PASS_ON_MS) {
+                break;
+            }
+            upto = Some(page.mark);
+            if page.known_by.is_some_and(|mark| has.covers(&mark) || mutant!(QueueCopiesNotPassedOn)) {
+                continue;
+            }
+            let (packed, copies) = queues.entry(page.queue.clone()).or_default();
+            for key in page.keys.into_iter().filter(|key| packed.insert(*key)) {
+                count += 1;
+                let Some(held) = lines[&page.queue].find(key) else {
+                    copies.extend(page.queue.ended(records, key)?.map(|ended| Copied::Ended(key, ended)));
+                    continue;
+                };
+                bytes += held.bytes;
+                copies.push(Copied::Held {
+                    message: Box::new(page.queue.content(records, held)?),
+                    // Dead letters of a broadcast are each cloud's own.
+                    turns: if held.targets.is_empty() { held.turns } else { 0 },
+                    targets: held.targets,
+                    done: held.done,
+                    delay_ms: held.not_before.0.saturating_sub(now.0),
+                    ttl_ms: held.expires.map(|expires| expires.0.saturating_sub(now.0)),
+                });
+            }
+        }
+        let queues = queues.into_iter().map(|(queue, (_, copies))| Copies { queue, copies }).collect();
+        Ok(upto.map(|upto| Parcel { session: has.session, upto, end: self.end, queues }))
+    }
+}
+
+impl Work<'_, '_> {
+    /// Takes what is further than what is known here. A timeout is the least of all: it ends one request at one home, and the sender
+    /// may have been told of success at another one.
+    pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
+        match copied {
+            Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.outlives(*key, ended)? => {}
+            Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
+                Some(seq) => {
+                    let held = self.line.remove(seq);
+                    // Who acknowledged a broadcast here may say so again.
+                    let receipt = if held.targets.is_empty() { ended.receipt } else { held.receipt };
+                    self.forget(&held);
+                    self.note_end(*key, &Ended { receipt, ..ended.clone() });
+                }
+                None if self.make_way(*key)? => self.note_end(*key, ended),
+                None => {}
+            },
+            Copied::Held { message, turns, targets, done, delay_ms, ttl_ms } => {
+                let (key, Ok(terms)) = (Key::of(message.key.id()), self.name.terms(message)) else { return Ok(()) };
+                let known = self.line.find(key);
+                let known = known
+                    .map(|it| (it.seq, it.stage != Stage::Voting && it.turns >= *turns && it.done.holds_all(*done)));
+                let mut held = match known {
+                    Some((seq, false)) => self.line.remove(seq),
+                    None if self.make_way(key)? => {
+                        let mut held = self.draft(key, message.hash(), message, &terms)?;
+                        (held.not_before, held.expires) = (self.after(*delay_ms), ttl_ms.map(|ms| self.after(ms)));
+                        held.targets = *targets;
+                        self.admit(&mut held, message);
+                        held
+                    }
+                    _ => return Ok(()),
+                };
+                held.done = held.done.union(*done);
+                let goes_on = held.stage != Stage::Voting && held.missing().contains(self.me);
+                if *turns > held.turns {
+                    self.turn(&mut held, *turns);
+                }
+                self.news.push(key);
+                if goes_on { self.keep(held) } else { self.place(held) }
+            }
+        }
+        Ok(())
+    }
+
+    fn outlives(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
+        Ok(ended.stage == Stage::TimeoutExceeded && self.known(key)?.is_some())
+    }
+
+    /// Whether a message that is not held has not ended, or by a timeout alone, which is then forgotten.
+    fn make_way(&mut self, key: Key) -> Result<bool, Broken> {
+        match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
+            Some(Stage::TimeoutExceeded) => {
+                ENDED.remove(self.tx.records, &self.name.row(&key.0.to_be_bytes()));
+                self.line.counters.totals.timed_out -= 1;
+                Ok(true)
+            }
+            ended => Ok(ended.is_none()),
+        }
+    }
+}

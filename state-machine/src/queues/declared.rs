@@ -1,0 +1,172 @@
+//! The catalog: queues as people declare them, and the homes that clouds give them while their own are down.
+
+use super::{MAX_HELD, MAX_LEASE_MS, MAX_TIME_MS, MIN_LEASE_MS, QueueName};
+use crate::base::declared::{Declared, Needs, ObjectId, Writers, read_spec};
+use crate::base::ids::CloudId;
+use crate::base::records::{Broken, Records};
+use crate::register::object;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+pub const QUEUE: &str = "queue";
+pub const HOME: &str = "home";
+/// The version of the register's rules that brought these kinds.
+const SINCE: u32 = 4;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Guarantee {
+    #[default]
+    AtLeastOnce,
+    Broadcast,
+    GlobalQuorum,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct QueueSpec {
+    #[serde(default)]
+    pub guarantee: Guarantee,
+    pub home: CloudId,
+    #[serde(default = "usually::<30_000>")]
+    pub lease_ms: u64,
+    #[serde(default = "usually::<{ 1 << 30 }>")]
+    pub max_bytes: u64,
+    #[serde(default = "usually::<20>")]
+    pub max_deliveries: u64,
+    #[serde(default = "usually::<100_000>")]
+    pub max_in_flight: u64,
+    #[serde(default = "usually::<1_000_000>")]
+    pub max_messages: u64,
+    /// For so long a message waits for one that does not come.
+    #[serde(default = "usually::<3_600_000>")]
+    pub max_wait_ms: u64,
+    /// The clouds that deliver a broadcast; all, if none is named.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub targets: BTreeSet<CloudId>,
+    /// How long a quorum may take, if that is not to follow what is measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// The life of messages that name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
+fn usually<const N: u64>() -> u64 {
+    N
+}
+
+/// Where the queue of the same name lives for now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HomeSpec {
+    pub cloud: CloudId,
+}
+
+/// A queue as the register has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Declaration {
+    pub spec: QueueSpec,
+    pub home: CloudId,
+    /// The height of the link that changed either last, so it grows with each new home.
+    pub fencing: u64,
+}
+
+impl Guarantee {
+    pub fn as_str(self) -> &'static str {
+        ["at-least-once", "broadcast", "global-quorum"][self as usize]
+    }
+}
+
+impl QueueSpec {
+    /// The longest time that a quorum may take.
+    pub const MAX_TIMEOUT_MS: u64 = 20_000;
+    /// A broadcast waits for no cloud without end.
+    const BROADCAST_TTL_MS: u64 = 24 * 3_600_000;
+
+    pub(super) fn life_ms(&self) -> Option<u64> {
+        self.ttl_ms.or((self.guarantee == Guarantee::Broadcast).then_some(Self::BROADCAST_TTL_MS))
+    }
+
+    pub fn is_target(&self, cloud: &CloudId) -> bool {
+        self.guarantee == Guarantee::Broadcast && (self.targets.is_empty() || self.targets.contains(cloud))
+    }
+}
+
+impl Declaration {
+    pub(super) fn read(records: &dyn Records, name: &QueueName) -> Result<Option<Self>, Broken> {
+        let [queue, home] = [QUEUE, HOME].map(|kind| object(records, &ObjectId::new(kind, name.to_string())));
+        let (Some(queue), home) = (queue?, home?) else { return Ok(None) };
+        let Some(spec) = read_spec::<QueueSpec>(queue.spec.as_deref()).map_err(Broken)? else { return Ok(None) };
+        let fencing = queue.height.max(home.as_ref().map_or(0, |home| home.height));
+        let moved = read_spec::<HomeSpec>(home.and_then(|home| home.spec).as_deref()).map_err(Broken)?;
+        Ok(Some(Self { home: moved.map_or_else(|| spec.home.clone(), |moved| moved.cloud), spec, fencing }))
+    }
+
+    /// Whether a cloud hands out its messages: each target of a broadcast does, and else the home alone.
+    pub fn delivers_at(&self, cloud: &CloudId) -> bool {
+        if self.spec.guarantee == Guarantee::Broadcast { self.spec.is_target(cloud) } else { self.home == *cloud }
+    }
+}
+
+impl Declared for QueueSpec {
+    const KIND: &'static str = QUEUE;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let QueueName { tenant, .. } = id.name.parse()?;
+        for (field, value, least, most, unit) in [
+            ("lease", Some(self.lease_ms), MIN_LEASE_MS, MAX_LEASE_MS, " ms"),
+            ("max_bytes", Some(self.max_bytes), 1_024, 1 << 40, ""),
+            ("max_deliveries", Some(self.max_deliveries), 1, 10_000, ""),
+            ("max_in_flight", Some(self.max_in_flight), 1, MAX_HELD, ""),
+            ("max_messages", Some(self.max_messages), 1, MAX_HELD, ""),
+            ("max_wait", Some(self.max_wait_ms), 1_000, MAX_TIME_MS, " ms"),
+            ("timeout", self.timeout_ms, 1, Self::MAX_TIMEOUT_MS, " ms"),
+            ("ttl", self.ttl_ms, 1, MAX_TIME_MS, " ms"),
+        ] {
+            if let Some(value) = value.filter(|value| !(least..=most).contains(value)) {
+                return Err(format!("`{field}` is {least} to {most}{unit}, not {value}"));
+            }
+        }
+        if !self.targets.is_empty() && self.guarantee != Guarantee::Broadcast {
+            return Err("only a broadcast has `targets`".into());
+        }
+        if self.timeout_ms.is_some() && self.guarantee != Guarantee::GlobalQuorum {
+            return Err(
+                "only a global-quorum queue has a `timeout`; how long a consumer may take is its `lease`".into()
+            );
+        }
+        Ok(Needs {
+            objects: vec![ObjectId::new("tenant", tenant.as_str())],
+            tenant: Some(tenant),
+            cloud: Some(self.home.clone()),
+            other_clouds: self.targets.iter().cloned().collect(),
+            ..Needs::default()
+        })
+    }
+
+    fn may_become(&self, new: Option<&Self>) -> Result<(), String> {
+        match new {
+            Some(new) if new.guarantee != self.guarantee => {
+                Err("the guarantee of a queue never changes; declare another queue".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Declared for HomeSpec {
+    const KIND: &'static str = HOME;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let QueueName { tenant, .. } = id.name.parse()?;
+        Ok(Needs {
+            tenant: Some(tenant),
+            cloud: Some(self.cloud.clone()),
+            writers: Writers::Clouds,
+            ..Needs::default()
+        })
+    }
+}

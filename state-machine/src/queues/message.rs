@@ -1,0 +1,176 @@
+//! A message is the content of a CloudEvent whose source is its queue. What it asks of the queue stands in its attributes, so a
+//! signature and a certificate cover that too.
+
+use super::MAX_TIME_MS;
+use crate::base::canonical::Json;
+use crate::base::cloudevents;
+use crate::base::content::{Content, MAX_ATTRIBUTE_BYTES};
+use crate::base::ids::{EventKey, TenantId};
+use crate::base::quote::shown;
+use crate::base::wire::sha256;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// Attributes: ids of messages that come first, with spaces between them; the group; delay and life in milliseconds; and the source
+/// that a CloudEvent came with.
+pub const AFTER: &str = "after";
+pub const GROUP: &str = "group";
+pub const DELAY: &str = "delayms";
+pub const TTL: &str = "ttlms";
+pub const ORIGIN: &str = "originsource";
+/// The type of what came in the plain form.
+pub const PLAIN: &str = "tercet.message";
+/// The most messages that one comes after.
+pub const MAX_AFTER: usize = 32;
+const SOURCES: &str = "/queues/";
+
+name_id!(
+    /// A queue of a tenant.
+    QueueId, "queue", 64
+);
+
+/// `shop/jobs`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QueueName {
+    pub tenant: TenantId,
+    pub queue: QueueId,
+}
+
+/// Stands for the id of a message, or the name of a group, within a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Key(pub(super) u128);
+
+/// What a message asks of its queue.
+#[derive(Debug, Default)]
+pub struct Terms<'a> {
+    pub after: Vec<&'a str>,
+    pub group: Option<&'a str>,
+    pub delay_ms: u64,
+    pub ttl_ms: Option<u64>,
+}
+
+impl Key {
+    pub fn of(text: &str) -> Self {
+        Self(u128::from_be_bytes(*sha256(text.as_bytes()).0.first_chunk().expect("a hash is longer")))
+    }
+}
+
+impl QueueName {
+    /// The queue whose message an event would be.
+    pub fn of_event(tenant: &TenantId, key: &EventKey) -> Option<Self> {
+        let queue = QueueId::new(key.source().strip_prefix(SOURCES)?).ok()?;
+        Some(Self { tenant: tenant.clone(), queue })
+    }
+
+    /// The source of its messages.
+    pub fn source(&self) -> String {
+        [SOURCES, self.queue.as_str()].concat()
+    }
+
+    /// A message from JSON: a structured CloudEvent, or the plain form, which gets `unnamed` if it has no id.
+    pub fn read(&self, json: Json<'_>, unnamed: impl FnOnce() -> String) -> Result<Content, String> {
+        let Json::Object(members) = json else { return Err(format!("a message is an object, not {}", json.kind())) };
+        let has = |wanted: &str| members.iter().any(|(name, _)| name == wanted);
+        if has("specversion") {
+            let event = cloudevents::from_structured_json(&self.tenant, Json::Object(members));
+            return self.adopt(event.map_err(|error| error.to_string())?);
+        }
+        let mut plain = Vec::from_iter((!has("id")).then(|| ("id".into(), Json::String(unnamed().into()))));
+        let mut attributes = vec![("type".to_owned(), PLAIN.to_owned())];
+        for (name, value) in members {
+            let (attribute, text) = match (name.as_ref(), value) {
+                ("id" | "contentType" | "payload" | "payloadBase64", value) => {
+                    plain.push((name, value));
+                    continue;
+                }
+                ("after" | "group" | "delayMs" | "ttlMs", Json::Null) => continue,
+                ("after", Json::Array(ids)) if ids.is_empty() => continue,
+                ("after", Json::Array(ids)) => (AFTER, joined(&ids)?),
+                ("group", Json::String(group)) => (GROUP, group.into_owned()),
+                ("delayMs", Json::Number(number)) => (DELAY, number.into_owned()),
+                ("ttlMs", Json::Number(number)) => (TTL, number.into_owned()),
+                (name, value) => {
+                    let fields = "id, payload or payloadBase64, contentType, after (a list), group (a string), delayMs and ttlMs";
+                    return Err(format!("a message has no {} that is {}; it has {fields}", shown(name), value.kind()));
+                }
+            };
+            attributes.push((attribute.to_owned(), text));
+        }
+        let read = cloudevents::from_plain_json(&self.tenant, Json::Object(plain)).map_err(|error| error.to_string());
+        self.adopt(Content { attributes, ..read?.0 })
+    }
+
+    /// Makes a CloudEvent a message of this queue.
+    pub fn adopt(&self, mut event: Content) -> Result<Content, String> {
+        let source = self.source();
+        if !["", &source].contains(&event.key.source()) {
+            event.attributes.push((ORIGIN.to_owned(), event.key.source().to_owned()));
+        }
+        event.attributes.sort_unstable();
+        event.key = EventKey::new(source, event.key.id()).map_err(|error| error.to_string())?;
+        self.terms(&event)?;
+        Ok(event)
+    }
+
+    /// Refuses what is no message of this queue.
+    pub fn terms<'a>(&self, message: &'a Content) -> Result<Terms<'a>, String> {
+        message.check().map_err(|error| error.to_string())?;
+        if message.tenant != self.tenant || message.key.source().strip_prefix(SOURCES) != Some(self.queue.as_str()) {
+            return Err(format!("{} is no message of queue {self}", message.key));
+        }
+        let mut terms = Terms::default();
+        for (name, value) in &message.attributes {
+            let time = || {
+                let time = value.parse().ok().filter(|time| *time <= MAX_TIME_MS);
+                time.ok_or_else(|| format!("{name} is whole milliseconds, a year at most, not {}", shown(value)))
+            };
+            match name.as_str() {
+                AFTER | GROUP if value.contains(char::is_control) => {
+                    return Err(format!("`{name}` has a control character"));
+                }
+                AFTER => terms.after = value.split(' ').filter(|id| !id.is_empty()).collect(),
+                GROUP => terms.group = Some(value),
+                DELAY => terms.delay_ms = time()?,
+                TTL => terms.ttl_ms = Some(time()?),
+                _ => {}
+            }
+        }
+        if terms.after.len() > MAX_AFTER || terms.after.contains(&message.key.id()) {
+            return Err(format!("a message comes after at most {MAX_AFTER} others, and not after itself"));
+        }
+        Ok(terms)
+    }
+}
+
+fn joined(ids: &[Json<'_>]) -> Result<String, String> {
+    let ids = ids.iter().map(|id| match id {
+        Json::String(id) if !id.is_empty() && !id.contains(' ') => Some(id.as_ref()),
+        _ => None,
+    });
+    let joined = ids.collect::<Option<Vec<_>>>().map(|ids| ids.join(" ")).filter(|it| it.len() <= MAX_ATTRIBUTE_BYTES);
+    joined.ok_or_else(|| format!("`after` lists ids: strings without spaces, {MAX_ATTRIBUTE_BYTES} bytes in all"))
+}
+
+/// What a message counts for in limits.
+pub fn size(message: &Content) -> usize {
+    let attributes: usize = message.attributes.iter().map(|(name, value)| name.len() + value.len()).sum();
+    message.payload.len() + message.key.id().len() + message.content_type.len() + attributes
+}
+
+impl FromStr for QueueName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let named = || format!("a queue belongs to a tenant, and is named with it: `TENANT/{text}`");
+        let (tenant, queue) = text.split_once('/').ok_or_else(named)?;
+        let name = TenantId::new(tenant).and_then(|tenant| Ok(Self { tenant, queue: QueueId::new(queue)? }));
+        name.map_err(|error| error.to_string())
+    }
+}
+
+impl fmt::Display for QueueName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.tenant, self.queue)
+    }
+}

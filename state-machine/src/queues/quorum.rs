@@ -1,0 +1,86 @@
+//! Messages that are events too. The log of the cloud that took one decides what came first, its quorum or the end of its time. Only
+//! then others get a copy: that the event is FINAL lets nobody deliver it, for it may have become so too late.
+
+use super::declared::QueueSpec;
+use super::line::{Held, Line, Stage};
+use super::message::Key;
+use super::work::Work;
+use crate::base::consent::TenantSignature;
+use crate::base::content::Content;
+use crate::base::ids::Tag;
+use crate::base::records::Broken;
+use crate::base::rejection::Answer;
+use crate::base::time::WallMillis;
+use crate::base::transparency::Verdict;
+use crate::finality::events::{self, Level, Submission};
+
+/// A quorum may take so many times what it took of late, and at least as long as a cloud needs to elect a leader.
+const PATIENCE: u64 = 4;
+const MIN_TIMEOUT_MS: u64 = 3_000;
+
+impl Line {
+    pub fn timeout_ms(&self, spec: &QueueSpec) -> u64 {
+        spec.timeout_ms.unwrap_or((PATIENCE * self.counters.quorum_ms).clamp(MIN_TIMEOUT_MS, QueueSpec::MAX_TIMEOUT_MS))
+    }
+}
+
+impl Work<'_, '_> {
+    /// Whether its event was FINAL before.
+    pub fn submit(&mut self, message: &Content, signature: Option<TenantSignature>, at: WallMillis) -> Answer<bool> {
+        let receipt = events::submit(self.tx, at, &Submission { content: message.clone(), signature })?;
+        Ok(receipt.level >= Level::Final || mutant!(QueueSkipsQuorum))
+    }
+
+    /// The events of these messages, which are voted on, have new levels.
+    pub fn conclude(&mut self, voted: &[(Key, Tag)]) -> Result<(), Broken> {
+        let mut took = None;
+        for (key, tag) in voted {
+            let Some(held) = self.line.find(*key).filter(|held| held.stage == Stage::Voting) else { continue };
+            if (held.until <= Some(self.now) && !mutant!(QueueLateQuorumCounts)) || !self.is_final(held, tag)? {
+                continue;
+            }
+            let mut held = self.line.remove(held.seq);
+            took = took.max(Some(self.now.0 - held.since.0));
+            held.has_quorum = true;
+            self.news.push(*key);
+            self.place(held);
+        }
+        // Up at once, and down slowly.
+        let usual = &mut self.line.counters.quorum_ms;
+        *usual = took.map_or(*usual, |took| took.max((7 * *usual + took) / 8));
+        Ok(())
+    }
+
+    /// Another cloud's word for it is not enough.
+    pub fn has_quorum(&self, held: &mut Held) -> Result<bool, Broken> {
+        if !held.has_quorum
+            && let Some(tag) = self.tag(held)?
+        {
+            held.has_quorum = self.is_final(held, &tag)? || mutant!(QueueCopyIsQuorum);
+        }
+        Ok(held.has_quorum)
+    }
+
+    pub fn time_out(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
+        let ledger = &self.tx.ledger;
+        let record = self.tag(&held)?.map(|tag| self.tx.record(&tag)).transpose()?.flatten();
+        let salted = ledger.tenant(&self.name.tenant).map(|tenant| tenant.secret.salted_content(&held.content));
+        let votes = record.iter().flat_map(|record| &record.votes);
+        let votes = votes.filter(|it| it.verdict() == Verdict::Confirm && Some(it.vote.content) == salted);
+        (held.targets, held.done) = (ledger.genesis.everybody(), ledger.genesis.set(votes.map(|vote| &vote.cloud)));
+        // The clouds may be further apart than was thought: the next message gets twice the time.
+        let given = held.until.map_or(0, |until| until.0 - held.since.0);
+        self.line.counters.quorum_ms = self.line.counters.quorum_ms.max(2 * given / PATIENCE);
+        self.tell(&held, Stage::TimeoutExceeded)?;
+        self.end(&held, Stage::TimeoutExceeded);
+        Ok(())
+    }
+
+    fn tag(&self, held: &Held) -> Result<Option<Tag>, Broken> {
+        Ok(self.tx.ledger.tag(&self.name.tenant, &self.name.content(self.tx.records, held)?.key))
+    }
+
+    fn is_final(&self, held: &Held, tag: &Tag) -> Result<bool, Broken> {
+        Ok(self.tx.ledger.level_of(self.tx.records, tag, Some(&held.content))? >= Some(Level::Final))
+    }
+}

@@ -1,0 +1,196 @@
+//! What a cloud can be asked about its queues.
+
+use super::copies::{Has, Mark, Parcel};
+use super::declared::{Declaration, Guarantee};
+use super::line::{Held, Line, Stage, Totals};
+use super::message::{Key, QueueName};
+use super::request::{Receipt, Request};
+use super::store::Queues;
+use super::{MAX_BATCH, MAX_BATCH_BYTES, refusal};
+use crate::base::content::Content;
+use crate::base::genesis::{CLOUDS, CloudSet};
+use crate::base::ids::CloudId;
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Code, Rejection};
+use crate::base::time::Millis;
+use crate::finality::ledger::Ledger;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A message, and how far it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shown {
+    pub stage: Stage,
+    /// With its place in this cloud's order; gone once it has ended.
+    pub message: Option<(u64, Content)>,
+    pub deliveries: u64,
+    pub waits_for: Vec<String>,
+    /// Who delivered a broadcast, or had voted when time was over; and who not.
+    pub reached: CloudSet,
+    pub missing: CloudSet,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stats {
+    /// In the order of [`Stage::HELD`].
+    pub held: [u64; Stage::HELD.len()],
+    pub bytes: u64,
+    pub totals: Totals,
+    /// For how long the next message has been ready.
+    pub oldest_ms: Option<u64>,
+    /// Broadcasts that each cloud has yet to deliver.
+    pub behind: [u64; CLOUDS],
+    /// The time that a quorum gets now.
+    pub timeout_ms: u64,
+}
+
+impl Queues {
+    pub fn declared(&self) -> &BTreeMap<QueueName, Declaration> {
+        &self.declared
+    }
+
+    pub fn is_unused(&self) -> bool {
+        self.declared.is_empty() && self.lines.is_empty()
+    }
+
+    pub fn declaration(&self, name: &QueueName) -> Result<&Declaration, Rejection> {
+        let unknown = || format!("there is no queue {name}; declare it as [[queue]] in a file for `tercet apply`");
+        self.declared.get(name).ok_or_else(|| refusal(Code::UnknownQueue, unknown()))
+    }
+
+    /// The cloud that has to do a request, or to answer a question.
+    pub fn goal<'a>(
+        &'a self,
+        ledger: &'a Ledger,
+        name: &QueueName,
+        request: Option<&Request>,
+    ) -> Result<&'a CloudId, Rejection> {
+        if !ledger.may_vote() {
+            return Err(Rejection::EpochNotOpen);
+        }
+        let (declared, me) = (self.declaration(name)?, ledger.me());
+        match request {
+            _ if declared.spec.guarantee != Guarantee::Broadcast => Ok(&declared.home),
+            Some(Request::Publish { .. }) => Ok(&declared.home),
+            Some(Request::Settle { receipts, .. }) => {
+                Ok(receipts.first().and_then(|first| ledger.genesis().clouds().nth(first.cloud.into())).unwrap_or(me))
+            }
+            Some(Request::Receive { .. }) if !declared.delivers_at(me) => Err(Rejection::InvalidContent(format!(
+                "{me} is not among the targets of {name}; receive at one that is"
+            ))),
+            _ => Ok(me),
+        }
+    }
+
+    /// When [`Step::Tick`](super::Step::Tick) would do something.
+    pub fn due(&self) -> Option<Millis> {
+        self.lines.values().filter_map(|line| line.timers.first()).map(|(due, _)| *due).min()
+    }
+
+    /// How many messages could be handed out now.
+    pub fn deliverable(&self, name: &QueueName) -> usize {
+        self.lines.get(name).zip(self.declared.get(name)).map_or(0, |(line, it)| line.deliverable(&it.spec))
+    }
+
+    /// Whether a delivery still lasts.
+    pub fn is_leased(&self, name: &QueueName, receipt: &Receipt, now: Millis) -> bool {
+        self.lines.get(name).is_some_and(|line| line.leased(receipt, now).is_some())
+    }
+
+    /// Of a message that is held.
+    pub fn stage(&self, name: &QueueName, key: Key) -> Option<Stage> {
+        Some(self.lines.get(name)?.find(key)?.stage)
+    }
+
+    pub fn message(&self, records: &dyn Records, name: &QueueName, key: Key) -> Result<Option<Shown>, Broken> {
+        if let Some(held) = self.lines.get(name).and_then(|line| line.find(key)) {
+            return show(records, name, held).map(Some);
+        }
+        Ok(name.ended(records, key)?.map(|ended| Shown {
+            stage: ended.stage,
+            message: None,
+            deliveries: ended.receipt.map_or(0, |last| last.delivery),
+            waits_for: Vec::new(),
+            reached: ended.reached,
+            missing: ended.missing,
+        }))
+    }
+
+    /// Messages behind the place `after`: those of one stage, or all but the dead letters. At most a batch.
+    pub fn peek(
+        &self,
+        records: &dyn Records,
+        name: &QueueName,
+        stage: Option<Stage>,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<Shown>, Broken> {
+        let (Some(line), limit) = (self.lines.get(name), limit.min(MAX_BATCH)) else { return Ok(Vec::new()) };
+        let stages = Stage::HELD.into_iter().filter(|it| stage.map_or(*it != Stage::Dead, |stage| stage == *it));
+        let mut seqs: Vec<&u64> =
+            stages.flat_map(|it| line.at(it).range(after.saturating_add(1)..).take(limit)).collect();
+        seqs.sort_unstable();
+        let mut bytes = 0;
+        let fitting = seqs.into_iter().take(limit).map(|seq| &line.held[seq]).take_while(|held| {
+            bytes += held.bytes;
+            bytes <= MAX_BATCH_BYTES as u64
+        });
+        fitting.map(|held| show(records, name, held)).collect()
+    }
+
+    pub fn stats(&self, name: &QueueName, now: Millis) -> Stats {
+        let empty = Line::default();
+        let line = self.lines.get(name).unwrap_or(&empty);
+        Stats {
+            held: Stage::HELD.map(|stage| line.at(stage).len() as u64),
+            bytes: line.bytes,
+            totals: line.counters.totals,
+            oldest_ms: line.next.first().map(|seq| now.0.saturating_sub(line.held[seq].since.0)),
+            behind: line.behind,
+            timeout_ms: self.declared.get(name).map_or(0, |declared| line.timeout_ms(&declared.spec)),
+        }
+    }
+
+    /// How many pages this cloud's journal has.
+    pub fn pages(&self) -> u64 {
+        self.journal.end.page
+    }
+
+    /// The last of them that tells of something that happened here.
+    pub fn own_pages(&self) -> u64 {
+        self.journal.own
+    }
+
+    /// How many of them somebody has who has read up to a mark.
+    pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
+        self.journal.pages_upto(records, mark)
+    }
+
+    /// Whether a cloud that has so many pages should have had the next one by now.
+    pub fn is_overdue(&self, records: &dyn Records, pages: u64, now: Millis) -> Result<bool, Broken> {
+        self.journal.is_overdue(records, pages, now)
+    }
+
+    /// What this cloud's leader tells whoever has copies for it.
+    pub fn has(&self, session: u64) -> Has {
+        Has { session, read: self.journal.read }
+    }
+
+    /// The next parcel for a cloud that has so many pages.
+    pub fn parcel(&self, records: &dyn Records, pages: u64, has: &Has, now: Millis) -> Result<Option<Parcel>, Broken> {
+        self.journal.pack(records, &self.lines, (pages, has), now)
+    }
+}
+
+fn show(records: &dyn Records, name: &QueueName, held: &Held) -> Result<Shown, Broken> {
+    let message = name.content(records, held)?;
+    let causes = if held.after.is_empty() { Vec::new() } else { name.terms(&message).map_err(Broken)?.after };
+    Ok(Shown {
+        stage: held.stage,
+        deliveries: held.receipt.map_or(0, |last| last.delivery),
+        waits_for: causes.into_iter().filter(|id| held.after.contains(&Key::of(id))).map(str::to_owned).collect(),
+        message: Some((held.seq, message)),
+        reached: held.done,
+        missing: held.missing(),
+    })
+}

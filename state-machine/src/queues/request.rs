@@ -1,0 +1,104 @@
+//! What clients want of a queue, and what came of it.
+
+use super::message::Key;
+use super::{MAX_LEASE_MS, MIN_LEASE_MS};
+use crate::base::content::Content;
+use crate::base::quote::shown;
+use crate::base::rejection::Rejection;
+use crate::base::signature::{PublicKey, Signature};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// The tenant's signature is that of a batch of events. The proposing leader has verified it.
+    Publish {
+        messages: Vec<Content>,
+        signature: Option<(PublicKey, Signature)>,
+        timeout_ms: Option<u64>,
+    },
+    Receive {
+        max: usize,
+        lease_ms: Option<u64>,
+    },
+    Settle {
+        receipts: Vec<Receipt>,
+        settlement: Settlement,
+    },
+    /// Sends dead letters again: these, or the oldest batch.
+    Redrive {
+        keys: Option<Vec<Key>>,
+    },
+    /// Ends the oldest batch of the dead letters, or of the other messages.
+    Purge {
+        dead: bool,
+    },
+}
+
+/// What a consumer does with a delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Settlement {
+    Acknowledge,
+    GiveBack {
+        delay_ms: u64,
+    },
+    /// From now on.
+    Extend {
+        lease_ms: Option<u64>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Done {
+    /// Of each message, whether it is new.
+    Published(Vec<Result<bool, Rejection>>),
+    Received(Vec<Receipt>),
+    Settled(Vec<Result<(), Rejection>>),
+    /// How many were sent again or purged, and how many more there are.
+    Moved {
+        count: u64,
+        left: u64,
+    },
+}
+
+/// Names one delivery of one message, by one cloud under one fencing token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    pub key: Key,
+    pub delivery: u64,
+    pub fencing: u64,
+    /// Its position in the genesis.
+    pub cloud: u8,
+}
+
+pub fn lease_within_limits(ms: u64) -> Result<u64, Rejection> {
+    match ms {
+        MIN_LEASE_MS..=MAX_LEASE_MS => Ok(ms),
+        _ => Err(Rejection::InvalidContent(format!("a lease lasts {MIN_LEASE_MS} ms to 12 hours, not {ms} ms"))),
+    }
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}.{}.{}.{}", self.key.0, self.delivery, self.fencing, self.cloud)
+    }
+}
+
+impl FromStr for Receipt {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let read = || {
+            let [key, delivery, fencing, cloud] = text.splitn(4, '.').collect::<Vec<_>>()[..] else { return None };
+            let key = Key(u128::from_str_radix(key, 16).ok()?);
+            Some(Self {
+                key,
+                delivery: delivery.parse().ok()?,
+                fencing: fencing.parse().ok()?,
+                cloud: cloud.parse().ok()?,
+            })
+        };
+        read().ok_or_else(|| format!("{} is no receipt; send the one that came with the delivery", shown(text)))
+    }
+}

@@ -1,0 +1,49 @@
+//! The way of a request to its queue's home. For a moment clouds may differ on where that is, and would pass it round for ever.
+
+use super::refusal;
+use crate::base::ids::CloudId;
+use crate::base::rejection::{Code, Rejection};
+use serde::{Deserialize, Serialize};
+
+/// How often a request may be passed on, unless its sender says otherwise.
+pub const HOPS: u8 = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    pub hops: u8,
+    /// The clouds that it has been at.
+    #[serde(deserialize_with = "crate::base::codec::list::<256, _, _>")]
+    pub path: Vec<CloudId>,
+}
+
+impl Route {
+    pub fn new(hops: u8) -> Self {
+        Self { hops, path: Vec::new() }
+    }
+
+    pub fn arrive(&mut self, at: &CloudId) -> Result<(), Rejection> {
+        let was_here = self.path.contains(at) && !mutant!(QueueLoopsGoOn);
+        self.path.push(at.clone());
+        if was_here {
+            let detail = format!("it went round ({}): the clouds differ on the queue's home; try again", self.shown());
+            return Err(refusal(Code::LoopDetected, detail));
+        }
+        Ok(())
+    }
+
+    /// The next cloud: the goal if that is among the `connected` ones, or else one of them that was not tried.
+    pub fn leave<'a>(&mut self, goal: &CloudId, connected: &'a [CloudId]) -> Result<&'a CloudId, Rejection> {
+        let no_hops =
+            || refusal(Code::NoHopsLeft, format!("no hops are left at {}, on the way to {goal}", self.shown()));
+        self.hops = self.hops.checked_sub(1).ok_or_else(no_hops)?;
+        let detour = || connected.iter().find(|cloud| !self.path.contains(cloud));
+        connected.iter().find(|cloud| *cloud == goal).or_else(detour).ok_or_else(|| {
+            let then = "once two clouds see it as down, its queues get another home";
+            refusal(Code::HomeUnreachable, format!("{goal} cannot be reached by way of {}; {then}", self.shown()))
+        })
+    }
+
+    fn shown(&self) -> String {
+        self.path.iter().map(CloudId::as_str).collect::<Vec<_>>().join(" > ")
+    }
+}

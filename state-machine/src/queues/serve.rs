@@ -1,0 +1,252 @@
+//! What clients want of a queue, at the cloud that has to do it.
+
+use super::declared::{Declaration, Guarantee, QueueSpec};
+use super::line::{Held, Stage};
+use super::message::{GROUP, Key};
+use super::request::{Done, Receipt, Request, Settlement, lease_within_limits};
+use super::work::Work;
+use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_LEASE_MS, MAX_TIME_MS, refusal};
+use crate::base::consent::TenantSignature;
+use crate::base::content::Content;
+use crate::base::ids::Hash;
+use crate::base::quote::shown;
+use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::time::{Millis, WallMillis};
+use std::collections::BTreeMap;
+
+/// So many messages of a queue wait for their quorum at once. More would only make each other late.
+const MAX_VOTING: usize = 8_192;
+/// Between two looks whether the event of a copy has become FINAL here as well.
+const QUORUM_PAUSE_MS: u64 = 500;
+
+impl Work<'_, '_> {
+    pub fn serve(&mut self, declared: &Declaration, at: WallMillis, request: &Request) -> Answer<Done> {
+        let spec = &declared.spec;
+        self.pass_time(MAX_BATCH)?;
+        match request {
+            Request::Publish { messages, signature, timeout_ms } => {
+                within("messages in a request", messages.len() as u64, MAX_BATCH as u64)?;
+                let timeout_ms = timeout_ms.unwrap_or_else(|| self.line.timeout_ms(spec));
+                within("milliseconds for a quorum", timeout_ms, QueueSpec::MAX_TIMEOUT_MS)?;
+                let hashes: Vec<Hash> = messages.iter().map(Content::hash).collect();
+                let signatures = signature.iter().flat_map(|(key, it)| TenantSignature::of_batch(&hashes, key, it));
+                let (mut signatures, mut full) = (signatures.fuse(), BTreeMap::new());
+                let each = messages.iter().zip(&hashes).map(|(message, hash)| {
+                    let event = (signatures.next(), at, timeout_ms);
+                    // Where a message found no room, a smaller one of its group must not overtake it.
+                    let group = message.attributes.iter().find(|(name, _)| name == GROUP);
+                    if let Some(refused) = group.and_then(|group| full.get(group)) {
+                        return Ok(Err(Rejection::clone(refused)));
+                    }
+                    let result = reply(self.publish(spec, message, *hash, event))?;
+                    full.extend(group.zip(result.clone().err().filter(|refused| refused.code().retryable())));
+                    Ok(result)
+                });
+                Ok(Done::Published(each.collect::<Answer<_>>()?))
+            }
+            Request::Receive { max, lease_ms } => {
+                self.receive(declared, *max, lease_within_limits(lease_ms.unwrap_or(spec.lease_ms))?)
+            }
+            Request::Settle { receipts, settlement } => {
+                within("receipts in a request", receipts.len() as u64, MAX_BATCH as u64)?;
+                let each = receipts.iter().map(|receipt| reply(self.settle(declared, receipt, *settlement)));
+                Ok(Done::Settled(each.collect::<Result<_, _>>()?))
+            }
+            Request::Redrive { keys } => self.redrive(keys.as_deref()),
+            Request::Purge { dead } => Ok(self.purge(*dead)),
+        }
+    }
+
+    /// Whether it is new.
+    fn publish(
+        &mut self,
+        spec: &QueueSpec,
+        message: &Content,
+        hash: Hash,
+        (signature, at, timeout_ms): (Option<TenantSignature>, WallMillis, u64),
+    ) -> Answer<bool> {
+        let terms = self.name.terms(message).map_err(Rejection::InvalidContent)?;
+        let key = Key::of(message.key.id());
+        match self.known(key)?.filter(|(stage, _)| !(mutant!(QueueRepeatsAreNew) && *stage == Stage::Acknowledged)) {
+            Some((_, first)) if first == hash => return Ok(false),
+            Some(_) => {
+                let detail =
+                    format!("id {} names another message of this queue; use a new one", shown(message.key.id()));
+                return Err(refusal(Code::IdReuse, detail).into());
+            }
+            None => {}
+        }
+        let life_ms = terms.ttl_ms.or(spec.life_ms());
+        if let Some(life_ms) = life_ms.filter(|life_ms| *life_ms <= terms.delay_ms) {
+            let why = format!("it would expire after {life_ms} ms, before it is delivered; give it a longer ttl");
+            return Err(Rejection::InvalidContent(why).into());
+        }
+        let mut held = self.draft(key, hash, message, &terms)?;
+        self.expect_room(spec, &held)?;
+        let genesis = &self.tx.ledger.genesis;
+        held.targets = genesis.set(genesis.clouds().filter(|cloud| spec.is_target(cloud)));
+        held.expires = life_ms.map(|ms| self.after(ms));
+        let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
+        held.has_quorum = needs_quorum && self.submit(message, signature, at)?;
+        self.admit(&mut held, message);
+        if needs_quorum && !held.has_quorum {
+            held.until = Some(self.after(timeout_ms));
+            self.keep(held);
+        } else {
+            self.news.push(key);
+            self.place(held);
+        }
+        Ok(true)
+    }
+
+    /// What waits for others may fill half of a queue, so that those find room.
+    fn expect_room(&self, spec: &QueueSpec, new: &Held) -> Answer {
+        let (line, waits) = (&self.line, !new.after.is_empty());
+        let (waiting, voting) = (line.at(Stage::Waiting).len() as u64, line.at(Stage::Voting).len() as u64);
+        for (applies, then, most, what) in [
+            (true, line.held.len() as u64 + 1, spec.max_messages, "messages, with its dead letters (max_messages)"),
+            (true, line.bytes + new.bytes, spec.max_bytes, "bytes, with its dead letters (max_bytes)"),
+            (waits, waiting + 1, spec.max_messages / 2, "messages that wait for others (half of max_messages)"),
+            (waits, line.waiting_bytes + new.bytes, spec.max_bytes / 2, "bytes that wait (half of max_bytes)"),
+            (true, voting + 1, MAX_VOTING as u64, "messages that wait for their quorum"),
+        ] {
+            if applies && then > most {
+                return Err(refusal(Code::QueueFull, format!("queue {} holds at most {most} {what}", self.name)).into());
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, declared: &Declaration, max: usize, lease_ms: u64) -> Answer<Done> {
+        let (mut receipts, mut bytes) = (Vec::new(), 0);
+        for _ in 0..max.min(MAX_BATCH).min(self.line.deliverable(&declared.spec)) {
+            let Some(&seq) = self.line.next.first().filter(|_| bytes < MAX_BATCH_BYTES as u64) else { break };
+            let mut held = self.line.remove(seq);
+            if self.has_expired(&held) {
+                self.expire(&held)?;
+            } else if declared.spec.guarantee == Guarantee::GlobalQuorum && !self.has_quorum(&mut held)? {
+                held.not_before = self.after(QUORUM_PAUSE_MS);
+                self.place(held);
+            } else {
+                let delivery = held.receipt.map_or(0, |last| last.delivery) + 1;
+                let receipt = Receipt { key: held.key, delivery, fencing: declared.fencing, cloud: self.me as u8 };
+                (held.receipt, held.tries) = (Some(receipt), held.tries + 1);
+                held.enter(Stage::InFlight, self.now, Some(self.after(lease_ms)));
+                bytes += held.bytes;
+                receipts.push(receipt);
+                self.keep(held);
+            }
+        }
+        Ok(Done::Received(receipts))
+    }
+
+    fn settle(&mut self, declared: &Declaration, receipt: &Receipt, settlement: Settlement) -> Answer {
+        let Some(held) = self.line.leased(receipt, self.now) else {
+            return self.settle_late(declared, receipt, settlement);
+        };
+        let (seq, latest) = (held.seq, Millis(held.since.0 + MAX_LEASE_MS));
+        match settlement {
+            Settlement::Acknowledge => self.finish(seq, Stage::Acknowledged),
+            Settlement::GiveBack { delay_ms } => {
+                within("milliseconds of delay", delay_ms, MAX_TIME_MS)?;
+                let mut held = self.line.remove(seq);
+                held.not_before = self.after(delay_ms);
+                self.take_back(held)?;
+            }
+            Settlement::Extend { lease_ms } => {
+                let until = self.after(lease_within_limits(lease_ms.unwrap_or(declared.spec.lease_ms))?);
+                if until > latest {
+                    let left = latest.0 - self.now.0;
+                    let why = format!("a delivery is kept for 12 hours at most, of which {left} ms are left");
+                    return Err(Rejection::InvalidContent(why).into());
+                }
+                let mut held = self.line.remove(seq);
+                held.until = Some(until);
+                self.keep(held);
+            }
+        }
+        Ok(())
+    }
+
+    /// An acknowledgement may come twice. Everything else that is late is told why.
+    fn settle_late(&self, declared: &Declaration, receipt: &Receipt, settlement: Settlement) -> Answer {
+        let known = match self.line.find(receipt.key) {
+            Some(held) => Some((held.stage, held.receipt)),
+            None => self.name.ended(self.tx.records, receipt.key)?.map(|ended| (ended.stage, ended.receipt)),
+        };
+        let why = match known {
+            Some((Stage::Acknowledged | Stage::Elsewhere, last))
+                if last == Some(*receipt) && settlement == Settlement::Acknowledge =>
+            {
+                return Ok(());
+            }
+            _ if usize::from(receipt.cloud) != self.me => {
+                format!(
+                    "another cloud handed it out, and {} does now, under fencing token {}",
+                    self.tx.ledger.me, declared.fencing
+                )
+            }
+            Some((Stage::InFlight, Some(last))) if last != *receipt => {
+                format!("delivery {} is under way", last.delivery)
+            }
+            Some((stage, _)) => format!("its lease is over, and the message is {}", stage.as_str()),
+            None => format!("queue {} has no such message", self.name),
+        };
+        let detail =
+            format!("too late for delivery {} under fencing token {}: {why}", receipt.delivery, receipt.fencing);
+        Err(refusal(Code::StaleReceipt, detail).into())
+    }
+
+    /// This cloud is through with a message. A broadcast stays for the others.
+    fn finish(&mut self, seq: u64, stage: Stage) {
+        let mut held = self.line.remove(seq);
+        if held.targets.is_empty() {
+            return self.end(&held, stage);
+        }
+        held.done = held.done.with(self.me);
+        self.news.push(held.key);
+        self.place(held);
+    }
+
+    fn redrive(&mut self, keys: Option<&[Key]>) -> Answer<Done> {
+        let oldest = self.line.at(Stage::Dead).iter().take(MAX_BATCH).map(|seq| self.line.held[seq].key);
+        let keys = keys.map_or_else(|| oldest.collect(), <[Key]>::to_vec);
+        within("ids in a request", keys.len() as u64, MAX_BATCH as u64)?;
+        let mut count = 0;
+        for key in keys {
+            let Some(dead) = self.line.find(key).filter(|held| held.stage == Stage::Dead) else { continue };
+            let (seq, turns) = (dead.seq, dead.turns.wrapping_add(1));
+            let mut held = self.line.remove(seq);
+            self.turn(&mut held, turns);
+            self.news.push(key);
+            self.place(held);
+            count += 1;
+        }
+        Ok(Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 })
+    }
+
+    /// What waits for others goes first, or it would be freed. Dead letters of a broadcast are each cloud's own.
+    fn purge(&mut self, dead: bool) -> Done {
+        let others = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
+        let stages = if dead { &[Stage::Dead] } else { &others[..] };
+        let all: usize = stages.iter().map(|stage| self.line.at(*stage).len()).sum();
+        let batch: Vec<u64> = stages.iter().flat_map(|stage| self.line.at(*stage)).copied().take(MAX_BATCH).collect();
+        for &seq in &batch {
+            if dead {
+                self.finish(seq, Stage::Purged);
+            } else {
+                let held = self.line.remove(seq);
+                self.end(&held, Stage::Purged);
+            }
+        }
+        Done::Moved { count: batch.len() as u64, left: (all - batch.len()) as u64 }
+    }
+}
+
+fn within(what: &str, count: u64, most: u64) -> Answer {
+    if count <= most {
+        Ok(())
+    } else {
+        Err(Rejection::InvalidContent(format!("at most {most} {what}, not {count}")).into())
+    }
+}

@@ -1,0 +1,171 @@
+//! All queues of one cloud, and how commands, levels and objects reach the one that they are about.
+
+use super::copies::{JOURNAL, Journal, Mark, Parcel};
+use super::declared::{Declaration, HOME, QUEUE};
+use super::line::{Line, Stage};
+use super::message::{Key, QueueName};
+use super::request::{Done, Request};
+use super::tables::{HELD, LINES};
+use super::work::Work;
+use super::{Command, Fact, MAX_BATCH, MAX_HELD, MAX_QUEUES, Step, refusal};
+use crate::base::declared::ObjectId;
+use crate::base::genesis::CLOUDS;
+use crate::base::ids::{CloudId, Tag};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::time::WallMillis;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::{self, Tx};
+use crate::register::objects;
+use std::collections::BTreeMap;
+
+/// So many queues do what is due in one command.
+const MAX_TICKED: usize = 16;
+
+#[derive(Debug, Clone, Default)]
+pub struct Queues {
+    pub(super) declared: BTreeMap<QueueName, Declaration>,
+    /// Those that ever had a message.
+    pub(super) lines: BTreeMap<QueueName, Line>,
+    pub(super) journal: Journal,
+    /// Messages in all of them.
+    held: usize,
+}
+
+/// The command that is being applied, and where its facts go.
+type Applying<'a, 't> = (&'a mut Tx<'t>, &'a mut dyn Facts<Fact>);
+
+impl Queues {
+    pub(crate) fn load(records: &dyn Records) -> Result<Self, Broken> {
+        let mut queues = Self { journal: JOURNAL.get(records, &[])?.unwrap_or_default(), ..Self::default() };
+        for (id, _) in objects(records, Some(QUEUE), None, usize::MAX)? {
+            queues.declare(records, &id)?;
+        }
+        for (name, counters) in LINES.all(records, usize::MAX)? {
+            let mut line = Line::default();
+            line.counters = counters;
+            for (_, held) in HELD.starting(records, &name.row(&[]), None, usize::MAX)? {
+                line.insert(Box::new(held));
+            }
+            queues.held += line.held.len();
+            queues.lines.insert(name, line);
+        }
+        Ok(queues)
+    }
+
+    /// An object has changed. Messages outlast their queue's: a cloud that executes an old deletion must not end what came after it.
+    pub(crate) fn declare(&mut self, records: &dyn Records, id: &ObjectId) -> Result<(), Broken> {
+        if [QUEUE, HOME].contains(&id.kind.as_str())
+            && let Ok(name) = id.name.parse()
+        {
+            let declaration = Declaration::read(records, &name)?;
+            crate::base::declared::set(&mut self.declared, name, declaration);
+        }
+        Ok(())
+    }
+
+    /// Does what a command asks for.
+    pub(crate) fn take(
+        &mut self,
+        (tx, facts): Applying<'_, '_>,
+        command: &Command,
+    ) -> Answer<Vec<Result<Done, Rejection>>> {
+        self.journal.session = command.session;
+        JOURNAL.put(tx.records, &[], &self.journal);
+        let mut answers = Vec::new();
+        match &command.step {
+            Step::Requests { at, requests } => {
+                for (name, request) in requests {
+                    answers.push(reply(self.serve((tx, facts), name, *at, request))?);
+                }
+            }
+            Step::Copy { from, parcel } => self.unpack((tx, facts), from, parcel)?,
+            Step::Tick => {
+                let is_due = |line: &Line| line.timers.first().is_some_and(|(due, _)| *due <= tx.ledger.now());
+                let due = self.lines.iter().filter(|(_, line)| is_due(line)).map(|(name, _)| name.clone());
+                for name in due.take(MAX_TICKED).collect::<Vec<_>>() {
+                    self.work((tx, facts), &name, None, |work| work.pass_time(MAX_BATCH))?;
+                }
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Lets messages go whose events have become FINAL with this command.
+    pub(crate) fn settle(&mut self, (tx, facts): Applying<'_, '_>) -> Result<(), Broken> {
+        let mut voted = BTreeMap::<QueueName, Vec<(Key, Tag)>>::new();
+        for fact in &tx.facts {
+            if let ledger::Fact::LevelChanged { tenant, key, tag, .. } = fact
+                && let Some(name) = QueueName::of_event(tenant, key)
+                && self.lines.get(&name).is_some_and(|line| !line.at(Stage::Voting).is_empty())
+            {
+                voted.entry(name).or_default().push((Key::of(key.id()), *tag));
+            }
+        }
+        voted.iter().try_for_each(|(name, voted)| self.work((tx, facts), name, None, |work| work.conclude(voted)))
+    }
+
+    fn serve(
+        &mut self,
+        (tx, facts): Applying<'_, '_>,
+        name: &QueueName,
+        at: WallMillis,
+        request: &Request,
+    ) -> Answer<Done> {
+        let goal = self.goal(tx.ledger, name, Some(request))?;
+        if *goal != tx.ledger.me {
+            return Err(
+                refusal(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again")).into()
+            );
+        }
+        if matches!(request, Request::Publish { .. }) || !self.lines.contains_key(name) {
+            self.expect_room(name, 1)?;
+        }
+        self.work((tx, facts), name, None, |work| work.serve(work.declared.expect("it has a goal"), at, request))
+    }
+
+    fn unpack(&mut self, (tx, facts): Applying<'_, '_>, from: &CloudId, parcel: &Parcel) -> Answer {
+        let Some(from) = tx.ledger.genesis.position(from) else { return Ok(()) };
+        // Clouds that were apart may each have taken all that one may, and a request more.
+        parcel.queues.iter().try_for_each(|of| self.expect_room(&of.queue, CLOUDS + 1))?;
+        for of in &parcel.queues {
+            self.work((tx, facts), &of.queue, Some(parcel.end), |work| {
+                of.copies.iter().try_for_each(|it| work.merge(it))
+            })?;
+        }
+        self.journal.read[from] = parcel.upto;
+        JOURNAL.put(tx.records, &[], &self.journal);
+        Ok(())
+    }
+
+    fn expect_room(&self, name: &QueueName, times: usize) -> Result<(), Rejection> {
+        let has_line = self.lines.len() < times * MAX_QUEUES || self.lines.contains_key(name);
+        if has_line && self.held < times * MAX_HELD as usize {
+            return Ok(());
+        }
+        Err(refusal(Code::QueueFull, format!("a cluster holds at most {MAX_HELD} messages, in {MAX_QUEUES} queues")))
+    }
+
+    fn work<T>(
+        &mut self,
+        (tx, facts): Applying<'_, '_>,
+        name: &QueueName,
+        known_by: Option<Mark>,
+        job: impl FnOnce(&mut Work<'_, '_>) -> T,
+    ) -> T {
+        let (line, declared) = (self.lines.entry(name.clone()).or_default(), self.declared.get(name));
+        let (now, me) =
+            (tx.ledger.now(), tx.ledger.genesis.position(&tx.ledger.me).expect("a cloud is in its genesis"));
+        self.held -= line.held.len();
+        let mut work = Work { tx, facts, name, declared, line, now, me, news: Vec::new() };
+        let done = job(&mut work);
+        let news = work.news;
+        self.held += line.held.len();
+        LINES.put(tx.records, &name.row(&[]), &(name.clone(), line.counters));
+        if !news.is_empty() {
+            self.journal.write(tx.records, (name, line), &news, known_by, now);
+            JOURNAL.put(tx.records, &[], &self.journal);
+        }
+        done
+    }
+}

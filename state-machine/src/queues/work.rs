@@ -1,0 +1,211 @@
+//! One queue while a command is applied: how its messages go from stage to stage, and what time does to them. A message is taken out
+//! of its line, changed, and then kept or ended.
+
+use super::Fact;
+use super::declared::Declaration;
+use super::line::{Held, Line, Stage};
+use super::message::{Key, QueueName, Terms, size};
+use super::tables::{CONTENTS, ENDED, Ended, HELD};
+use crate::base::content::Content;
+use crate::base::genesis::CloudSet;
+use crate::base::ids::Hash;
+use crate::base::records::Broken;
+use crate::base::time::Millis;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::Tx;
+
+/// Between two looks at what waits in a queue that is not declared here.
+const UNDECLARED_WAIT_MS: u64 = 3_600_000;
+
+pub(super) struct Work<'a, 't> {
+    pub tx: &'a mut Tx<'t>,
+    pub facts: &'a mut dyn Facts<Fact>,
+    pub name: &'a QueueName,
+    /// Copies may come before it, and messages outlast it.
+    pub declared: Option<&'a Declaration>,
+    pub line: &'a mut Line,
+    pub now: Millis,
+    /// This cloud's position in the genesis.
+    pub me: usize,
+    /// Messages of which the other clouds have to hear.
+    pub news: Vec<Key>,
+}
+
+impl Work<'_, '_> {
+    pub fn after(&self, ms: u64) -> Millis {
+        Millis(self.now.0.saturating_add(ms))
+    }
+
+    /// Stage and content hash of a message that is held or has ended.
+    pub fn known(&self, key: Key) -> Result<Option<(Stage, Hash)>, Broken> {
+        match self.line.find(key) {
+            Some(held) => Ok(Some((held.stage, held.content))),
+            None => Ok(self.name.ended(self.tx.records, key)?.map(|ended| (ended.stage, ended.content))),
+        }
+    }
+
+    /// A message as it would be held. Nothing has changed yet.
+    pub fn draft(&self, key: Key, content: Hash, message: &Content, terms: &Terms<'_>) -> Result<Box<Held>, Broken> {
+        let mut after = Vec::new();
+        for cause in terms.after.iter().map(|id| Key::of(id)) {
+            let is_done = self.known(cause)?.map_or(mutant!(QueueUnknownCausesAreDone), |(stage, _)| stage.is_done());
+            after.extend((!is_done).then_some(cause));
+        }
+        Ok(Box::new(Held {
+            key,
+            content,
+            bytes: size(message) as u64,
+            seq: 0,
+            slot: self.line.free_slot(),
+            stage: Stage::Voting,
+            since: self.now,
+            until: None,
+            not_before: self.after(terms.delay_ms),
+            expires: None,
+            after,
+            group: terms.group.map(Key::of),
+            receipt: None,
+            tries: 0,
+            turns: 0,
+            has_quorum: false,
+            targets: CloudSet::default(),
+            done: CloudSet::default(),
+        }))
+    }
+
+    /// Gives a draft its place, and stores its content.
+    pub fn admit(&mut self, held: &mut Held, message: &Content) {
+        held.seq = self.line.next_seq();
+        CONTENTS.put(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), message);
+    }
+
+    pub fn keep(&mut self, held: Box<Held>) {
+        HELD.put(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), &held);
+        self.line.insert(held);
+    }
+
+    /// Keeps a message that nobody votes or works on, at the stage that follows from the rest.
+    pub fn place(&mut self, mut held: Box<Held>) {
+        let is_broadcast = !held.targets.is_empty();
+        if is_broadcast && (held.missing().is_empty() || mutant!(QueueBroadcastOfOne) && !held.done.is_empty()) {
+            return self.end(&held, Stage::Acknowledged);
+        }
+        let (stage, until) = if is_broadcast && !held.missing().contains(self.me) {
+            (Stage::Elsewhere, None)
+        } else if held.turns % 2 == 1 {
+            (Stage::Dead, None)
+        } else if !held.after.is_empty() {
+            (Stage::Waiting, Some(self.after(self.declared.map_or(UNDECLARED_WAIT_MS, |it| it.spec.max_wait_ms))))
+        } else if held.not_before > self.now {
+            (Stage::Delayed, Some(held.not_before))
+        } else {
+            (Stage::Ready, None)
+        };
+        held.enter(stage, self.now, until);
+        let key = held.key;
+        self.keep(held);
+        if stage.is_done() {
+            self.free_effects(key);
+        }
+    }
+
+    pub fn end(&mut self, held: &Held, stage: Stage) {
+        let ended =
+            Ended { stage, content: held.content, receipt: held.receipt, reached: held.done, missing: held.missing() };
+        self.forget(held);
+        self.note_end(held.key, &ended);
+    }
+
+    pub fn forget(&mut self, held: &Held) {
+        let row = self.name.row(&held.slot.to_be_bytes());
+        HELD.remove(self.tx.records, &row);
+        CONTENTS.remove(self.tx.records, &row);
+    }
+
+    pub fn note_end(&mut self, key: Key, ended: &Ended) {
+        ENDED.put(self.tx.records, &self.name.row(&key.0.to_be_bytes()), ended);
+        *self.line.counters.totals.of(ended.stage) += 1;
+        self.news.push(key);
+        self.free_effects(key);
+    }
+
+    fn free_effects(&mut self, cause: Key) {
+        for seq in self.line.effects_of(cause) {
+            let mut held = self.line.remove(seq);
+            held.after.retain(|key| *key != cause);
+            if held.stage == Stage::Waiting && held.after.is_empty() { self.place(held) } else { self.keep(held) }
+        }
+    }
+
+    /// After a delivery that was not acknowledged.
+    pub fn take_back(&mut self, held: Box<Held>) -> Result<(), Broken> {
+        if self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
+            return self.bury(held);
+        }
+        self.place(held);
+        Ok(())
+    }
+
+    fn bury(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
+        self.tell(&held, Stage::Dead)?;
+        held.turns |= 1;
+        self.news.push(held.key);
+        self.place(held);
+        Ok(())
+    }
+
+    /// Into the dead letters or out of them. What comes back stands last, and waits for nothing: that may be what it died of.
+    pub fn turn(&mut self, held: &mut Held, turns: u32) {
+        held.turns = turns;
+        if turns.is_multiple_of(2) {
+            (held.seq, held.tries, held.after, held.not_before) = (self.line.next_seq(), 0, Vec::new(), self.now);
+        }
+    }
+
+    pub fn tell(&mut self, held: &Held, stage: Stage) -> Result<(), Broken> {
+        let id = self.name.content(self.tx.records, held)?.key.id().to_owned();
+        let QueueName { tenant, queue } = self.name.clone();
+        self.facts.tell(Fact::MessageFailed { tenant, queue, id, stage });
+        Ok(())
+    }
+
+    /// Does what is due, for so many messages at most.
+    pub fn pass_time(&mut self, most: usize) -> Result<(), Broken> {
+        for _ in 0..most {
+            let Some(&(_, seq)) = self.line.timers.first().filter(|(due, _)| *due <= self.now) else { break };
+            let is_stuck = self.is_stuck(&self.line.held[&seq]);
+            let held = self.line.remove(seq);
+            match held.stage {
+                Stage::Voting => self.time_out(held)?,
+                _ if self.has_expired(&held) => self.expire(&held)?,
+                Stage::InFlight if mutant!(QueueLapseAcknowledges) => self.end(&held, Stage::Acknowledged),
+                Stage::InFlight => self.take_back(held)?,
+                Stage::Waiting if is_stuck => self.bury(held)?,
+                _ => self.place(held),
+            }
+        }
+        Ok(())
+    }
+
+    pub fn has_expired(&self, held: &Held) -> bool {
+        held.expires.is_some_and(|expires| expires <= self.now)
+    }
+
+    pub fn expire(&mut self, held: &Held) -> Result<(), Broken> {
+        self.tell(held, Stage::Expired)?;
+        self.end(held, Stage::Expired);
+        Ok(())
+    }
+
+    /// Whether it waits for a message that is not here, or for a later one that is held up too, as in every circle. What merely stands
+    /// behind others is not stuck: a night without consumers must not undo a queue's order.
+    fn is_stuck(&self, held: &Held) -> bool {
+        let moves = |cause: &Held| {
+            let is_held_up =
+                matches!(cause.stage, Stage::Waiting | Stage::Ready) && !self.line.next.contains(&cause.seq);
+            cause.seq < held.seq || !is_held_up
+        };
+        self.declared.is_some_and(|it| it.delivers_at(&self.tx.ledger.me))
+            && !held.after.iter().all(|cause| self.line.find(*cause).is_some_and(moves))
+    }
+}

@@ -1,0 +1,243 @@
+//! Runs the scripts in `queues/`: three clouds and the queue `post/jobs`. Nothing travels unless a script says so.
+//! `UPDATE_GOLDENFILES=1` rewrites the expected output.
+
+use super::*;
+use goldenscript::Command as Line;
+use serde_json::Value;
+use std::error::Error;
+use tercet_core::canonical;
+use tercet_core::queues::message::Key;
+use tercet_core::queues::route::Route;
+use tercet_core::queues::{self, Done, QueueName, Receipt, Request, Settlement, Shown, Step};
+use tercet_core::state::State;
+use tercet_core::time::Millis;
+
+#[derive(Default)]
+struct Script {
+    register: Register,
+    /// By `ID/DELIVERY@CLOUD`.
+    receipts: BTreeMap<String, Receipt>,
+    spec: serde_json::Map<String, Value>,
+}
+
+fn jobs() -> QueueName {
+    "post/jobs".parse().unwrap()
+}
+
+impl Script {
+    /// Each cloud has one leadership for each of its epochs.
+    fn session(&self, at: &str) -> u64 {
+        self.register.clouds.openings.iter().rposition(|it| it.cloud == id(at)).unwrap() as u64 + 1
+    }
+
+    /// A replica that was restarted just before does the same.
+    fn step(&mut self, at: &str, step: Step) -> Reply {
+        let command = Command::Queues(Box::new(queues::Command { session: self.session(at), step }));
+        let clouds = &mut self.register.clouds;
+        let (mut cloud, state) = clouds.clouds[at].clone();
+        cloud.records.0.extend(state.hot_rows());
+        let state = State::load(clouds.genesis.clone(), id(at), String::new(), &cloud.records).unwrap();
+        clouds.clouds.insert("restarted".into(), (cloud, state));
+        let replies = [at, "restarted"].map(|label| clouds.must(label, command.clone()));
+        let rows = |label: &str| {
+            Vec::from_iter(clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJ".contains(&key[0])))
+        };
+        assert_eq!((&replies[0], rows(at)), (&replies[1], rows("restarted")));
+        clouds.clouds.remove("restarted");
+        replies[0].clone()
+    }
+
+    fn ask(&mut self, at: &str, request: Request) -> String {
+        let Reply::Queued(mut answers) =
+            self.step(at, Step::Requests { at: WallMillis(1), requests: vec![(jobs(), request)] })
+        else {
+            unreachable!()
+        };
+        let said = answers.remove(0).and_then(|done| match done {
+            Done::Published(mut results) => Ok(if results.remove(0)? { "" } else { "a repeat" }.to_owned()),
+            Done::Settled(mut results) => results.remove(0).map(|()| String::new()),
+            Done::Moved { count, .. } => Ok(format!("{count} of them")),
+            Done::Received(receipts) if receipts.is_empty() => Ok(format!("nothing at {at}")),
+            Done::Received(receipts) => {
+                let names = receipts.into_iter().map(|receipt| {
+                    let message = self.find(at, receipt.key).unwrap().message.unwrap().1;
+                    let name = format!("{}/{}@{at}", message.key.id(), receipt.delivery);
+                    self.receipts.insert(name.clone(), receipt);
+                    name
+                });
+                Ok(names.collect::<Vec<_>>().join(" "))
+            }
+        });
+        said.unwrap_or_else(|refused| format!("{}: {refused}", refused.code()))
+    }
+
+    fn find(&self, at: &str, key: Key) -> Option<Shown> {
+        let (cloud, state) = &self.register.clouds.clouds[at];
+        state.queues().message(&cloud.records, &jobs(), key).unwrap()
+    }
+
+    fn show(&self, at: &str, message: &str) -> String {
+        let clouds = &self.register.clouds;
+        let (cloud, state) = &clouds.clouds[at];
+        let mut said = format!("{message} at {at}: ");
+        let found = self.find(at, Key::of(message));
+        said += found.as_ref().map_or("unknown", |it| it.stage.as_str());
+        if let Some(Shown { waits_for, reached, missing, .. }) = found {
+            let names = |set| clouds.genesis.names(set).map(ToString::to_string).collect();
+            let lists = [("for", waits_for), ("by", names(reached)), ("without", names(missing))];
+            said.extend(
+                lists
+                    .iter()
+                    .filter(|(_, all)| !all.is_empty())
+                    .map(|(word, all)| format!(" {word} {}", all.join(", "))),
+            );
+        }
+        let level =
+            state.level(&cloud.records, &jobs().tenant, &EventKey::new(jobs().source(), message).unwrap()).unwrap();
+        said.extend(level.map(|level| format!("; its event is {level:?}")));
+        said
+    }
+
+    fn copy(&mut self, from: &str, to: &str) {
+        loop {
+            let clouds = &self.register.clouds;
+            let ((cloud, state), has) = (&clouds.clouds[from], clouds.clouds[to].1.queues().has(self.session(to)));
+            let pages = state
+                .queues()
+                .pages_upto(&cloud.records, &has.read[clouds.genesis.position(&id(from)).unwrap()])
+                .unwrap();
+            let now = Millis(cloud.index + clouds.passed);
+            let Some(parcel) = state.queues().parcel(&cloud.records, pages, &has, now).unwrap() else { return };
+            self.step(to, Step::Copy { from: id(from), parcel });
+        }
+    }
+
+    fn declare(&mut self, clouds: &[&str], fields: serde_json::Map<String, Value>) {
+        self.spec.extend(fields);
+        let (register, secret) = (&mut self.register, secret_content(&[9; 32]));
+        let tenant =
+            json!({"confirm": "auto", "keys": [], "maxPending": 50, "secret": secret.key.id(), "unsigned": true});
+        register.submit_content(clouds[0], "ann", secret);
+        let change =
+            register.change("ann", clouds[0], &[("queue", "post/jobs", json!(self.spec)), ("tenant", "post", tenant)]);
+        let change = register.submit(clouds[0], "ann", &change);
+        register.settle(clouds);
+        assert_eq!(register.refusal(clouds[0], &change), None);
+    }
+}
+
+impl goldenscript::Runner for Script {
+    fn run(&mut self, line: &Line) -> Result<String, Box<dyn Error>> {
+        let words: Vec<&str> = line.args.iter().filter(|arg| arg.key.is_none()).map(|arg| arg.value.as_str()).collect();
+        let field = |name: &str, text: &str| match name {
+            "after" | "targets" => json!(text.split(' ').collect::<Vec<_>>()),
+            _ => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
+        };
+        let mut fields: serde_json::Map<_, _> =
+            line.args.iter().filter_map(|arg| Some((arg.key.clone()?, field(arg.key.as_ref()?, &arg.value)))).collect();
+        let ms = fields.get("ms").and_then(Value::as_u64);
+        let mut said = String::new();
+        match (line.name.as_str(), &words[..]) {
+            ("weights", [aws, azure, gcp, "quorum", quorum]) => {
+                self.register =
+                    Register::of(Clouds::new([aws.parse()?, azure.parse()?, gcp.parse()?], quorum.parse()?));
+            }
+            // Fields of the queue, which only these clouds hear of if some are named.
+            ("declare", clouds) => self.declare(if clouds.is_empty() { &NAMES } else { clouds }, fields),
+            ("publish", [at, id]) => {
+                fields.insert("id".into(), json!(id));
+                let messages = vec![jobs().read(canonical::parse(json!(fields).to_string().as_bytes())?, String::new)?];
+                said = self.ask(at, Request::Publish { messages, signature: None, timeout_ms: None });
+            }
+            ("receive", [at]) => said = self.ask(at, Request::Receive { max: 10, lease_ms: ms }),
+            (verb @ ("acknowledge" | "give-back" | "extend"), [at, delivery]) => {
+                let settlement = match verb {
+                    "acknowledge" => Settlement::Acknowledge,
+                    "give-back" => Settlement::GiveBack { delay_ms: ms.unwrap_or(0) },
+                    _ => Settlement::Extend { lease_ms: ms },
+                };
+                said = self.ask(at, Request::Settle { receipts: vec![self.receipts[*delivery]], settlement });
+            }
+            ("redrive", [at]) => said = self.ask(at, Request::Redrive { keys: None }),
+            ("purge", [at, dead @ ..]) => said = self.ask(at, Request::Purge { dead: !dead.is_empty() }),
+            // Milliseconds pass, and these clouds notice it.
+            ("pass", [ms, clouds @ ..]) => {
+                self.register.clouds.passed += ms.parse::<u64>()?;
+                clouds.iter().for_each(|at| drop(self.step(at, Step::Tick)));
+            }
+            // Votes, audits and evidence; no copies.
+            ("exchange", clouds) => self.register.clouds.exchange(clouds),
+            ("copy", [from, to]) => self.copy(from, to),
+            ("show", [at, id]) => said = self.show(at, id),
+            ("time", [at]) => {
+                said = format!(
+                    "{} s for a quorum",
+                    self.register.clouds.clouds[*at].1.queues().stats(&jobs(), Millis(0)).timeout_ms / 1_000
+                );
+            }
+            ("convicted", [at]) => {
+                let state = &self.register.clouds.clouds[*at].1;
+                said = format!(
+                    "{at} convicts {:?}",
+                    Vec::from_iter(NAMES.into_iter().filter(|it| state.is_flagged(&id(it))))
+                );
+            }
+            ("twin", [cloud]) => self.register.clouds.twin(cloud),
+            // It loses all its state, and is renewed.
+            ("lose", [cloud]) => {
+                self.register.clouds.lose(cloud);
+                self.register.clouds.reopen(cloud);
+                NAMES.iter().for_each(|at| self.register.clouds.introduce_all(at));
+                self.register.settle(&NAMES);
+            }
+            // A request with so many hops goes where each cloud takes the home to be.
+            ("route", [from, hops]) => {
+                let (mut route, mut at, all) = (Route::new(hops.parse()?), id(from), NAMES.map(id));
+                let mut go = || loop {
+                    route.arrive(&at)?;
+                    let state = &self.register.clouds.clouds[at.as_str()].1;
+                    let goal = state.queues().goal(state, &jobs(), None)?;
+                    if *goal == at {
+                        return Ok(format!("{:?}", route.path));
+                    }
+                    at = route.leave(goal, &all)?.clone();
+                };
+                said = go().unwrap_or_else(|refused: Rejection| format!("{}: {refused}", refused.code()));
+            }
+            _ => return Err(format!("unknown command {line:?}").into()),
+        }
+        Ok(said)
+    }
+}
+
+macro_rules! scripts {
+    ($($name:ident),* $(,)?) => {
+        $(#[test]
+        fn $name() {
+            let path = concat!("tests/register/queues/", stringify!($name), ".script");
+            goldenscript::run(&mut Script::default(), path).expect("the script runs as written");
+        })*
+
+        #[test]
+        fn every_script_is_run() {
+            assert_eq!(std::fs::read_dir("tests/register/queues").unwrap().count(), [$(stringify!($name)),*].len());
+        }
+    };
+}
+
+scripts!(
+    a_first_vote_accuses_nobody,
+    two_answers_of_one_voter_convict_it,
+    a_weighted_quorum_counts_exactly_at_its_limit,
+    a_quorum_that_comes_late_is_shown_and_no_more,
+    the_time_for_a_quorum_follows_what_is_measured,
+    a_new_home_looks_at_the_quorum_itself,
+    a_broadcast_tells_which_cloud_is_missing,
+    effects_wait_for_their_causes,
+    a_group_goes_in_order_and_one_at_a_time,
+    a_late_acknowledgement_is_refused,
+    limits_refuse_by_name,
+    a_new_home_goes_on_from_its_copies,
+    a_renewed_home_gets_its_messages_back,
+    a_request_that_goes_round_is_stopped,
+);
