@@ -152,6 +152,11 @@ impl Client {
         &self.clouds
     }
 
+    /// The cloud that is asked first.
+    pub fn preferred(&self) -> &CloudId {
+        &self.clouds[self.start].name
+    }
+
     pub fn transport(&self) -> &Transport {
         &self.transport
     }
@@ -323,7 +328,12 @@ impl Client {
                     // The other nodes of the cloud would say the same.
                     let same = matches!(
                         problem.code.as_str(),
-                        "overloaded" | "quota_exceeded" | "not_final" | "lease_held" | "lease_frozen"
+                        "overloaded"
+                            | "quota_exceeded"
+                            | "not_final"
+                            | "lease_held"
+                            | "lease_frozen"
+                            | "home_unreachable"
                     );
                     miss.problem = Some(problem);
                     if same {
@@ -425,7 +435,11 @@ fn give_up(
         Some(problem) if problem.code == "not_leader" => Error::NotLeader(problem),
         // A cloud without a leader cannot act; any other refusal speaks for itself.
         Some(problem)
-            if !problem.code.is_empty() && !matches!(problem.code.as_str(), "no_leader" | "epoch_not_open") =>
+            if !problem.code.is_empty()
+                && !matches!(
+                    problem.code.as_str(),
+                    "no_leader" | "epoch_not_open" | "home_unreachable" | "loop_detected"
+                ) =>
         {
             Error::Refused(problem)
         }

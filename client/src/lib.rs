@@ -36,6 +36,7 @@ pub mod objects;
 pub mod picker;
 pub mod plot;
 pub mod program;
+pub mod queues;
 pub mod services;
 pub mod sign;
 pub mod status;

@@ -44,7 +44,7 @@ impl Client {
         self.pages(route, "alerts", |page: Alerts| (page.alerts, page.next)).await
     }
 
-    async fn pages<Page, All>(
+    pub(crate) async fn pages<Page, All>(
         &self,
         route: &Route,
         of: &str,

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use tercet_tests::{Cluster, programs};
 
 /// Pages whose examples are for a cluster that runs.
-const PAGES: [&str; 9] = [
+const PAGES: [&str; 10] = [
     "README.md",
     "docs/events.md",
     "docs/roles.md",
@@ -17,6 +17,7 @@ const PAGES: [&str; 9] = [
     "docs/devices.md",
     "docs/alerts.md",
     "docs/traffic.md",
+    "docs/queues.md",
 ];
 /// Building, testing and installing is what the test itself is part of; the cluster is there already.
 const NOT_HERE: [&str; 4] = ["cargo ", "packaging/", "sudo ", "tercetd "];
@@ -61,6 +62,7 @@ fn the_examples_of_the_manual_run_as_typed() {
         "web-2 cleans with token 1",
         "refused: Bob was first",
         "shop/checkout (trusting)",
+        "pay-17: {\"pay\":17}\nship-17: {\"ship\":17}",
     ] {
         assert!(said.contains(expected), "{expected:?} is missing:\n{said}");
     }

@@ -74,6 +74,7 @@ impl From<Error> for Failure {
         let code = match &error {
             Error::Context(_) | Error::Invalid(_) => USAGE,
             Error::Refused(problem) if problem.outcome == Outcome::Unknown => TIMED_OUT,
+            Error::Refused(problem) if problem.code == "timeout_exceeded" => NO_QUORUM,
             Error::Refused(_) => REFUSED,
             Error::NotLeader(_) => NOT_LEADER,
             Error::NoQuorum(_) => NO_QUORUM,

@@ -71,24 +71,32 @@ impl<R: BufRead> Lines<R> {
         Ok(if empty { None } else { Some(chunk) })
     }
 
+    /// The next text with its line, for whoever reads something else than events; `None` at the end of the input.
+    pub fn text(&mut self) -> io::Result<Option<Result<(u64, &str), BadLine>>> {
+        Ok(self.texts.next()?.map(|(line, cut)| Ok((line, decoded(&self.texts, line, cut)?))))
+    }
+
     /// An event, or why it is none; without a reason if that was told before.
     fn prepare(&mut self, line: u64, cut: Cut) -> Result<Prepared, Option<BadLine>> {
-        let bad = |line, why: String| Some(BadLine { line, why });
-        let cut = match cut {
-            Cut::Text(cut) => cut,
-            Cut::TooLong => return Err(bad(line, format!("the line is longer than {MAX_LINE_BYTES} bytes"))),
-            Cut::Endless => return Err(bad(line, "the array that begins here does not end; is the file cut?".into())),
-        };
-        let bytes = self.texts.text(cut).trim_ascii();
-        let text = text::utf8(bytes, 0).map_err(|wrong| {
-            let first = !std::mem::replace(&mut self.told_encoding, true);
-            let why = format!("not UTF-8 (it looks like {}); save the file as UTF-8", wrong.looks_like);
-            bad(line + wrong.line as u64, why).filter(|_| first)
-        })?;
+        let is_whole = matches!(cut, Cut::Text(_));
+        let was_told = |told: &mut bool| is_whole && std::mem::replace(told, true);
+        let text =
+            decoded(&self.texts, line, cut).map_err(|bad| (!was_told(&mut self.told_encoding)).then_some(bad))?;
         prepare(&self.tenant, line, text).map_err(|error| {
             let (line, why) = explain(line, text, error);
-            bad(line, why)
+            Some(BadLine { line, why })
         })
+    }
+}
+
+fn decoded<R: BufRead>(texts: &Texts<R>, line: u64, cut: Cut) -> Result<&str, BadLine> {
+    match cut {
+        Cut::Text(cut) => text::utf8(texts.text(cut).trim_ascii(), 0).map_err(|wrong| {
+            let why = format!("not UTF-8 (it looks like {}); save the file as UTF-8", wrong.looks_like);
+            BadLine { line: line + wrong.line as u64, why }
+        }),
+        Cut::TooLong => Err(BadLine { line, why: format!("the line is longer than {MAX_LINE_BYTES} bytes") }),
+        Cut::Endless => Err(BadLine { line, why: "the array that begins here does not end; is the file cut?".into() }),
     }
 }
 

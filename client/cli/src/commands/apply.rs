@@ -59,7 +59,7 @@ async fn foresee(cluster: &Cluster<'_>, plan: &Plan) -> Result<(), Failure> {
         };
         let needs = tercet_core::needs_of(&step.id, serde_json::json!(step.after).to_string().as_bytes());
         let needs = needs.transpose().map_err(refuse)?.unwrap_or_default();
-        if let Some(cloud) = &needs.cloud {
+        for cloud in needs.cloud.iter().chain(&needs.other_clouds) {
             cluster.client.cloud(cloud).map_err(|error| refuse(error.to_string()))?;
         }
         for needed in needs.objects {

@@ -22,6 +22,7 @@ mod history;
 mod keep;
 mod lease;
 mod man;
+mod queue;
 mod role;
 mod rollback;
 mod route;

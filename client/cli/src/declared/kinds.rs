@@ -15,6 +15,7 @@ use tercet_core::alerts::SILENCE;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::Hash;
 use tercet_core::leases::RoleSpec;
+use tercet_core::queues::{HOME, QUEUE, QueueSpec};
 use tercet_core::services::kind::{ATTESTATION, CREDIT, GRID, HARDWARE_ROOT, MOVE, NETWORK};
 use tercet_core::services::{DeviceSpec, GridSpec, NetworkSpec, PlacementSpec, ServiceSpec, TierSpec};
 use tercet_core::tenants::TenantSpec;
@@ -32,7 +33,11 @@ pub const AGENT: &str = "agent";
 pub type Spec = Map<String, Value>;
 
 /// Times that files write with a unit, and under which name they are stored in milliseconds.
-const TIMES: [(&str, &str, &str); 6] = [
+const TIMES: [(&str, &str, &str); 10] = [
+    (QUEUE, "lease", "leaseMs"),
+    (QUEUE, "max_wait", "maxWaitMs"),
+    (QUEUE, "timeout", "timeoutMs"),
+    (QUEUE, "ttl", "ttlMs"),
     (ROLE, "lease", "leaseMs"),
     (AGENT, "stale", "staleMs"),
     (TIER, "p95", "p95Ms"),
@@ -63,7 +68,7 @@ pub fn kind_of(text: &str) -> String {
 
 /// Whether objects of this kind are named with their tenant.
 pub fn is_in_tenant(kind: &str) -> bool {
-    [ROLE, AGENT, SERVICE, PLACEMENT, MOVE, CREDIT].contains(&kind)
+    [ROLE, AGENT, SERVICE, PLACEMENT, MOVE, CREDIT, QUEUE, HOME].contains(&kind)
 }
 
 /// `max_pending` and `max-pending` as `maxPending`.
@@ -93,6 +98,7 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
             }
             _ if entry.id.kind == ACCOUNT && name == "tokens" => (name.clone(), tokens(&field.value).map_err(wrong)?),
             _ if name == "cloud" && field.value.is_string() => (name.clone(), json!(text(&field.value).to_lowercase())),
+            _ if entry.id.kind == QUEUE => (camel(name), plain_words(&field.value)),
             _ => (camel(name), field.value.clone()),
         };
         if spec.insert(stored, value).is_some() {
@@ -100,6 +106,15 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
         }
     }
     Ok(spec)
+}
+
+/// `GCP` as `gcp`, and `Global_Quorum` as `global-quorum`, also in a list.
+fn plain_words(value: &Value) -> Value {
+    match value {
+        Value::String(text) => json!(text.trim().to_lowercase().replace(['_', ' '], "-")),
+        Value::Array(list) => list.iter().map(plain_words).collect(),
+        other => other.clone(),
+    }
 }
 
 fn millis(value: &Value) -> Result<u64, String> {
@@ -182,6 +197,7 @@ pub fn settled(kind: &str, spec: Spec) -> Result<Spec, String> {
         PLACEMENT => through::<PlacementSpec>(spec),
         NETWORK => through::<NetworkSpec>(spec),
         GRID => through::<GridSpec>(spec),
+        QUEUE => through::<QueueSpec>(spec),
         ZONE => through::<ZoneSpec>(spec),
         ENDPOINT => through::<EndpointSpec>(spec),
         ROUTE => through::<RouteSpec>(spec),
@@ -293,6 +309,13 @@ pub fn causes(id: &ObjectId, before: Option<&Spec>, after: Option<&Spec>) -> Vec
         }
         (ATTESTATION, _, Some(_)) => out.push(format!("each cloud verifies it; see `tercet device explain {short}`")),
         (HARDWARE_ROOT, Some(_), None) => out.push("what was attested under it counts no more".into()),
+        (QUEUE, None, Some(_)) => out.push("every cloud takes its messages, and the clouds watch each other".into()),
+        (QUEUE, Some(_), Some(_)) if changes("home") => {
+            out.push("what is in flight is delivered again at the new home".into())
+        }
+        (QUEUE, Some(_), None) => {
+            out.push("messages that were not purged stay stored, and return if it is declared again".into())
+        }
         (ZONE, None, Some(_)) => out.push("nodes answer for it, and the clouds watch each other".into()),
         (ZONE, Some(_), None) => out.push("nodes answer for it no more".into()),
         (PLACEMENT, _, after) => {

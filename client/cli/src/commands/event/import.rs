@@ -119,7 +119,7 @@ fn show(summary: &Summary) -> Result<(), Failure> {
     output::print(&output::fields(&rows.map(|(name, count)| (name, grouped(count)))))
 }
 
-fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Failure> {
+pub fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Failure> {
     if path == Path::new("-") {
         return Ok((Box::new(std::io::stdin()), None));
     }
@@ -132,7 +132,7 @@ fn open(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Failure> {
     Ok((Box::new(file), Some(metadata.len())))
 }
 
-fn bar(length: Option<u64>) -> ProgressBar {
+pub fn bar(length: Option<u64>) -> ProgressBar {
     let target =
         if std::io::stderr().is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let bar = ProgressBar::with_draw_target(length, target);

@@ -5,7 +5,7 @@ mod confirm;
 mod contents;
 mod decide;
 mod get;
-mod import;
+pub mod import;
 mod list;
 mod reject;
 mod submit;

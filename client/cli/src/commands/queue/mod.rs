@@ -1,0 +1,100 @@
+//! `tercet queue`: messages that cross clouds.
+
+mod consume;
+mod peek;
+mod publish;
+mod stats;
+mod tidy;
+
+use crate::exit::Failure;
+use crate::session::{Globals, TenantArgs};
+use clap::{Args, Subcommand};
+use tercet::Context;
+use tercet::client::Patience;
+use tercet::queues::{Guarantee, Queue, QueueName};
+
+/// Messages that cross clouds
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Hand a queue a message, or a file of them
+    Publish(publish::Publish),
+    /// Print messages, or run a command for each
+    Consume(consume::Consume),
+    /// Show messages and what they wait for, and take none
+    Peek(peek::Peek),
+    /// Show the dead letters
+    Dead(peek::Dead),
+    /// Send dead letters again
+    Redrive(tidy::Redrive),
+    /// Throw messages away
+    Purge(tidy::Purge),
+    /// Show where queues live, and how full they are
+    #[command(visible_alias = "list")]
+    Stats(stats::Stats),
+}
+
+pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Publish(command) => publish::run(globals, &command).await,
+        Command::Consume(command) => consume::run(globals, &command).await,
+        Command::Peek(command) => peek::peek(globals, &command).await,
+        Command::Dead(command) => peek::dead(globals, &command).await,
+        Command::Redrive(command) => tidy::redrive(globals, &command).await,
+        Command::Purge(command) => tidy::purge(globals, &command).await,
+        Command::Stats(command) => stats::run(globals, &command).await,
+    }
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The queue, as TENANT/NAME or NAME
+    #[arg(value_name = "QUEUE")]
+    queue: String,
+    #[command(flatten)]
+    tenant: TenantArgs,
+}
+
+fn name(queue: &str, tenant: &TenantArgs, context: &Context) -> Result<QueueName, Failure> {
+    let whole = if queue.contains('/') { queue.to_owned() } else { format!("{}/{queue}", tenant.tenant(context)?) };
+    let name: QueueName = whole.parse().map_err(Failure::usage)?;
+    match tenant.tenant.as_ref().filter(|tenant| **tenant != name.tenant) {
+        Some(other) => Err(Failure::usage(format!("{name} is no queue of tenant {other}; leave --tenant out"))),
+        None => Ok(name),
+    }
+}
+
+/// It outlasts the move of a home, and the longest wait for a quorum.
+fn patience(globals: &Globals) -> Patience {
+    Patience::interactive(globals.timeout.unwrap_or(crate::session::DEFAULT_WAIT))
+}
+
+impl Named {
+    async fn open(&self, globals: &Globals) -> Result<Queue, Failure> {
+        let context = globals.context()?;
+        let name = name(&self.queue, &self.tenant, &context)?;
+        Ok(globals.client(&context, patience(globals))?.queue(&context, &name.to_string()).await?)
+    }
+
+    /// For what each cloud does by itself with a broadcast.
+    async fn open_at_cloud(&self, globals: &Globals) -> Result<Queue, Failure> {
+        let queue = self.open(globals).await?;
+        if queue.guarantee() == Guarantee::Broadcast {
+            globals.required_cloud(&format!("each cloud delivers the broadcast {} by itself", queue.name()))?;
+        }
+        Ok(queue)
+    }
+}
+
+fn listed(items: &[impl ToString], between: &str) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(between)
+}
+
+/// Says so if it takes long.
+async fn slowly<T>(work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    if let Ok(done) = tokio::time::timeout(std::time::Duration::from_secs(4), &mut work).await {
+        return done;
+    }
+    tercet::tell!("still trying: the queue is full, or waits for a cloud (see `tercet queue stats`)");
+    work.await
+}

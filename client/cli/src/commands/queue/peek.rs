@@ -1,0 +1,130 @@
+//! `tercet queue peek` and `dead`.
+
+use super::{Named, listed};
+use crate::exit::Failure;
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use tercet::queues::{Message, Queue, Stage};
+use tercet_api::queues::Messages;
+
+/// Of a payload in a table.
+const MAX_CHARS: usize = 60;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet queue peek shop/jobs
+  tercet queue peek shop/jobs --stage waiting
+  tercet queue peek shop/jobs ship-17")]
+pub struct Peek {
+    #[command(flatten)]
+    named: Named,
+    /// One message, also one that has ended
+    #[arg(value_name = "ID", conflicts_with = "stage")]
+    id: Option<String>,
+    /// Those of one stage [default: all but the dead letters]
+    #[arg(long, value_name = "STAGE", value_parser = stages())]
+    stage: Option<Stage>,
+    /// The most that are shown
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    limit: u32,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet queue dead shop/jobs
+  tercet queue dead shop/jobs --limit 10000 -o json
+
+A message gets here after too many deliveries, or when it waited too long for another one.")]
+pub struct Dead {
+    #[command(flatten)]
+    named: Named,
+    /// The most that are shown
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    limit: u32,
+}
+
+fn stages() -> impl TypedValueParser<Value = Stage> {
+    PossibleValuesParser::new(Stage::HELD.map(Stage::as_str))
+        .try_map(|text| serde_json::from_value::<Stage>(text.into()))
+}
+
+pub async fn peek(globals: &Globals, command: &Peek) -> Result<(), Failure> {
+    let Some(id) = &command.id else {
+        return list(globals, &command.named.open_at_cloud(globals).await?, command.stage, command.limit as usize)
+            .await;
+    };
+    let message = command.named.open(globals).await?.message(id).await?;
+    if globals.is_json() {
+        return output::json(&message);
+    }
+    let [reached, missing] =
+        if message.stage == Stage::TimeoutExceeded { ["voted", "did not vote"] } else { ["done at", "not at"] };
+    let attributes: Vec<String> = message.attributes.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+    output::print(&output::fields(&[
+        ("id", message.id.clone()),
+        ("stage", message.stage.as_str().into()),
+        ("deliveries", message.deliveries.to_string()),
+        ("waits for", listed(&message.waits_for, ", ")),
+        (reached, listed(&message.reached, ", ")),
+        (missing, listed(&message.missing, ", ")),
+        ("attributes", listed(&attributes, " ")),
+        ("content type", message.content_type.clone()),
+        ("payload", payload_line(&message)),
+    ]))
+}
+
+pub async fn dead(globals: &Globals, command: &Dead) -> Result<(), Failure> {
+    list(globals, &command.named.open_at_cloud(globals).await?, Some(Stage::Dead), command.limit as usize).await
+}
+
+async fn list(globals: &Globals, queue: &Queue, stage: Option<Stage>, limit: usize) -> Result<(), Failure> {
+    let mut messages: Vec<Message> = Vec::new();
+    while messages.len() <= limit {
+        let after = messages.last().and_then(|last| last.seq).unwrap_or(0);
+        let page = queue.peek(stage, after, limit + 1 - messages.len()).await?;
+        if page.is_empty() {
+            break;
+        }
+        messages.extend(page);
+    }
+    if messages.len() > limit {
+        messages.truncate(limit);
+        tercet::tell!("there are more than {limit}; --limit shows them");
+    }
+    if globals.is_json() {
+        return output::json(&Messages { messages });
+    }
+    if messages.is_empty() {
+        return output::print(&format!(
+            "no message of {} is {}",
+            queue.name(),
+            stage.map_or("under way", Stage::as_str)
+        ));
+    }
+    let row = |it: &Message| {
+        let mut payload = payload_line(it);
+        if let Some((cut, _)) = payload.char_indices().nth(MAX_CHARS) {
+            payload.replace_range(cut.., "…");
+        }
+        let waits_for =
+            if it.stage == Stage::Elsewhere { listed(&it.missing, ", ") } else { listed(&it.waits_for, ", ") };
+        let group = it.attributes.get("group").cloned().unwrap_or_default();
+        vec![it.id.clone(), it.stage.as_str().into(), it.deliveries.to_string(), group, waits_for, payload]
+    };
+    output::print(&output::table(
+        &["id", "stage", "deliveries", "group", "waits for", "payload"],
+        messages.iter().map(row),
+    ))
+}
+
+/// As JSON on one line, in which no character steers a terminal.
+pub fn payload_line(message: &Message) -> String {
+    let harmless = |char: char| if char.is_control() { format!("\\u{:04x}", u32::from(char)) } else { char.into() };
+    match (&message.payload, &message.payload_base64) {
+        (Some(json), _) if json.get().contains(char::is_control) => json.get().chars().map(harmless).collect(),
+        (Some(json), _) => json.get().to_owned(),
+        (None, bytes) => bytes.iter().map(|bytes| format!("base64:{bytes}")).collect(),
+    }
+}

@@ -1,0 +1,229 @@
+//! `tercet queue publish`.
+
+use super::{Named, listed};
+use crate::commands::event::import::{bar, open};
+use crate::exit::{Failure, REFUSED, TIMED_OUT};
+use crate::output::{self, grouped};
+use crate::session::{Globals, SignArgs, TenantArgs, parse_duration, read_at_most};
+use clap::Args;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tercet::import::{BadLine, Lines};
+use tercet::queues::{MAX_BATCH, NewMessage, Outgoing, Publishing, Queue};
+use tercet_core::cloudevents::is_json;
+use tercet_core::ids::CloudId;
+use tercet_core::quote::option;
+use tercet_core::text;
+use tokio::sync::mpsc;
+
+/// Lines that failed are named up to here, and counted beyond.
+const MAX_SHOWN: u64 = 20;
+const MAX_FILE_BYTES: u64 = 2 << 20;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet queue publish shop/jobs '{\"resize\": \"cat.png\"}'
+  tercet queue publish shop/jobs '{\"ship\": 17}' --id ship-17 --after pay-17
+  tercet queue publish shop/jobs --file scan.pdf --content-type application/pdf
+  tercet queue publish shop/jobs --messages jobs.ndjson
+
+The same message under the same id is taken once, so with ids it is safe to run this again.
+A line of --messages is a CloudEvent, or {\"id\": \"a\", \"payload\": 5, \"after\": [\"b\"], \"group\": \"c\"}.")]
+#[command(group = clap::ArgGroup::new("what").required(true))]
+pub struct Publish {
+    #[command(flatten)]
+    named: Named,
+    /// The payload: JSON, or else text
+    #[arg(value_name = "PAYLOAD", group = "what", allow_negative_numbers = true)]
+    text: Option<String>,
+    /// The same, as `event submit` takes it
+    #[arg(long, value_name = "PAYLOAD", group = "what")]
+    payload: Option<String>,
+    /// The file that holds the payload; - is stdin
+    #[arg(long, value_name = "FILE", group = "what")]
+    file: Option<PathBuf>,
+    /// A file of messages as JSON: one a line, indented, or in an array; - is stdin
+    #[arg(long, value_name = "FILE", group = "what", conflicts_with_all = ["id", "content_type", "after", "group", "delay", "ttl"])]
+    messages: Option<PathBuf>,
+    /// Makes repeats harmless [default: a random one]
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+    /// The payload's media type [default: JSON if it begins like an object or a list, else text or bytes]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+    /// Hold it until these messages are done
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    after: Vec<String>,
+    /// Messages of a group are delivered in order, one at a time
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Deliver it no sooner than this
+    #[arg(long, value_name = "DURATION", value_parser = tercet::duration::parse)]
+    delay: Option<Duration>,
+    /// Let it expire after this
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    /// Wait until a second cloud holds it
+    #[arg(long)]
+    copied: bool,
+    /// How often it may be passed from cloud to cloud [default: 5]
+    #[arg(long, value_name = "N")]
+    hops: Option<u8>,
+    /// How long its quorum may take [default: the queue's time]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    quorum_timeout: Option<Duration>,
+    /// The tenant's signing key, for a global-quorum queue [default: tenants/NAME.key next to the context]
+    #[arg(long, value_name = "FILE")]
+    tenant_key: Option<PathBuf>,
+}
+
+pub async fn run(globals: &Globals, command: &Publish) -> Result<(), Failure> {
+    let context = globals.context()?;
+    let name = super::name(&command.named.queue, &command.named.tenant, &context)?;
+    let sign =
+        SignArgs { tenant: TenantArgs { tenant: Some(name.tenant.clone()) }, tenant_key: command.tenant_key.clone() };
+    let signer = sign.signer(&context).map_err(|failure| tercet::Error::Invalid(failure.message));
+    let queue = globals.client(&context, super::patience(globals))?.queue_with(name, signer).await?;
+    let how = Publishing { copied: command.copied, hops: command.hops, quorum_timeout: command.quorum_timeout };
+    match &command.messages {
+        Some(file) => many(globals, &queue, file, how).await,
+        None => one(globals, &queue, command.message(&queue)?, how).await,
+    }
+}
+
+impl Publish {
+    fn message(&self, queue: &Queue) -> Result<Outgoing, Failure> {
+        let bytes = match &self.file {
+            Some(file) => read_at_most(file, MAX_FILE_BYTES)?,
+            None => self.text.clone().or(self.payload.clone()).unwrap_or_default().into_bytes(),
+        };
+        let text = text::decode(&bytes);
+        let content_type = self.content_type.as_deref().unwrap_or(match &text {
+            Ok(text) if text.trim_start().starts_with(['{', '[']) => "application/json",
+            Ok(_) => "text/plain",
+            Err(_) => "application/octet-stream",
+        });
+        let bytes = match is_json(&content_type.to_ascii_lowercase()) {
+            true => text.as_ref().map_err(|error| Failure::usage(format!("the payload: {error}")))?.as_bytes(),
+            false => &bytes,
+        };
+        let message = NewMessage {
+            id: self.id.clone(),
+            content_type: Some(content_type.to_owned()),
+            after: self.after.clone(),
+            group: self.group.clone(),
+            delay_ms: self.delay.map(|time| time.as_millis() as u64),
+            ttl_ms: self.ttl.map(|time| time.as_millis() as u64),
+            ..NewMessage::default()
+        };
+        Ok(queue.prepare_bytes(message, bytes)?)
+    }
+}
+
+async fn one(globals: &Globals, queue: &Queue, message: Outgoing, how: Publishing) -> Result<(), Failure> {
+    let again = option("--id", &message.id);
+    let accepted = super::slowly(queue.publish_all(&[message], how))
+        .await
+        .and_then(|mut told| told.remove(0))
+        .map_err(|error| {
+            let mut failure = Failure::from(error);
+            if failure.code == TIMED_OUT {
+                failure.message += &format!("\nit is safe to publish it again with {again}");
+            }
+            failure
+        })?;
+    if globals.is_json() {
+        return output::json(&accepted);
+    }
+    output::print(&output::fields(&[
+        ("id", accepted.id),
+        ("new", if accepted.new { "yes" } else { "no, it was there already" }.into()),
+        ("way", listed(&accepted.path, " > ")),
+        ("held by", listed(&accepted.held_by, ", ")),
+        ("not yet at", listed(&accepted.missing, ", ")),
+    ]))
+}
+
+#[derive(Default, Serialize)]
+struct Summary {
+    new: u64,
+    existing: u64,
+    failed: u64,
+    /// Targets of a broadcast that lack some.
+    missing: BTreeSet<CloudId>,
+}
+
+/// One batch after the other, which keeps their order. A pipe that brings little is not waited for.
+async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) -> Result<(), Failure> {
+    let (input, length) = open(file)?;
+    let (bar, (found, mut read), reader) = (bar(length), mpsc::channel(MAX_BATCH), queue.clone());
+    let mut lines = Lines::new(BufReader::new(bar.wrap_read(input)), queue.name().tenant.clone());
+    let reading = tokio::task::spawn_blocking(move || {
+        while let Some(text) = lines.text()? {
+            let message = text.and_then(|(line, text)| {
+                Ok((line, reader.read(text).map_err(|error| BadLine { line, why: error.to_string() })?))
+            });
+            if found.blocking_send(message).is_err() {
+                break;
+            }
+        }
+        std::io::Result::Ok(())
+    });
+    let (mut summary, mut batch, mut stopped) = (Summary::default(), Vec::new(), None);
+    let fail = |summary: &mut Summary, line: u64, why: &str| {
+        summary.failed += 1;
+        if summary.failed <= MAX_SHOWN {
+            bar.suspend(|| tercet::tell!("line {line}: {why}"));
+        }
+    };
+    while stopped.is_none() && read.recv_many(&mut batch, MAX_BATCH).await > 0 {
+        let sound = batch.drain(..).filter_map(|it| it.map_err(|bad| fail(&mut summary, bad.line, &bad.why)).ok());
+        let (numbers, messages): (Vec<u64>, Vec<Outgoing>) = sound.unzip();
+        let told =
+            super::slowly(queue.publish_all(&messages, how)).await.map_err(|error| stopped = Some((numbers[0], error)));
+        for (line, result) in numbers.into_iter().zip(told.unwrap_or_default()) {
+            match result {
+                Ok(accepted) => {
+                    *(if accepted.new { &mut summary.new } else { &mut summary.existing }) += 1;
+                    summary.missing.extend(accepted.missing);
+                }
+                Err(error) if error.is_retryable() => stopped = stopped.or(Some((line, error))),
+                Err(error) => fail(&mut summary, line, &error.to_string()),
+            }
+        }
+        bar.set_message(format!("{} published", grouped(summary.new + summary.existing)));
+    }
+    bar.finish_and_clear();
+    summary.show(globals)?;
+    if let Some((line, error)) = stopped {
+        let mut failure = Failure::from(error);
+        failure.message +=
+            &format!("\nit stopped at line {line}; messages with ids are not repeated if you run it again");
+        return Err(failure);
+    }
+    let ended = reading.await.unwrap_or_else(|error| Err(error.into()));
+    ended.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
+    match summary.failed {
+        0 => Ok(()),
+        failed => {
+            Err(Failure::new(REFUSED, format!("{} of the lines failed; any others were published", grouped(failed))))
+        }
+    }
+}
+
+impl Summary {
+    fn show(&self, globals: &Globals) -> Result<(), Failure> {
+        if globals.is_json() {
+            return output::json(self);
+        }
+        output::print(&output::fields(&[
+            ("new", grouped(self.new)),
+            ("existing", grouped(self.existing)),
+            ("failed", grouped(self.failed)),
+            ("not yet at", listed(&Vec::from_iter(&self.missing), ", ")),
+        ]))
+    }
+}

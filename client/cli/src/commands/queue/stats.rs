@@ -1,0 +1,93 @@
+//! `tercet queue stats`.
+
+use super::listed;
+use crate::exit::Failure;
+use crate::output::{self, Colour, grouped, paint};
+use crate::session::{Globals, TenantArgs};
+use clap::Args;
+use futures::stream::{StreamExt, TryStreamExt, iter};
+use serde_json::json;
+use std::time::Duration;
+use tercet::queues::{QueueStats, Stage};
+
+/// So many homes are asked at once.
+const AT_ONCE: usize = 32;
+const COLUMNS: [Stage; 6] =
+    [Stage::Ready, Stage::InFlight, Stage::Waiting, Stage::Delayed, Stage::Dead, Stage::Acknowledged];
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet queue stats
+  tercet queue stats shop/jobs -o json")]
+pub struct Stats {
+    /// One queue, in detail [default: all]
+    #[arg(value_name = "QUEUE")]
+    queue: Option<String>,
+    #[command(flatten)]
+    tenant: TenantArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
+    let ((context, client), route) = (globals.asking()?, globals.reading());
+    if let Some(queue) = &command.queue {
+        let stats = client.queue_stats(&route, &super::name(queue, &command.tenant, &context)?).await?;
+        return if globals.is_json() { output::json(&stats) } else { output::print(&one(&stats)) };
+    }
+    let mut all = client.queues(&route).await?;
+    all.retain(|it| command.tenant.tenant.as_ref().is_none_or(|tenant| it.name.starts_with(&format!("{tenant}/"))));
+    // Only its home knows what is in flight.
+    let counted = iter(all).map(async |stats| match stats.name.parse() {
+        Ok(name) if stats.counted_at != stats.home => client.queue_stats(&route, &name).await,
+        _ => Ok(stats),
+    });
+    let all: Vec<QueueStats> = counted.buffered(AT_ONCE).try_collect().await?;
+    if globals.is_json() {
+        return output::json(&json!({ "queues": all }));
+    }
+    if all.is_empty() {
+        return output::print("there is no queue; declare one as [[queue]] in a file for `tercet apply`");
+    }
+    let row = |it: &QueueStats| {
+        let counts = COLUMNS.map(|stage| grouped(it.messages.get(&stage).copied().unwrap_or(0)));
+        [&[it.name.clone(), it.guarantee.as_str().into(), home(it)][..], &counts].concat()
+    };
+    let table = output::table(
+        &[&["queue", "guarantee", "home"][..], &COLUMNS.map(Stage::as_str)].concat(),
+        all.iter().map(row),
+    );
+    let notes = all.iter().filter_map(|it| Some(format!("\n{}: {}", it.name, warning(it)?)));
+    output::print(&(table.trim_end().to_owned() + &notes.collect::<String>()))
+}
+
+fn home(QueueStats { home, declared_home, .. }: &QueueStats) -> String {
+    if home == declared_home { home.to_string() } else { format!("{home}, for {declared_home}") }
+}
+
+fn warning(stats: &QueueStats) -> Option<String> {
+    let text = match &stats.waits_for[..] {
+        [] if stats.counted_at == stats.home || !stats.behind.is_empty() => return None,
+        [] => format!("{} does not answer; these are the copies at {}", stats.home, stats.counted_at),
+        down => format!("{} is down; messages that no other cloud holds wait until it is back", listed(down, ", ")),
+    };
+    Some(paint(Colour::Yellow, &text))
+}
+
+fn one(stats: &QueueStats) -> String {
+    let time = |ms: Option<u64>| ms.map(|ms| format!("{:?}", Duration::from_millis(ms))).unwrap_or_default();
+    let behind: Vec<String> =
+        stats.behind.iter().map(|(cloud, count)| format!("{cloud} {}", grouped(*count))).collect();
+    let mut fields = vec![
+        ("queue", stats.name.clone()),
+        ("guarantee", stats.guarantee.as_str().into()),
+        ("home", home(stats)),
+        ("fencing token", stats.fencing.to_string()),
+        ("warning", warning(stats).unwrap_or_default()),
+        ("time for a quorum", time(stats.timeout_ms)),
+        ("yet to deliver", listed(&behind, ", ")),
+        ("counted at", stats.counted_at.to_string()),
+    ];
+    let counts = stats.messages.iter().filter(|(stage, count)| **count > 0 || COLUMNS.contains(stage));
+    fields.extend(counts.map(|(stage, count)| (stage.as_str(), grouped(*count))));
+    fields.extend([("bytes", grouped(stats.bytes)), ("next one ready for", time(stats.oldest_ms))]);
+    output::fields(&fields)
+}

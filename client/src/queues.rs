@@ -1,0 +1,206 @@
+//! Queues: publish, receive, acknowledge. `examples/jobs.rs` does all three. Every call goes on at another cloud if one does not answer,
+//! and is safe to repeat.
+
+mod publish;
+mod together;
+
+pub use publish::{Accepted, Outgoing, Publishing};
+pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};
+pub use tercet_core::queues::{MAX_BATCH, QueueName};
+
+use crate::client::{Client, Patience, Route};
+use crate::context::Context;
+use crate::error::{Error, Problem};
+use crate::http::{ATTEMPT_TIMEOUT, Call};
+use crate::sign::Signer;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use reqwest::Method;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_api::queues::{Messages, Moved, Purge, Queues, Receive, Redrive, Settle, Settled};
+use tercet_core::cloudevents::is_json;
+use together::Together;
+
+/// One queue. It is cheap to clone, and what clones publish or acknowledge at the same time goes in one request.
+#[derive(Debug, Clone)]
+pub struct Queue(Arc<Opened>);
+
+#[derive(Debug)]
+struct Opened {
+    client: Client,
+    name: QueueName,
+    guarantee: Guarantee,
+    lease: Duration,
+    /// Each cloud delivers a broadcast by itself, so no other one stands in for it.
+    consuming: Route,
+    /// Why it cannot sign is told to who publishes, and to no consumer.
+    signer: Result<Signer, Error>,
+    publishing: Together<Outgoing, Accepted>,
+    acknowledging: Together<String, ()>,
+}
+
+impl Client {
+    /// All queues, and where they live.
+    pub async fn queues(&self, route: &Route) -> Result<Vec<QueueStats>, Error> {
+        self.pages(route, "queues", |page: Queues| (page.queues, page.next)).await
+    }
+
+    /// Opens `TENANT/QUEUE`, with the tenant's key if the context has it. A broadcast is received at the cloud that this client prefers.
+    pub async fn queue(&self, context: &Context, name: &str) -> Result<Queue, Error> {
+        let name: QueueName = name.parse().map_err(Error::Invalid)?;
+        let tenant = name.tenant.clone();
+        let signer = context
+            .signing_key(&tenant)
+            .and_then(|key| Ok(Signer::new(context.trust_bundle()?.genesis.fed_id(), tenant, key)));
+        self.queue_with(name, signer.map_err(Error::from)).await
+    }
+
+    /// The same with a key from elsewhere. Only publishing to a global-quorum queue needs one.
+    pub async fn queue_with(&self, name: QueueName, signer: Result<Signer, Error>) -> Result<Queue, Error> {
+        let QueueStats { guarantee, lease_ms, .. } = self.queue_stats(&Route::Any, &name).await?;
+        let consuming =
+            if guarantee == Guarantee::Broadcast { Route::Only(self.preferred().clone()) } else { Route::Any };
+        let (client, lease) = (self.clone(), Duration::from_millis(lease_ms));
+        let (publishing, acknowledging) = (Together::new(), Together::new());
+        Ok(Queue(Arc::new(Opened { client, name, guarantee, lease, consuming, signer, publishing, acknowledging })))
+    }
+
+    pub async fn queue_stats(&self, route: &Route, name: &QueueName) -> Result<QueueStats, Error> {
+        self.send(route, &call(Method::GET, name, &[])).await?.json()
+    }
+}
+
+fn call(method: Method, name: &QueueName, end: &[&str]) -> Call {
+    Call::new(method, &[&["v1", "queues", name.tenant.as_str(), name.queue.as_str()], end].concat())
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// The bytes that a message was published with.
+pub fn payload(message: &Message) -> Result<Vec<u8>, Error> {
+    let bytes = match (&message.payload, &message.payload_base64) {
+        (Some(json), _) if is_json(&message.content_type) => Some(json.get().into()),
+        (Some(text), _) => serde_json::from_str(text.get()).ok().map(String::into_bytes),
+        (None, bytes) => BASE64_STANDARD.decode(bytes.as_deref().unwrap_or_default()).ok(),
+    };
+    bytes.ok_or_else(|| Error::Invalid(format!("the payload of message {} cannot be read", message.id)))
+}
+
+impl Queue {
+    pub fn name(&self) -> &QueueName {
+        &self.0.name
+    }
+
+    pub fn guarantee(&self) -> Guarantee {
+        self.0.guarantee
+    }
+
+    /// How long a delivery lasts unless it is extended, as the queue was declared when it was opened.
+    pub fn lease(&self) -> Duration {
+        self.0.lease
+    }
+
+    /// Up to `max` messages, or none after `wait`, which is a minute at most.
+    pub async fn receive(&self, max: usize, wait: Duration) -> Result<Vec<Message>, Error> {
+        self.receive_for(max, wait, self.lease()).await
+    }
+
+    /// The same with a lease of its own.
+    pub async fn receive_for(&self, max: usize, wait: Duration, lease: Duration) -> Result<Vec<Message>, Error> {
+        let (client, wait) = (&self.0.client, wait.min(Duration::from_secs(60)));
+        let asked = Receive { max: Some(max), lease_ms: Some(millis(lease)), wait_ms: Some(millis(wait)) };
+        let call = self.post("messages:receive", &asked).attempt_timeout(ATTEMPT_TIMEOUT + wait);
+        // One cloud gets half of what is left.
+        let patience = Patience { total: client.patience().total.map(|total| total + 2 * wait), ..client.patience() };
+        Ok(client.send_for(&self.0.consuming, &call, patience).await?.json::<Messages>()?.messages)
+    }
+
+    /// It fails with `stale_receipt` if the delivery is over: the message comes again, or came.
+    pub async fn acknowledge(&self, message: &Message) -> Result<(), Error> {
+        let queue = self.clone();
+        let send = |receipts: Vec<String>| async move {
+            let refused = queue
+                .settle("messages:acknowledge", Settle { receipts: receipts.clone(), ..Settle::default() })
+                .await?;
+            Ok(receipts.iter().map(|receipt| taken(refused.get(receipt))).collect())
+        };
+        self.0.acknowledging.join(message.receipt.clone(), send).await
+    }
+
+    /// Up to 1,024 at once. It returns the receipts that were refused, each with the reason.
+    pub async fn acknowledge_all(&self, messages: &[Message]) -> Result<BTreeMap<String, Problem>, Error> {
+        self.settle("messages:acknowledge", receipts(messages)).await
+    }
+
+    /// It comes again after the delay, or goes to the dead letters.
+    pub async fn give_back(&self, message: &Message, delay: Duration) -> Result<(), Error> {
+        let asked = Settle { delay_ms: Some(millis(delay)), ..receipts([message]) };
+        taken(self.settle("messages:give-back", asked).await?.values().next())
+    }
+
+    /// Keeps it for so long from now on.
+    pub async fn extend(&self, message: &Message, lease: Duration) -> Result<(), Error> {
+        let asked = Settle { lease_ms: Some(millis(lease)), ..receipts([message]) };
+        taken(self.settle("messages:extend", asked).await?.values().next())
+    }
+
+    /// Messages behind the `seq` `after`: those of a stage, or all but the dead letters. None are left if none come.
+    pub async fn peek(&self, stage: Option<Stage>, after: u64, limit: usize) -> Result<Vec<Message>, Error> {
+        let call = call(Method::GET, self.name(), &["messages"]).query("after", after).query("limit", limit);
+        let call = call.query_unless_empty("stage", stage.map_or("", Stage::as_str));
+        Ok(self.0.client.send(&self.0.consuming, &call).await?.json::<Messages>()?.messages)
+    }
+
+    /// What became of a message.
+    pub async fn message(&self, id: &str) -> Result<Message, Error> {
+        self.0.client.send(&Route::Any, &call(Method::GET, self.name(), &["messages", id])).await?.json()
+    }
+
+    /// Sends these dead letters again, or all. How many it were.
+    pub async fn redrive(&self, ids: Option<Vec<String>>) -> Result<u64, Error> {
+        self.move_all(ids.is_none(), &self.post("messages:redrive", &Redrive { ids })).await
+    }
+
+    /// Ends all dead letters, or all other messages. How many it were.
+    pub async fn purge(&self, dead: bool) -> Result<u64, Error> {
+        self.move_all(true, &self.post("messages:purge", &Purge { dead })).await
+    }
+
+    /// It ends though new ones keep coming.
+    async fn move_all(&self, goes_on: bool, call: &Call) -> Result<u64, Error> {
+        let (mut moved, mut all) = (0, u64::MAX);
+        loop {
+            let Moved { count, left } = self.0.client.send(&self.0.consuming, call).await?.json()?;
+            moved += count;
+            all = all.min(moved + left);
+            if !goes_on || moved >= all {
+                return Ok(moved);
+            }
+        }
+    }
+
+    fn post(&self, end: &str, body: &impl Serialize) -> Call {
+        call(Method::POST, self.name(), &[end]).json(body)
+    }
+
+    async fn settle(&self, end: &str, mut asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {
+        match self.0.client.send(&Route::Any, &self.post(end, &asked)).await {
+            Err(Error::Refused(problem)) if problem.code == "stale_receipt" => {
+                Ok(BTreeMap::from_iter(asked.receipts.pop().zip(Some(*problem))))
+            }
+            answer => Ok(answer?.json::<Settled>()?.refused),
+        }
+    }
+}
+
+fn receipts<'a>(messages: impl IntoIterator<Item = &'a Message>) -> Settle {
+    Settle { receipts: messages.into_iter().map(|message| message.receipt.clone()).collect(), ..Settle::default() }
+}
+
+fn taken(refused: Option<&Problem>) -> Result<(), Error> {
+    refused.map_or(Ok(()), |problem| Err(Error::Refused(Box::new(problem.clone()))))
+}

@@ -1,0 +1,161 @@
+//! Publishing. A message gets its id before it leaves, so sending it again, at any cloud, is harmless.
+
+use super::{Guarantee, MAX_BATCH, NewMessage, Queue, millis};
+use crate::client::Route;
+use crate::error::Error;
+use crate::http::ATTEMPT_TIMEOUT;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+use std::time::Duration;
+use tercet_api::queues::{NewMessages, Published};
+use tercet_core::canonical::{self, Json};
+use tercet_core::ids::{CloudId, Hash};
+use tercet_core::queues::{MAX_BATCH_BYTES, QueueSpec};
+use tokio::time::{Instant, sleep};
+
+/// Before a queue that was full is tried again.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// A message that was found sound, and has its id.
+#[derive(Debug, Clone)]
+pub struct Outgoing {
+    pub id: String,
+    json: Box<RawValue>,
+    content: Hash,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Publishing {
+    /// It counts as accepted only once a second cloud holds it.
+    pub copied: bool,
+    /// How often it may be passed from cloud to cloud.
+    pub hops: Option<u8>,
+    /// How long its quorum may take.
+    pub quorum_timeout: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Accepted {
+    pub id: String,
+    /// False if it was there already, also from an attempt whose answer was lost.
+    pub new: bool,
+    /// The clouds that it went through; the last one is the queue's home.
+    pub path: Vec<CloudId>,
+    pub held_by: Vec<CloudId>,
+    /// Targets of a broadcast that do not hold it yet.
+    pub missing: Vec<CloudId>,
+}
+
+impl Queue {
+    /// Publishes anything as JSON.
+    pub async fn send(&self, payload: &impl Serialize) -> Result<Accepted, Error> {
+        self.publish(&NewMessage { payload: Some(to_raw_value(payload).map_err(invalid)?), ..NewMessage::default() })
+            .await
+    }
+
+    pub async fn publish(&self, message: &NewMessage) -> Result<Accepted, Error> {
+        let queue = self.clone();
+        let send = |all: Vec<Outgoing>| async move { queue.publish_all(&all, Publishing::default()).await };
+        self.0.publishing.join(self.prepare(message)?, send).await
+    }
+
+    pub fn prepare(&self, message: &NewMessage) -> Result<Outgoing, Error> {
+        self.read(&serde_json::to_string(message).map_err(invalid)?)
+    }
+
+    /// The same with these bytes as its payload.
+    pub fn prepare_bytes(&self, message: NewMessage, bytes: &[u8]) -> Result<Outgoing, Error> {
+        self.prepare(&NewMessage { payload_base64: Some(BASE64_STANDARD.encode(bytes)), ..message })
+    }
+
+    /// The same from the text of a message: the plain form, or a CloudEvent.
+    pub fn read(&self, text: &str) -> Result<Outgoing, Error> {
+        let mut json = canonical::parse(text.as_bytes()).map_err(invalid)?;
+        if let Json::Object(members) = &mut json
+            && !members.iter().any(|(name, _)| name == "id" || name == "specversion")
+        {
+            let mut id = [0; 16];
+            getrandom::fill(&mut id).expect("the operating system has random bytes");
+            members.push(("id".into(), Json::String(hex::encode(id).into())));
+        }
+        let text = serde_json::from_slice(&json.canonical()).map_err(invalid)?;
+        let content = self.name().read(json, String::new).map_err(Error::Invalid)?;
+        Ok(Outgoing { id: content.key.id().to_owned(), json: text, content: content.hash() })
+    }
+
+    /// Any number, in this order; each has its own answer. While the queue is full it tries on, as long as the client's patience lasts.
+    pub async fn publish_all(
+        &self,
+        messages: &[Outgoing],
+        how: Publishing,
+    ) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        let mut told = Vec::with_capacity(messages.len());
+        while told.len() < messages.len() {
+            let mut bytes = 0;
+            let fitting = messages[told.len()..].iter().take(MAX_BATCH).take_while(|message| {
+                let has_room = bytes < MAX_BATCH_BYTES / 4;
+                bytes += message.json.get().len();
+                has_room
+            });
+            let batch = &messages[told.len()..][..fitting.count()];
+            match self.publish_batch(batch, how).await {
+                Ok(results) => told.extend(results),
+                Err(error) if told.is_empty() => return Err(error),
+                Err(error) => told.resize(messages.len(), Err(error)),
+            }
+        }
+        Ok(told)
+    }
+
+    async fn publish_batch(&self, batch: &[Outgoing], how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        let (begun, patience) = (Instant::now(), self.0.client.patience());
+        let mut told = self.ask(batch.iter().collect(), how).await?;
+        while patience.again && patience.total.is_none_or(|total| begun.elapsed() + PAUSE < total) {
+            let open = batch.iter().zip(&mut told).filter(|(_, told)| told.as_ref().is_err_and(Error::is_retryable));
+            let (messages, places): (Vec<_>, Vec<_>) = open.unzip();
+            if messages.is_empty() {
+                break;
+            }
+            sleep(PAUSE).await;
+            let again = self.ask(messages, how).await.unwrap_or_else(|error| vec![Err(error); places.len()]);
+            places.into_iter().zip(again).for_each(|(place, result)| *place = result);
+        }
+        Ok(told)
+    }
+
+    async fn ask(&self, batch: Vec<&Outgoing>, how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        let (mut batch_signature, mut limit) = (None, ATTEMPT_TIMEOUT);
+        if self.guarantee() == Guarantee::GlobalQuorum {
+            let contents: Vec<Hash> = batch.iter().map(|message| message.content).collect();
+            batch_signature = self.0.signer.as_ref().map_err(Clone::clone)?.sign_batch(&contents);
+            limit += Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS);
+        }
+        let messages = batch.iter().map(|message| message.json.clone()).collect();
+        let mut call = self.post("messages", &NewMessages { messages, batch_signature }).attempt_timeout(limit);
+        call.query.extend(how.copied.then(|| ("copied", true.to_string())));
+        call.query.extend(how.hops.map(|hops| ("hops", hops.to_string())));
+        call.query.extend(how.quorum_timeout.map(|time| ("timeoutMs", millis(time).to_string())));
+        let answer = self.0.client.send(&Route::Any, &call).await?;
+        let Published { results, path, held_by, missing } = answer.json()?;
+        if results.len() != batch.len() {
+            return Err(Error::Protocol { node: answer.node, why: "it does not answer each message".into() });
+        }
+        let told = results.into_iter().map(|it| match it.error {
+            Some(problem) => Err(Error::Refused(problem)),
+            None => Ok(Accepted {
+                id: it.id,
+                new: it.new,
+                path: path.clone(),
+                held_by: held_by.clone(),
+                missing: missing.clone(),
+            }),
+        });
+        Ok(told.collect())
+    }
+}
+
+fn invalid(error: impl ToString) -> Error {
+    Error::Invalid(error.to_string())
+}

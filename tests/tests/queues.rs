@@ -1,0 +1,99 @@
+//! Queues, with real processes and the command line.
+
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use tercet_tests::Cluster;
+
+const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
+
+fn declared(fields: &str) -> Cluster {
+    let cluster = Cluster::small();
+    let text = format!("[[tenant]]\nname = \"shop\"\n[[queue]]\nname = \"shop/jobs\"\nhome = \"GCP\"\n{fields}\n");
+    cluster.cli().run(&["apply", "-f", &written(&cluster, "shop.toml", &text)]).ok();
+    cluster
+}
+
+fn written(cluster: &Cluster, name: &str, text: &str) -> String {
+    let file = cluster.scratch().join(name);
+    fs::write(&file, text).unwrap();
+    file.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn what_gcp_took_is_consumed_at_aws_after_gcp_died_and_has_its_certificate() {
+    let mut cluster = declared("guarantee = \"global-quorum\"");
+    let cli = cluster.cli();
+    cli.run(&["queue", "publish", "shop/jobs", r#"{"n": 1}"#, "--id", "a", "--cloud", "gcp"]).ok();
+    cluster.kill_cloud("gcp");
+    assert_eq!(
+        cli.run(&["queue", "consume", "shop/jobs", "--count", "1", "--cloud", "aws"]).ok().text().trim(),
+        "a\t{\"n\":1}"
+    );
+    assert!(cli.run(&["queue", "stats"]).ok().text().contains("gcp is down; messages that no other cloud holds wait"));
+
+    cli.run(&["queue", "publish", "shop/jobs", "two clouds are enough"]).ok();
+    let certificate = written(&cluster, "a.cert", "");
+    cli.run(&["event", "certificate", "a", "--tenant", "shop", "--source", "/queues/jobs", "--out", &certificate]).ok();
+    cli.run(&["verify", &certificate]).ok();
+    let foreign = cluster.data_dir().join("tenants/default.key");
+    cli.run(&["queue", "publish", "shop/jobs", "forged", "--tenant-key", foreign.to_str().unwrap()]).expect(3);
+
+    cluster.kill_cloud("azure");
+    cli.run(&["queue", "publish", "shop/jobs", "alone", "--id", "b", "--quorum-timeout", "200ms"]).expect(4);
+    assert_eq!(cli.json(&["queue", "peek", "shop/jobs", "b"])["missing"], json!(["azure", "gcp"]));
+}
+
+#[test]
+fn a_command_that_fails_sends_its_message_to_the_dead_letters_and_a_slow_one_keeps_it() {
+    let cluster = declared("max_deliveries = 2");
+    let cli = cluster.cli();
+    cli.run(&["queue", "publish", "shop/jobs", "it's $(text)", "--id", "a b"]).ok();
+    cli.run(&["queue", "consume", "shop/jobs", "--count", "2", "--retry-after", "0s", "--", "false"]).ok();
+    assert_eq!(cli.json(&["queue", "dead", "shop/jobs"])["messages"][0]["id"], "a b");
+    cli.run(&["queue", "purge", "shop/jobs", "--dead"]).expect(2);
+    assert_eq!(cli.json(&["queue", "redrive", "shop/jobs"])["count"], 1);
+    let slow = "echo $TERCET_MESSAGE_ID $TERCET_DELIVERY; cat; sleep 5";
+    let ran = cli.run(&["queue", "consume", "shop/jobs", "--count", "1", "--lease", "4s", "--", "sh", "-c", slow]).ok();
+    assert_eq!(ran.text(), "a b 3\nit's $(text)");
+    assert_eq!(cli.json(&["queue", "peek", "shop/jobs", "a b"])["stage"], "acknowledged");
+}
+
+#[test]
+fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/events/etcd-commits.ndjson");
+    let Ok(text) = fs::read_to_string(&data) else { return eprintln!("skipped: {} is absent", data.display()) };
+    let mut commits: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let parents_of = |commit: &Value| serde_json::from_value::<Vec<String>>(commit["data"]["parents"].clone()).unwrap();
+    commits.iter_mut().for_each(|commit| commit["after"] = json!(parents_of(commit).join(" ")));
+    let parents: BTreeMap<&str, Vec<String>> =
+        commits.iter().map(|it| (it["id"].as_str().unwrap(), parents_of(it))).collect();
+    assert_eq!(parents.len(), 12_000);
+
+    let cluster = declared("guarantee = \"broadcast\"");
+    std::thread::scope(|scope| {
+        for (at, cloud) in CLOUDS.into_iter().enumerate() {
+            // Each has a third, the newest first.
+            let third: String =
+                commits.iter().rev().skip(at).step_by(3).map(|commit| commit.to_string() + "\n").collect();
+            let (file, cli, parents) = (written(&cluster, cloud, &third), cluster.cli(), &parents);
+            scope.spawn(move || {
+                assert_eq!(
+                    cli.json(&["queue", "publish", "shop/jobs", "--messages", &file, "--cloud", cloud])["new"],
+                    4_000
+                );
+                let mut seen = BTreeSet::new();
+                for _ in 0..12 {
+                    let got =
+                        cli.run(&["queue", "consume", "shop/jobs", "--count", "1000", "--cloud", cloud]).ok().text();
+                    for (id, _) in got.lines().filter_map(|line| line.split_once('\t')) {
+                        assert!(parents[id].iter().all(|parent| seen.contains(parent)), "{id} came early at {cloud}");
+                        seen.insert(id.to_owned());
+                    }
+                }
+                assert_eq!(seen.len(), parents.len());
+            });
+        }
+    });
+}
