@@ -18,7 +18,7 @@ macro_rules! workloads {
     };
 }
 
-workloads!(events, leases, objects, placements, traffic);
+workloads!(events, leases, objects, placements, queues, traffic);
 
 /// What an operator does at a cloud that knows the tenants.
 pub async fn prepare(port: &dyn Port, cloud: &str) -> Result<(), String> {

@@ -181,6 +181,7 @@ fn died(seed: u64, why: String) -> Summary {
         changes: 0,
         rebalances: 0,
         outages: 0,
+        deliveries: 0,
         liar: None,
         convictions: 0,
         conflicts: 0,
@@ -238,6 +239,7 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             "changes": sum(|summary| summary.changes),
             "rebalances": sum(|summary| summary.rebalances),
             "outages": sum(|summary| summary.outages),
+            "deliveries": sum(|summary| summary.deliveries),
             "convictions": sum(|summary| summary.convictions),
             "conflictingFinals": sum(|summary| summary.conflicts),
             "faults": faults,
@@ -267,9 +269,10 @@ fn summarise(all: &[Summary], real: Duration, args: &Args) -> Result<()> {
             sum(|summary| summary.changes)
         );
         println!(
-            "the clouds moved a service {} times, and agreed on {} outages",
+            "the clouds moved a service {} times, and agreed on {} outages; queues made {} deliveries",
             sum(|summary| summary.rebalances),
-            sum(|summary| summary.outages)
+            sum(|summary| summary.outages),
+            sum(|summary| summary.deliveries)
         );
         let faults: Vec<String> = faults.iter().map(|(fault, times)| format!("{fault} {times}")).collect();
         println!("faults: {}; {} more met nothing", faults.join(", "), sum(|summary| summary.missed));

@@ -5,7 +5,7 @@ use super::views::Checks;
 use crate::checker;
 use crate::history::What;
 use crate::workload::leases::tenures;
-use crate::workload::{objects, placements, traffic};
+use crate::workload::{objects, placements, queues, traffic};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ pub struct Summary {
     /// How often the clouds moved a service, and saw one of them as down.
     pub rebalances: usize,
     pub outages: usize,
+    /// Of messages of queues.
+    pub deliveries: usize,
     /// The cloud that lied, and how.
     pub liar: Option<String>,
     /// Pieces of evidence that honest clouds hold at the end.
@@ -88,6 +90,7 @@ impl Summary {
             changes: objects::told(&report.history),
             rebalances: placements::rebalances(&report.history),
             outages: traffic::downs(&report.history),
+            deliveries: queues::deliveries(&report.history),
             liar: report.swarm.liar.as_ref().map(|(cloud, lie)| format!("{cloud}: {}", lie.name())),
             convictions: convicted.len(),
             conflicts: report.conflicts,

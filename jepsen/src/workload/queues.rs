@@ -1,0 +1,330 @@
+//! Queues under fire: one of each guarantee, and one whose quorum operators give by hand, so that the history knows when there was
+//! none. At each cloud somebody publishes, and somebody consumes who now and then forgets what it got. Homes move, also by hand.
+
+mod check;
+
+pub use check::deliveries;
+
+use super::objects::{Listed, key, until};
+use super::placements::{ACCOUNT, SECRET};
+use crate::history::run::Invariant;
+use crate::random::Random;
+use crate::world::{Actor, End, POLL, Workload, World, pause};
+use axum::http::Method;
+use check::{Note, Sent};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tercet::http::Call;
+use tercet_api::queues::{Messages, Published, Queues};
+use tercet_core::register::change::secret_content;
+use tokio::time::{Instant, sleep};
+
+const NAME: &str = "queues";
+const JOBS: &str = "post/jobs";
+const NEWS: &str = "post/news";
+const ORDERS: &str = "post/orders";
+const BY_HAND: &str = "desk/orders";
+/// Each with its guarantee, and how many messages are published at once.
+const QUEUES: [(&str, &str, usize); 4] =
+    [(JOBS, "at-least-once", 64), (NEWS, "broadcast", 8), (ORDERS, "global-quorum", 4), (BY_HAND, "global-quorum", 1)];
+/// It makes clouds return, and homes with them, within seconds.
+const ZONE: &str = "queues.example";
+const ACKNOWLEDGE: &str = "messages:acknowledge";
+const PAUSE: Duration = Duration::from_secs(2);
+const MOVE_PAUSE: Duration = Duration::from_secs(15);
+/// When nothing was delivered for so long after healing, what is owed is published again: if it is new then, it was lost.
+const STUCK: Duration = Duration::from_secs(20);
+
+pub fn workload() -> Arc<dyn Workload> {
+    Arc::new(Post::default())
+}
+
+#[derive(Default)]
+struct Post(Mutex<BTreeMap<&'static str, Book>>);
+
+/// What the clients of one queue share. A message's id is its place in `sent`.
+#[derive(Default)]
+struct Book {
+    sent: Vec<Sent>,
+    /// Those that others may come after: none that one home may have timed out.
+    causes: Vec<usize>,
+    unanswered: BTreeSet<usize>,
+    /// Not acknowledged yet: anywhere, or at the named cloud.
+    owed: BTreeSet<(usize, Option<String>)>,
+}
+
+/// In one run of three, and not those of traffic: both watch the clouds, which hides what only a quiet cluster shows.
+fn has_queues(world: &World) -> bool {
+    world.seed % 3 == 1
+}
+
+impl Workload for Post {
+    fn prepare(&self) -> Vec<Call> {
+        Vec::new()
+    }
+
+    fn act(self: Arc<Self>, world: &Arc<World>) -> Vec<Actor> {
+        let mut actors = vec![operator(world.clone()).boxed()];
+        for (at, (queue, _, batch)) in world.clouds.iter().flat_map(|at| QUEUES.map(|queue| (at, queue))) {
+            let [one, other] = [0, 1].map(|next| world.random(NAME, actors.len() as u64 + next));
+            actors.push(self.clone().publisher(world.clone(), (at.clone(), queue), batch, one).boxed());
+            actors.push(self.clone().consumer(world.clone(), (at.clone(), queue), other).boxed());
+        }
+        if has_queues(world) { actors } else { Vec::new() }
+    }
+
+    /// Everything is delivered. Then the queues go, so that the logs come to rest.
+    fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>> {
+        async move {
+            let Some(first) = world.clouds.first().filter(|_| has_queues(world)) else { return Ok(()) };
+            until(end, "no queue comes into force", || declare(world, first, 0)).await?;
+            join_all(QUEUES.map(|(queue, ..)| self.drain(world, end, queue)))
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
+            until(end, "homes or outages outlast their queues", || clear(world, first)).await
+        }
+        .boxed()
+    }
+
+    fn check(&self) -> &'static [(&'static str, Invariant)] {
+        &[
+            ("every message that a queue accepted is delivered, a broadcast at every cloud", check::none_is_lost),
+            ("no message is delivered before its causes, or before its turn in its group", check::causes_come_first),
+            ("no message is handed out before its quorum, or after its timeout", check::quorums_come_first),
+            ("no request to a queue passes a cloud twice", check::no_loops),
+        ]
+    }
+}
+
+impl Post {
+    fn book<T>(&self, queue: &'static str, with: impl FnOnce(&mut Book) -> T) -> T {
+        let mut books = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        with(books.entry(queue).or_default())
+    }
+
+    async fn publisher(
+        self: Arc<Self>,
+        world: Arc<World>,
+        (at, queue): (String, &'static str),
+        batch: usize,
+        mut random: Random,
+    ) {
+        let mut open = Vec::new();
+        while !world.is_over() {
+            pause(&mut random, PAUSE).await;
+            let Some(home) = home(&world, &at, queue).await else { continue };
+            let first_home = open.is_empty().then_some(home);
+            if open.is_empty() {
+                open = self.write(&world, queue, batch, &mut random);
+            }
+            let publishing = self.publish(&world, (&at, queue), &open, first_home, random.below(2) == 0);
+            tokio::join!(publishing, confirm(&world, (queue == BY_HAND).then(|| open[0]), &mut random));
+            self.book(queue, |book| open.retain(|id| book.unanswered.contains(id)));
+        }
+    }
+
+    /// Of every four messages the first comes after the second, that one after two of any publisher, and the others are a group.
+    fn write(&self, world: &World, queue: &'static str, count: usize, random: &mut Random) -> Vec<usize> {
+        self.book(queue, |book| {
+            let ids = book.sent.len()..book.sent.len() + count;
+            let (cannot_time_out, recent) =
+                ([JOBS, NEWS].contains(&queue), &book.causes[book.causes.len().saturating_sub(4 * count)..]);
+            book.sent.extend(ids.clone().map(|id| match id % 4 {
+                0 if cannot_time_out => Sent { after: vec![id + 1], group: None },
+                1 if !recent.is_empty() => {
+                    Sent { after: vec![*random.choose(recent), *random.choose(recent)], group: None }
+                }
+                2 | 3 if cannot_time_out => Sent { after: Vec::new(), group: Some(id / 4) },
+                _ => Sent::default(),
+            }));
+            book.causes.extend(ids.clone().filter(|_| cannot_time_out));
+            book.unanswered.extend(ids.clone());
+            book.owed.extend(ids.clone().flat_map(|id| world.clouds.iter().map(move |at| (id, place(queue, at)))));
+            world.note(NAME, &(queue, Note::Written(book.sent[ids.clone()].to_vec())));
+            ids.collect()
+        })
+    }
+
+    /// `first_home` is where the queue lived just before, if these were never sent.
+    async fn publish(
+        &self,
+        world: &World,
+        (at, queue): (&str, &'static str),
+        ids: &[usize],
+        first_home: Option<String>,
+        copied: bool,
+    ) {
+        let message = |id: &usize| {
+            let Sent { after, group } = self.book(queue, |book| book.sent[*id].clone());
+            let after: Vec<String> = after.iter().map(ToString::to_string).collect();
+            json!({ "id": id.to_string(), "payload": id, "after": after, "group": group.map(|it| it.to_string()) })
+        };
+        let call = post(queue, "messages", &ids.iter().map(message).collect::<Vec<_>>()).query("copied", copied);
+        let Some(Published { results, path, held_by, .. }) = ask(world, at, call).await else { return };
+        let at_one_home = path.last().map(ToString::to_string) == first_home;
+        let (mut accepted, mut timed_out) = (Vec::new(), Vec::new());
+        self.book(queue, |book| {
+            for (id, result) in ids.iter().zip(results) {
+                match result.error {
+                    None => {
+                        accepted.push((*id, result.new));
+                        book.causes.extend((at_one_home && queue == ORDERS).then_some(id));
+                    }
+                    Some(problem) if problem.code == "timeout_exceeded" => {
+                        timed_out.extend(at_one_home.then_some(*id));
+                        book.owed.remove(&(*id, None));
+                    }
+                    Some(_) => continue,
+                }
+                book.unanswered.remove(id);
+            }
+        });
+        world.note(NAME, &(queue, Note::Answered { accepted, timed_out, path, held_by }));
+    }
+
+    async fn consumer(self: Arc<Self>, world: Arc<World>, (at, queue): (String, &'static str), mut random: Random) {
+        while !world.is_over() {
+            pause(&mut random, PAUSE / 4).await;
+            let then = ["messages:give-back", ""].get(random.below(12)).copied().unwrap_or(ACKNOWLEDGE);
+            self.consume(&world, (&at, queue), then).await;
+        }
+    }
+
+    /// `then` is what it asks for the deliveries; empty if it forgets them.
+    async fn consume(&self, world: &World, (at, queue): (&str, &'static str), then: &str) {
+        let received = ask(world, at, post(queue, "messages:receive", &json!({ "max": 256, "waitMs": 500 }))).await;
+        let Some(Messages { messages }) = received.filter(|it: &Messages| !it.messages.is_empty()) else { return };
+        // What has another payload than its id was never written.
+        let whole =
+            messages.iter().map(|it| it.payload.as_ref().filter(|json| json.get() == it.id)?.get().parse().ok());
+        let ids: Vec<usize> = whole.map(|id| id.unwrap_or(usize::MAX)).collect();
+        let (place, done) = (place(queue, at), then == ACKNOWLEDGE);
+        for id in ids.iter().filter(|_| done) {
+            self.book(queue, |book| book.owed.remove(&(*id, place.clone())));
+        }
+        world.note(NAME, &(queue, Note::Delivered { ids, place, done }));
+        if !then.is_empty() {
+            let receipts: Vec<&String> = messages.iter().map(|it| &it.receipt).collect();
+            ask::<Value>(world, at, post(queue, then, &json!({ "receipts": receipts }))).await;
+        }
+    }
+
+    async fn drain(&self, world: &World, end: &End<'_>, queue: &'static str) -> Result<(), String> {
+        // It works again: one more is taken.
+        self.write(world, queue, 4, &mut world.random(NAME, 100));
+        let (mut least, mut moved) = (usize::MAX, Instant::now());
+        for at in world.clouds.iter().cycle() {
+            let (owed, mut again) = self.book(queue, |book| (book.owed.clone(), book.unanswered.clone()));
+            let Some(first) = owed.first() else { break };
+            if Instant::now() > end.deadline() {
+                return Err(format!("{} messages of {queue} are not delivered, such as {first:?}", owed.len()));
+            }
+            if moved.elapsed() > STUCK {
+                // With their causes: a cloud may have lost one together with its acknowledgement.
+                let causes = |id: &usize| self.book(queue, |book| book.sent[*id].after.clone());
+                again.extend(owed.iter().flat_map(|(id, _)| causes(id).into_iter().chain([*id])));
+            }
+            if owed.len() < least || moved.elapsed() > STUCK {
+                (least, moved) = (owed.len(), Instant::now());
+            }
+            for ids in Vec::from_iter(again).chunks(1_024) {
+                self.publish(world, (at, queue), ids, None, false).await;
+            }
+            self.consume(world, (at, queue), ACKNOWLEDGE).await;
+            sleep(POLL / 10).await;
+        }
+        Ok(())
+    }
+}
+
+/// Where it matters at which cloud a message is delivered.
+fn place(queue: &str, at: &str) -> Option<String> {
+    (queue == NEWS).then(|| at.to_owned())
+}
+
+fn post(queue: &str, end: &str, body: &impl Serialize) -> Call {
+    let (tenant, name) = queue.split_once('/').expect("it is named with its tenant");
+    Call::new(Method::POST, &["v1", "queues", tenant, name, end]).json(body)
+}
+
+async fn ask<T: DeserializeOwned>(world: &World, at: &str, call: Call) -> Option<T> {
+    let answer = world.port.call(at, call).await.ok()?;
+    Some(serde_json::from_value(answer).expect("nodes answer with the types of the API"))
+}
+
+async fn home(world: &World, at: &str, queue: &str) -> Option<String> {
+    let Queues { queues, .. } = ask(world, at, Call::get(&["v1", "queues"])).await?;
+    queues.into_iter().find(|it| it.name == queue).map(|it| it.home.to_string())
+}
+
+/// The operators of some clouds confirm a message, in time or not.
+async fn confirm(world: &World, id: Option<usize>, random: &mut Random) {
+    let Some(id) = id else { return };
+    for at in &world.clouds {
+        pause(random, Duration::from_millis(300)).await;
+        if random.below(4) > 0 {
+            world.note(NAME, &(BY_HAND, Note::Confirming { id, at: at.clone() }));
+            let call = Call::new(Method::POST, &["v1", "tenants", "desk", "events", &id.to_string(), "decision"]);
+            ask::<Value>(world, at, call.query("source", "/queues/orders").json(&json!({ "verdict": "confirm" })))
+                .await;
+        }
+    }
+}
+
+async fn operator(world: Arc<World>) {
+    let mut random = world.random(NAME, 0);
+    while !world.is_over() {
+        let is_declared = declare(&world, random.choose::<String>(&world.clouds), random.below(3)).await;
+        let next = Instant::now() + if is_declared { MOVE_PAUSE } else { Duration::ZERO };
+        sleep(POLL).await;
+        while Instant::now() < next && !world.is_over() {
+            sleep(POLL).await;
+        }
+    }
+}
+
+/// With homes from the cloud of this number on, liars among them. Whether that is in force.
+async fn declare(world: &World, at: &str, turn: usize) -> bool {
+    let Some(listed) = Listed::at(world, at).await else { return false };
+    if listed.spec("account", ACCOUNT).is_none() {
+        listed.make(vec![listed.put("account", ACCOUNT, &json!({ "keys": [key().public()] }))], &[]).await;
+        return false;
+    }
+    let mut operations =
+        vec![listed.put("zone", ZONE, &json!({ "port": 0, "downAfterMs": 2_000, "returnAfterMs": 1_000 }))];
+    for (name, confirm) in [("post", "auto"), ("desk", "manual")] {
+        let secret = secret_content(&SECRET).key.id().to_owned();
+        let tenant =
+            json!({ "confirm": confirm, "keys": [], "maxPending": 100_000, "unsigned": true, "secret": secret });
+        operations.push(listed.put("tenant", name, &tenant));
+    }
+    // A liar that is not found out can hold up a queue that lives there: in the end they move away by hand.
+    let homes = if world.is_over() { world.clouds.clone() } else { world.port.clouds() };
+    for ((name, guarantee, _), home) in QUEUES.into_iter().zip(homes.iter().cycle().skip(turn)) {
+        let timeout_ms = (guarantee == "global-quorum").then_some(1_200);
+        let spec = json!({ "home": home, "guarantee": guarantee, "leaseMs": 2_000, "maxDeliveries": 10_000, "timeoutMs": timeout_ms });
+        operations.push(listed.put("queue", name, &spec));
+    }
+    listed.make(operations, &[SECRET]).await
+}
+
+/// Deletes queues and zone. Whether nothing is left of them.
+async fn clear(world: &World, at: &str) -> bool {
+    let Some(listed) = Listed::at(world, at).await else { return false };
+    if listed.spec("zone", ZONE).is_some() {
+        let queues = QUEUES.map(|(name, ..)| listed.put("queue", name, &Value::Null));
+        listed.make([&queues[..], &[listed.put("zone", ZONE, &Value::Null)]].concat(), &[]).await;
+        return false;
+    }
+    let is_gone =
+        |kind, name: &str, what| listed.spec(kind, name).or(listed.spec("alert", &format!("{name}.{what}"))).is_none();
+    QUEUES.iter().all(|(name, ..)| is_gone("home", name, "away"))
+        && world.port.clouds().iter().all(|it| is_gone("outage", it, "down"))
+}
