@@ -1,9 +1,11 @@
-//! `tercet bench peers`: Tercet beside etcd, the same load on the same machine in the same run. What counts are the
+//! `tercet bench peers`: Tercet beside etcd and NATS, the same load on the same machine in the same run. What counts are the
 //! ratios; figures drift with the machine. `--write` puts the table and the plots into a folder of documents.
 
 mod etcd;
 mod grow;
+mod nats;
 mod nine;
+mod queues;
 mod rejoin;
 mod stretch;
 mod table;
@@ -55,10 +57,12 @@ enum Output {
     after_help = "Examples:
   tercet bench peers --duration 20s -o json | jq .ratios
   tercet bench peers --grow 1000000 --write docs
+  tercet bench peers --queues
   tercet bench peers --rejoin 10000000
 
 Starts etcd (three nodes, its default durability) and Tercet (three clouds of one node, then of three) one after the
-other, each alone on the machine, then etcd once more, and needs `etcd` and `etcdctl` on the path. Nothing of it stays."
+other, each alone on the machine, then etcd once more, and needs `etcd` and `etcdctl` on the path. Queues are measured
+beside NATS JetStream if `nats-server` is there too. Nothing of it stays."
 )]
 struct Cli {
     /// How long each full load lasts
@@ -77,6 +81,9 @@ struct Cli {
     /// (ten million take an hour and 100 GB)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "grow")]
     rejoin: Option<u64>,
+    /// Instead of all that, only queues beside NATS JetStream
+    #[arg(long, conflicts_with_all = ["grow", "rejoin"])]
+    queues: bool,
     /// Rewrite the table in this folder's performance.md, and the plots beside it
     #[arg(long, value_name = "DIR", requires = "grow")]
     write: Option<PathBuf>,
@@ -136,7 +143,7 @@ impl Peer {
 }
 
 fn run(cli: &Cli) -> Result<()> {
-    let version = etcd::version()?;
+    let mut version = if cli.queues { nats::version()? } else { format!("etcd {}", etcd::version()?) };
     programs::folder();
     if let Some(folder) = &cli.write {
         table::check(&folder.join(DOCUMENT))?;
@@ -145,8 +152,8 @@ fn run(cli: &Cli) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     progress("waiting until no test runs a cluster here");
     drop(slots::large());
-    if let Some(events) = cli.rejoin {
-        let rows = rejoin::large(events)?;
+    if cli.queues || cli.rejoin.is_some() {
+        let rows = cli.rejoin.map_or_else(|| queues::measure(cli, &runtime), rejoin::large)?;
         match cli.output {
             Output::Json => {
                 println!("{}", serde_json::to_string_pretty(&rows.iter().map(Row::json).collect::<Vec<_>>())?)
@@ -162,6 +169,13 @@ fn run(cli: &Cli) -> Result<()> {
     small(cli, &peer, &mut rows, &mut points, &mut raw)?;
     nine::measure(cli, &peer, &mut rows, &mut raw)?;
     rows.extend(stretch::measure(cli, &runtime)?);
+    match nats::version() {
+        Ok(nats) => {
+            version = format!("{version}, {nats}");
+            rows.extend(queues::measure(cli, &runtime)?);
+        }
+        Err(error) => eprintln!("queues are not measured: {error}"),
+    }
     let grown = cli.grow.map(|events| grow::measure(cli, events)).transpose()?;
     let grown = grown.map(|(grown, of_it)| {
         rows.extend(of_it);

@@ -69,7 +69,7 @@ pub fn markdown(rows: &[Row]) -> String {
 }
 
 /// What it ran on.
-pub fn machine(etcd: &str) -> String {
+pub fn machine(peers: &str) -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let model = read("/proc/cpuinfo");
     let model =
@@ -82,7 +82,7 @@ pub fn machine(etcd: &str) -> String {
     let kernel = read("/proc/sys/kernel/osrelease");
     let commit = if commit.is_empty() { String::new() } else { format!(" at {}", commit.trim()) };
     format!(
-        "{cores} cores ({model}), {} GiB, Linux {}, everything on that machine; etcd {etcd}, Tercet {}{commit}.",
+        "{cores} cores ({model}), {} GiB, Linux {}, everything on that machine; {peers}, Tercet {}{commit}.",
         kib >> 20,
         kernel.trim(),
         env!("CARGO_PKG_VERSION")
