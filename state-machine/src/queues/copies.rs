@@ -230,8 +230,13 @@ impl Work<'_, '_> {
         Ok(())
     }
 
+    /// What a consumer works on here does not expire by another cloud's clock either.
     fn outlives(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
-        Ok(ended.stage == Stage::TimeoutExceeded && self.known(key)?.is_some())
+        Ok(match ended.stage {
+            Stage::TimeoutExceeded => self.known(key)?.is_some(),
+            Stage::Expired => self.line.find(key).is_some_and(|held| held.stage == Stage::InFlight),
+            _ => false,
+        })
     }
 
     /// Whether a message that is not held has not ended, or by a timeout alone, which is then forgotten.

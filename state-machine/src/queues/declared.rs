@@ -4,6 +4,7 @@ use super::{MAX_HELD, MAX_LEASE_MS, MAX_TIME_MS, MIN_LEASE_MS, QueueName};
 use crate::base::declared::{Declared, Needs, ObjectId, Writers, read_spec};
 use crate::base::ids::CloudId;
 use crate::base::records::{Broken, Records};
+use crate::base::time::DAY_MS;
 use crate::register::object;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -82,7 +83,7 @@ impl QueueSpec {
     /// The longest time that a quorum may take.
     pub const MAX_TIMEOUT_MS: u64 = 20_000;
     /// A broadcast waits for no cloud without end.
-    const BROADCAST_TTL_MS: u64 = 24 * 3_600_000;
+    const BROADCAST_TTL_MS: u64 = DAY_MS;
 
     pub(super) fn life_ms(&self) -> Option<u64> {
         self.ttl_ms.or((self.guarantee == Guarantee::Broadcast).then_some(Self::BROADCAST_TTL_MS))

@@ -29,7 +29,7 @@ pub use store::Queues;
 
 use crate::base::ids::{CloudId, TenantId};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::time::WallMillis;
+use crate::base::time::{DAY_MS, WallMillis};
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
@@ -37,10 +37,10 @@ use serde::{Deserialize, Serialize};
 pub const MAX_BATCH: usize = 1_024;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 /// For so long one delivery may be kept, with all its extensions.
-pub const MAX_LEASE_MS: u64 = 12 * 3_600_000;
+pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
 /// The longest delay, life or wait of a message: a year.
-pub const MAX_TIME_MS: u64 = 365 * 24 * 3_600_000;
+pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
 /// The most queues that ever had a message, and the most messages of all together. Each takes some 400 bytes of memory.
 pub const MAX_QUEUES: usize = 10_000;
 pub const MAX_HELD: u64 = 4_000_000;
