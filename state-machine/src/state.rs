@@ -1,6 +1,7 @@
 //! The state machine: the only place where commands change state. Each part applies its own commands; what follows from
 //! them elsewhere, the levels and the answer to a repeated request, follow here, in one order.
 
+use crate::base::content::Content;
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut, Row};
@@ -140,6 +141,11 @@ impl State {
     /// The list of changes that all clouds execute alike.
     pub fn register(&self) -> &Register {
         &self.register
+    }
+
+    /// Whether this cloud has to [learn](register::Command::Learn) newer rules before it takes a change.
+    pub fn is_unlearnt(&self, records: &dyn Records, change: &Content) -> Result<bool, Broken> {
+        register::is_unlearnt(records, &Declarable, change)
     }
 
     pub fn queues(&self) -> &Queues {

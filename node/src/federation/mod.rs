@@ -38,9 +38,11 @@ use leases::LeaseQuestion;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_core::content::Content;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
 use tercet_core::leases::SignedClaim;
+use tercet_core::records::Broken;
 use tercet_core::signature::SigningKey;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::watch;
@@ -222,6 +224,11 @@ impl Federation {
     /// Whether all nodes of this cloud that answer can read every command of this program.
     pub async fn is_upgraded(&self) -> bool {
         upgraded::is_upgraded(&self.shared).await
+    }
+
+    /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
+    pub async fn knows_rules_of(&self, change: &Content) -> Result<bool, Broken> {
+        register::knows_rules_of(&self.shared, change).await
     }
 
     /// How long the latest probe of each other cloud took, on a leader that probes them.

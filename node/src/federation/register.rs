@@ -6,6 +6,8 @@ use super::upgraded::is_upgraded;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::command::Command;
+use tercet_core::content::Content;
+use tercet_core::records::Broken;
 use tercet_core::register;
 use tokio::time::sleep;
 
@@ -42,10 +44,19 @@ pub(super) async fn lead(shared: Arc<Shared>) {
 
 /// A link of newer rules waits until this cloud's log says that it goes by them.
 async fn learn(shared: &Shared) {
-    let learn = Command::Register(register::Command::Learn { rules: register::RULES });
     while shared.replica.read(|view| view.state.register().has_to_learn(view.records)).unwrap_or(false) {
-        if !is_upgraded(shared).await || shared.replica.propose(None, &learn).await.is_err() {
+        if !has_learnt(shared).await {
             sleep(UPGRADE_PAUSE).await;
         }
     }
+}
+
+/// Whether this cloud goes by the rules that a change needs. It begins to, if all its nodes know them.
+pub(super) async fn knows_rules_of(shared: &Shared, change: &Content) -> Result<bool, Broken> {
+    Ok(!shared.replica.read(|view| view.state.is_unlearnt(view.records, change))? || has_learnt(shared).await)
+}
+
+async fn has_learnt(shared: &Shared) -> bool {
+    let learn = Command::Register(register::Command::Learn { rules: register::RULES });
+    is_upgraded(shared).await && shared.replica.propose_anywhere(None, learn).await.is_ok()
 }

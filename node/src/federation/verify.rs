@@ -4,6 +4,7 @@
 
 use super::Shared;
 use super::board::Stats;
+use super::register::knows_rules_of;
 use super::upgraded::is_upgraded;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::events::{Body, PackedBody};
@@ -179,9 +180,10 @@ async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
         // A node of this cloud with an older program would not put it into its links, and so part from the others.
         return Ok(Motion::read(&body.content).is_some() && is_upgraded(shared).await);
     };
-    shared
+    let admitted = shared
         .replica
-        .read(|view| Ok(register::admits(view.records, view.state.genesis(), &body.content, signature.key())?.is_ok()))
+        .read(|view| register::admits(view.records, view.state.genesis(), &body.content, signature.key()))?;
+    Ok(admitted.is_ok() && knows_rules_of(shared, &body.content).await?)
 }
 
 /// Whether a valid note names another root for a size that the mirror has reached.

@@ -181,6 +181,10 @@ pub async fn submit(context: &Context, request: ChangeRequest) -> Result<Hash, P
                 "the signature does not cover the change; compare how the client computes it",
             )
         })?;
+        if !context.api.federation.knows_rules_of(&content).await? {
+            let detail = format!("this needs the new program on all nodes of {}, and a leader there", context.cloud);
+            return Err(Problem::new(Code::NoLeader, detail));
+        }
         items.push(Submission { content, signature: Some(signature) });
     }
     let receipts = context.submits.submit_alone(None, items).await.map_err(|error| context.refused(error))?;

@@ -32,6 +32,7 @@ pub use execute::delegates;
 pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, why, written,
 };
+pub(crate) use rules::is_unlearnt;
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Needs, ObjectId, Others};

@@ -6,6 +6,7 @@ use super::apply::{Register, content};
 use super::change::{self, Change};
 use super::objects::LINKS;
 use super::{CHANGES, Kinds, MAX_JUMP, RULES, SYSTEM, motion};
+use crate::base::content::Content;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::table::{Record, Table};
@@ -14,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 /// What every cloud goes by without being told.
 pub(super) const LEAST: u32 = 2;
+/// A cloud names rules up to these in a link, and learns them then. Later ones it learns before it takes a change that needs them: an
+/// older program may have put such a change into a link of its own rules, to be refused there.
+const UNASKED: u32 = 3;
 
 const LEARNT: Table<Learnt> = Table::new(b'G');
 
@@ -37,7 +41,8 @@ pub(super) fn learn(records: &mut dyn RecordsMut, rules: u32) -> Result<(), Brok
 
 /// The rules of a link with these changes, behind one that has `parent`.
 pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Hash]) -> Result<u32, Broken> {
-    let mut rules = parent.clamp(LEAST, learnt(tx.records)?);
+    let known = learnt(tx.records)?;
+    let mut rules = parent.clamp(LEAST, known);
     for hash in changes {
         if rules == RULES {
             break;
@@ -46,12 +51,23 @@ pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Has
             rules = rules.max(motion::SINCE);
             continue;
         };
-        for operation in serde_json::from_slice::<Change>(&content.payload).iter().flat_map(|it| &it.operations) {
-            let needs = operation.spec.as_ref().and_then(|it| kinds.needs(&operation.id(), it.get().as_bytes()).ok());
-            rules = rules.max(needs.map_or(0, |needs| needs.since.max(kinds.since(&operation.kind).unwrap_or(0))));
-        }
+        rules = of_change(kinds, &content).filter(|needed| *needed <= known.max(UNASKED)).fold(rules, u32::max);
     }
     Ok(rules)
+}
+
+/// What each operation needs.
+fn of_change(kinds: &dyn Kinds, content: &Content) -> impl Iterator<Item = u32> {
+    let operations = serde_json::from_slice::<Change>(&content.payload).into_iter().flat_map(|it| it.operations);
+    operations.filter_map(|operation| {
+        let needs = kinds.needs(&operation.id(), operation.spec.as_ref()?.get().as_bytes()).ok()?;
+        Some(needs.since.max(kinds.since(&operation.kind).unwrap_or(0)))
+    })
+}
+
+pub(crate) fn is_unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<bool, Broken> {
+    let known = learnt(records)?.max(UNASKED);
+    Ok(known < RULES && of_change(kinds, change).any(|needed| needed > known))
 }
 
 impl Register {

@@ -117,6 +117,9 @@ impl Script {
         let (register, secret) = (&mut self.register, secret_content(&[9; 32]));
         let tenant =
             json!({"confirm": "auto", "keys": [], "maxPending": 50, "secret": secret.key.id(), "unsigned": true});
+        for at in clouds {
+            register.clouds.must(at, Command::Register(register::Command::Learn { rules: register::RULES }));
+        }
         register.submit_content(clouds[0], "ann", secret);
         let change =
             register.change("ann", clouds[0], &[("queue", "post/jobs", json!(self.spec)), ("tenant", "post", tenant)]);
@@ -208,6 +211,14 @@ impl goldenscript::Runner for Script {
         }
         Ok(said)
     }
+}
+
+#[test]
+fn a_queue_that_an_older_program_refused_is_refused_alike_when_its_log_is_applied_again() {
+    let mut register = Register::default();
+    let change = register.put("aws", "ann", "queue", "post/jobs", json!({ "home": "gcp" }));
+    register.settle(&NAMES);
+    assert!(register.refusal("gcp", &change).unwrap().to_string().contains("no kind of objects"));
 }
 
 macro_rules! scripts {
