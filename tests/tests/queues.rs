@@ -65,7 +65,11 @@ fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/events/etcd-commits.ndjson");
     let Ok(text) = fs::read_to_string(&data) else { return eprintln!("skipped: {} is absent", data.display()) };
     let mut commits: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let parents_of = |commit: &Value| serde_json::from_value::<Vec<String>>(commit["data"]["parents"].clone()).unwrap();
+    // The file is a part of a history, and nobody publishes the rest.
+    let all: BTreeSet<String> = commits.iter().map(|commit| commit["id"].as_str().unwrap().to_owned()).collect();
+    let parents_of = |commit: &Value| -> Vec<String> {
+        commit["data"]["parents"].as_array().unwrap().iter().filter_map(|id| all.get(id.as_str()?).cloned()).collect()
+    };
     commits.iter_mut().for_each(|commit| commit["after"] = json!(parents_of(commit).join(" ")));
     let parents: BTreeMap<&str, Vec<String>> =
         commits.iter().map(|it| (it["id"].as_str().unwrap(), parents_of(it))).collect();
@@ -84,13 +88,10 @@ fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
                     4_000
                 );
                 let mut seen = BTreeSet::new();
-                for _ in 0..12 {
-                    let got =
-                        cli.run(&["queue", "consume", "shop/jobs", "--count", "1000", "--cloud", cloud]).ok().text();
-                    for (id, _) in got.lines().filter_map(|line| line.split_once('\t')) {
-                        assert!(parents[id].iter().all(|parent| seen.contains(parent)), "{id} came early at {cloud}");
-                        seen.insert(id.to_owned());
-                    }
+                let consume = ["queue", "consume", "shop/jobs", "--count", "12000", "--idle", "60s", "--cloud", cloud];
+                for (id, _) in cli.run(&consume).ok().text().lines().filter_map(|line| line.split_once('\t')) {
+                    assert!(parents[id].iter().all(|parent| seen.contains(parent)), "{id} came early at {cloud}");
+                    seen.insert(id.to_owned());
                 }
                 assert_eq!(seen.len(), parents.len());
             });
