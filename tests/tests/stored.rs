@@ -57,6 +57,12 @@ fn opens_whole(example: &Path) {
         if said("objects.json").to_string().contains("shop/web") {
             assert!(cli.json(&["--cloud", "aws", "service", "compliance", "shop/web"])["guarantees"].is_object());
         }
+        if said("objects.json").to_string().contains("shop/jobs") {
+            for (id, stage) in [("done", "acknowledged"), ("dead", "dead"), ("waits", "waiting")] {
+                assert_eq!(cli.json(&["queue", "peek", "shop/jobs", id])["stage"], stage);
+            }
+            assert_eq!(cli.json(&["queue", "consume", "shop/jobs", "--count", "1"])["payload"], 7);
+        }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
     }
