@@ -46,7 +46,7 @@ pub use base::{
 };
 pub use domains::*;
 pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read};
-pub use parts::needs_of;
+pub use parts::{may_become, needs_of};
 pub use register::accounts;
 
 /// What happened.

@@ -224,6 +224,11 @@ pub fn needs_of(id: &ObjectId, spec: &[u8]) -> Option<Result<Needs, String>> {
     Declarable.since(&id.kind).map(|_| Declarable.needs(id, spec))
 }
 
+/// Refuses to change what never changes in an object of a domain.
+pub fn may_become(id: &ObjectId, before: &[u8], new: &[u8]) -> Result<(), String> {
+    Declarable.may_become(id, before, Some(new))
+}
+
 fn read<T: Declared>(spec: &[u8]) -> Result<T, String> {
     serde_json::from_slice(spec).map_err(|error| error.to_string())
 }

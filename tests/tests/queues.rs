@@ -61,6 +61,27 @@ fn a_command_that_fails_sends_its_message_to_the_dead_letters_and_a_slow_one_kee
 }
 
 #[test]
+fn a_consumer_whose_reader_is_gone_takes_nothing() {
+    let cluster = declared("");
+    let cli = cluster.cli();
+    cli.run(&["queue", "publish", "shop/jobs", "x", "--id", "a"]).ok();
+    let mut consumer = std::process::Command::new(tercet_tests::programs::tercet());
+    consumer.arg("--context").arg(cluster.data_dir().join("context.toml"));
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    consumer.args(["queue", "consume", "shop/jobs", "--count", "1", "--", "cat"]).stdout(writer).status().unwrap();
+    assert_eq!(cli.json(&["queue", "peek", "shop/jobs", "a"])["deliveries"], 0);
+}
+
+#[test]
+fn a_plan_refuses_another_guarantee_as_the_clouds_would() {
+    let cluster = declared("");
+    let file = written(&cluster, "other.toml", "[[queue]]\nname = 'shop/jobs'\nguarantee = 'broadcast'");
+    cluster.cli().run(&["apply", "--plan", "-f", &file]).expect(3);
+    cluster.cli().run(&["apply", "-f", &file]).expect(3);
+}
+
+#[test]
 fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/events/etcd-commits.ndjson");
     let Ok(text) = fs::read_to_string(&data) else { return eprintln!("skipped: {} is absent", data.display()) };
@@ -88,7 +109,19 @@ fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
                     4_000
                 );
                 let mut seen = BTreeSet::new();
-                let consume = ["queue", "consume", "shop/jobs", "--count", "12000", "--idle", "60s", "--cloud", cloud];
+                let consume = [
+                    "queue",
+                    "consume",
+                    "shop/jobs",
+                    "--count",
+                    "12000",
+                    "--idle",
+                    "60s",
+                    "--batch",
+                    "256",
+                    "--cloud",
+                    cloud,
+                ];
                 for (id, _) in cli.run(&consume).ok().text().lines().filter_map(|line| line.split_once('\t')) {
                     assert!(parents[id].iter().all(|parent| seen.contains(parent)), "{id} came early at {cloud}");
                     seen.insert(id.to_owned());

@@ -104,6 +104,8 @@ impl Caller {
         if allowed {
             return Ok(Request::from_parts(parts, body));
         }
+        // A client that is still sending may take the end of its stream for an error, and not see the answer.
+        let _ = super::request::read_body(&parts.headers, body, 0).await;
         let detail = format!("account {} has no right to that; `tercet whoami` says what it may do", known.0);
         Err(Problem::new(Code::Forbidden, detail))
     }

@@ -196,6 +196,9 @@ impl Work<'_, '_> {
                     let held = self.line.remove(seq);
                     // Who acknowledged a broadcast here may say so again.
                     let receipt = if held.targets.is_empty() { ended.receipt } else { held.receipt };
+                    if ended.stage == Stage::Expired {
+                        self.tell(&held, Stage::Expired)?;
+                    }
                     self.forget(&held);
                     self.note_end(*key, &Ended { receipt, ..ended.clone() });
                 }
@@ -222,6 +225,9 @@ impl Work<'_, '_> {
                 let goes_on = held.stage != Stage::Voting && held.missing().contains(self.me);
                 if *turns > held.turns {
                     self.turn(&mut held, *turns);
+                    if held.is_dead() {
+                        self.tell(&held, Stage::Dead)?;
+                    }
                 }
                 self.news.push(key);
                 if goes_on { self.keep(held) } else { self.place(held) }

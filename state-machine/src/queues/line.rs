@@ -125,6 +125,10 @@ impl Held {
         self.until.into_iter().chain(expires).min()
     }
 
+    pub fn is_dead(&self) -> bool {
+        self.turns % 2 == 1
+    }
+
     pub fn missing(&self) -> CloudSet {
         self.targets.iter().filter(|cloud| !self.done.contains(*cloud)).collect()
     }

@@ -90,9 +90,16 @@ impl QueueName {
                 ("group", Json::String(group)) => (GROUP, group.into_owned()),
                 ("delayMs", Json::Number(number)) => (DELAY, number.into_owned()),
                 ("ttlMs", Json::Number(number)) => (TTL, number.into_owned()),
-                (name, value) => {
-                    let fields = "id, payload or payloadBase64, contentType, after (a list), group (a string), delayMs and ttlMs";
-                    return Err(format!("a message has no {} that is {}; it has {fields}", shown(name), value.kind()));
+                ("after" | "group" | "delayMs" | "ttlMs", value) => {
+                    let kinds = "`after` is a list, `group` a string, and times are numbers";
+                    return Err(format!("`{name}` is {}; {kinds}", value.kind()));
+                }
+                (name, _) => {
+                    let others = "id, contentType, after, group, delayMs, ttlMs";
+                    return Err(format!(
+                        "{} is no field of a message: data goes under \"payload\", beside {others}",
+                        shown(name)
+                    ));
                 }
             };
             attributes.push((attribute.to_owned(), text));

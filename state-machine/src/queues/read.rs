@@ -54,7 +54,7 @@ impl Queues {
     }
 
     pub fn declaration(&self, name: &QueueName) -> Result<&Declaration, Rejection> {
-        let unknown = || format!("there is no queue {name}; declare it as [[queue]] in a file for `tercet apply`");
+        let unknown = || format!("there is no queue {name}; `tercet queue list` names those that are declared");
         self.declared.get(name).ok_or_else(|| refusal(Code::UnknownQueue, unknown()))
     }
 
@@ -76,7 +76,8 @@ impl Queues {
                 Ok(receipts.first().and_then(|first| ledger.genesis().clouds().nth(first.cloud.into())).unwrap_or(me))
             }
             Some(Request::Receive { .. }) if !declared.delivers_at(me) => Err(Rejection::InvalidContent(format!(
-                "{me} is not among the targets of {name}; receive at one that is"
+                "{me} is not among the targets of {name}, which are {:?}",
+                Vec::from_iter(&declared.spec.targets)
             ))),
             _ => Ok(me),
         }

@@ -92,7 +92,7 @@ impl Work<'_, '_> {
         }
         let (stage, until) = if is_broadcast && !held.missing().contains(self.me) {
             (Stage::Elsewhere, None)
-        } else if held.turns % 2 == 1 {
+        } else if held.is_dead() {
             (Stage::Dead, None)
         } else if !held.after.is_empty() {
             (Stage::Waiting, Some(self.after(self.declared.map_or(UNDECLARED_WAIT_MS, |it| it.spec.max_wait_ms))))
@@ -157,7 +157,7 @@ impl Work<'_, '_> {
     /// Into the dead letters or out of them. What comes back stands last, and waits for nothing: that may be what it died of.
     pub fn turn(&mut self, held: &mut Held, turns: u32) {
         held.turns = turns;
-        if turns.is_multiple_of(2) {
+        if !held.is_dead() {
             (held.seq, held.tries, held.after, held.not_before) = (self.line.next_seq(), 0, Vec::new(), self.now);
         }
     }

@@ -57,8 +57,12 @@ async fn foresee(cluster: &Cluster<'_>, plan: &Plan) -> Result<(), Failure> {
         let refuse = |why: String| {
             Failure::new(REFUSED, file::place(plan.file.as_deref(), step.line, &format!("{}: {why}", step.id)))
         };
-        let needs = tercet_core::needs_of(&step.id, serde_json::json!(step.after).to_string().as_bytes());
-        let needs = needs.transpose().map_err(refuse)?.unwrap_or_default();
+        let after = serde_json::json!(step.after).to_string().into_bytes();
+        let needs = tercet_core::needs_of(&step.id, &after).transpose().map_err(refuse)?.unwrap_or_default();
+        if let Some(before) = step.before.as_ref().and_then(|before| before.spec.as_ref()) {
+            tercet_core::may_become(&step.id, serde_json::json!(before).to_string().as_bytes(), &after)
+                .map_err(refuse)?;
+        }
         for cloud in needs.cloud.iter().chain(&needs.other_clouds) {
             cluster.client.cloud(cloud).map_err(|error| refuse(error.to_string()))?;
         }

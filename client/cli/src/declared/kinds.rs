@@ -98,6 +98,9 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
             }
             _ if entry.id.kind == ACCOUNT && name == "tokens" => (name.clone(), tokens(&field.value).map_err(wrong)?),
             _ if name == "cloud" && field.value.is_string() => (name.clone(), json!(text(&field.value).to_lowercase())),
+            _ if camel(name) == "maxBytes" && field.value.is_string() => {
+                return Err(wrong("write a number of bytes, without a unit: 1 GiB is 1073741824".into()));
+            }
             _ if entry.id.kind == QUEUE => (camel(name), plain_words(&field.value)),
             _ => (camel(name), field.value.clone()),
         };

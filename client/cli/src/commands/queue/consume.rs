@@ -7,11 +7,13 @@ use crate::output;
 use crate::session::{Globals, parse_duration};
 use clap::Args;
 use futures::future::try_join_all;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::cell::Cell;
 use std::ffi::OsString;
+use std::os::fd::AsFd;
 use std::process::Stdio;
 use std::time::Duration;
-use tercet::queues::{Message, Queue, payload};
+use tercet::queues::{Message, Queue, Stage, payload};
 use tercet::{Error, tell};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -20,8 +22,6 @@ use tokio::time::{Instant, sleep};
 
 /// So long one request waits for messages. It is not broken off, which could leave some in flight: so long it takes to stop.
 const POLL: Duration = Duration::from_secs(1);
-/// So many are printed at once.
-const PRINTED: u64 = 256;
 /// A message that failed waits a second, then twice as long each time, up to this.
 const MAX_RETRY: Duration = Duration::from_secs(300);
 
@@ -30,9 +30,10 @@ const MAX_RETRY: Duration = Duration::from_secs(300);
   tercet queue consume shop/jobs
   tercet queue consume shop/jobs --count 1 -o json
   tercet queue consume shop/jobs --parallel 4 -- ./resize
-  tercet queue consume shop/prices --cloud aws --idle 2s
+  tercet queue consume shop/prices --cloud aws --idle 2s --batch 256
 
 A message is acknowledged once it is printed, or when its command ends with 0; else it is given back.
+What a pipe takes counts as printed, read or not: use --count or `queue peek`, not `| head`.
 The command reads the payload on stdin. Its environment has TERCET_QUEUE, TERCET_MESSAGE_ID, TERCET_DELIVERY,
 TERCET_FENCING_TOKEN, TERCET_CONTENT_TYPE and TERCET_GROUP. Its lease is extended while it runs.
 Ctrl-C or SIGTERM lets commands finish; a second one kills them.")]
@@ -48,6 +49,9 @@ pub struct Consume {
     /// How long a message stays ours if this process dies [default: the queue's lease]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lease: Option<Duration>,
+    /// Print and acknowledge so many at once, 1 to 1024, which is faster
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "command", value_parser = clap::value_parser!(u64).range(1..=1024))]
+    batch: u64,
     /// Commands at once, 1 to 256
     #[arg(long, value_name = "N", default_value_t = 1, requires = "command", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
@@ -94,6 +98,13 @@ fn failed(error: impl ToString) -> Failure {
     Failure::new(OTHER, error.to_string())
 }
 
+/// Then nothing can be printed, and every command that prints would fail.
+fn reader_is_gone() -> bool {
+    let stdout = std::io::stdout();
+    let mut asked = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    poll(&mut asked, PollTimeout::ZERO).is_ok() && asked[0].revents().is_some_and(|it| it.contains(PollFlags::POLLERR))
+}
+
 /// A consumer outlasts outages, and leases that ran out: the message comes again.
 fn go_on(about: &str, error: Error) -> Result<(), Failure> {
     if !error.is_retryable() && error.code() != Some("stale_receipt") {
@@ -106,8 +117,8 @@ fn go_on(about: &str, error: Error) -> Result<(), Failure> {
 impl Consumer<'_> {
     async fn work(&self) -> Result<(), Failure> {
         let (idle, mut since) = (self.asked.idle.unwrap_or(Duration::MAX), Instant::now());
-        while self.left.get() > 0 && !self.is_stopping.get() {
-            let max = self.left.get().min(if self.asked.command.is_empty() { PRINTED } else { 1 });
+        while self.left.get() > 0 && !self.is_stopping.get() && !reader_is_gone() {
+            let max = self.left.get().min(self.asked.batch);
             self.left.update(|left| left - max);
             let wait = POLL.min(idle.saturating_sub(since.elapsed()));
             let received = self.queue.receive_for(max as usize, wait, self.lease).await;
@@ -161,8 +172,11 @@ impl Consumer<'_> {
             status => {
                 let doubled = Duration::from_secs(1 << message.deliveries.saturating_sub(1).min(16));
                 let delay = self.asked.retry_after.unwrap_or(doubled.min(MAX_RETRY));
-                tell!("{}: delivery {} failed ({status}); given back for {delay:?}", message.id, message.deliveries);
-                self.queue.give_back(message, delay).await
+                let given = self.queue.give_back(message, delay).await;
+                let is_dead = self.queue.message(&message.id).await.is_ok_and(|now| now.stage == Stage::Dead);
+                let next = if is_dead { "it is a dead letter now".into() } else { format!("given back for {delay:?}") };
+                tell!("{}: delivery {} failed ({status}); {next}", message.id, message.deliveries);
+                given
             }
         };
         settled.or_else(|error| go_on(&message.id, error))

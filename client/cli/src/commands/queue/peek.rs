@@ -64,7 +64,7 @@ pub async fn peek(globals: &Globals, command: &Peek) -> Result<(), Failure> {
     let attributes: Vec<String> = message.attributes.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
     output::print(&output::fields(&[
         ("id", message.id.clone()),
-        ("stage", message.stage.as_str().into()),
+        ("stage", stage_of(&message)),
         ("deliveries", message.deliveries.to_string()),
         ("waits for", listed(&message.waits_for, ", ")),
         (reached, listed(&message.reached, ", ")),
@@ -111,12 +111,22 @@ async fn list(globals: &Globals, queue: &Queue, stage: Option<Stage>, limit: usi
         let waits_for =
             if it.stage == Stage::Elsewhere { listed(&it.missing, ", ") } else { listed(&it.waits_for, ", ") };
         let group = it.attributes.get("group").cloned().unwrap_or_default();
-        vec![it.id.clone(), it.stage.as_str().into(), it.deliveries.to_string(), group, waits_for, payload]
+        vec![it.id.clone(), stage_of(it), it.deliveries.to_string(), group, waits_for, payload]
     };
     output::print(&output::table(
         &["id", "stage", "deliveries", "group", "waits for", "payload"],
         messages.iter().map(row),
     ))
+}
+
+/// Of a dead letter with the reason, as far as that still shows.
+fn stage_of(message: &Message) -> String {
+    match message.stage {
+        Stage::Dead if !message.waits_for.is_empty() => "dead: waited too long",
+        Stage::Dead if message.deliveries > 0 || !message.attributes.contains_key("after") => "dead: failed too often",
+        stage => stage.as_str(),
+    }
+    .into()
 }
 
 /// As JSON on one line, in which no character steers a terminal.

@@ -138,9 +138,12 @@ async fn one(globals: &Globals, queue: &Queue, message: Outgoing, how: Publishin
     if globals.is_json() {
         return output::json(&accepted);
     }
+    // A repeat may be of what has long ended.
+    let known = if accepted.new { None } else { queue.message(&accepted.id).await.ok() };
     output::print(&output::fields(&[
         ("id", accepted.id),
         ("new", if accepted.new { "yes" } else { "no, it was there already" }.into()),
+        ("stage", known.map_or("", |known| known.stage.as_str()).into()),
         ("way", listed(&accepted.path, " > ")),
         ("held by", listed(&accepted.held_by, ", ")),
         ("not yet at", listed(&accepted.missing, ", ")),

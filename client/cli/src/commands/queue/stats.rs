@@ -49,10 +49,10 @@ pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
     }
     let row = |it: &QueueStats| {
         let counts = COLUMNS.map(|stage| grouped(it.messages.get(&stage).copied().unwrap_or(0)));
-        [&[it.name.clone(), it.guarantee.as_str().into(), home(it)][..], &counts].concat()
+        [&[it.name.clone(), it.guarantee.as_str().into(), home(it)][..], &counts, &[behind(it)]].concat()
     };
     let table = output::table(
-        &[&["queue", "guarantee", "home"][..], &COLUMNS.map(Stage::as_str)].concat(),
+        &[&["queue", "guarantee", "home"][..], &COLUMNS.map(Stage::as_str), &["yet to deliver"]].concat(),
         all.iter().map(row),
     );
     let notes = all.iter().filter_map(|it| Some(format!("\n{}: {}", it.name, warning(it)?)));
@@ -61,6 +61,10 @@ pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
 
 fn home(QueueStats { home, declared_home, .. }: &QueueStats) -> String {
     if home == declared_home { home.to_string() } else { format!("{home}, for {declared_home}") }
+}
+
+fn behind(stats: &QueueStats) -> String {
+    listed(&Vec::from_iter(stats.behind.iter().map(|(cloud, count)| format!("{cloud} {}", grouped(*count)))), ", ")
 }
 
 fn warning(stats: &QueueStats) -> Option<String> {
@@ -74,8 +78,6 @@ fn warning(stats: &QueueStats) -> Option<String> {
 
 fn one(stats: &QueueStats) -> String {
     let time = |ms: Option<u64>| ms.map(|ms| format!("{:?}", Duration::from_millis(ms))).unwrap_or_default();
-    let behind: Vec<String> =
-        stats.behind.iter().map(|(cloud, count)| format!("{cloud} {}", grouped(*count))).collect();
     let mut fields = vec![
         ("queue", stats.name.clone()),
         ("guarantee", stats.guarantee.as_str().into()),
@@ -83,7 +85,7 @@ fn one(stats: &QueueStats) -> String {
         ("fencing token", stats.fencing.to_string()),
         ("warning", warning(stats).unwrap_or_default()),
         ("time for a quorum", time(stats.timeout_ms)),
-        ("yet to deliver", listed(&behind, ", ")),
+        ("yet to deliver", behind(stats)),
         ("counted at", stats.counted_at.to_string()),
     ];
     let counts = stats.messages.iter().filter(|(stage, count)| **count > 0 || COLUMNS.contains(stage));

@@ -44,7 +44,10 @@ pub async fn redrive(globals: &Globals, command: &Redrive) -> Result<(), Failure
     tell(globals, count, "sent again")?;
     match (command.ids.len() as u64).saturating_sub(count) {
         0 => Ok(()),
-        others => Err(Failure::new(REFUSED, format!("{others} of these ids named no dead letter"))),
+        others => Err(Failure::new(
+            REFUSED,
+            format!("{others} of these ids named no dead letter; `tercet queue peek QUEUE ID` says what each is"),
+        )),
     }
 }
 
