@@ -227,9 +227,13 @@ impl Post {
                 return Err(format!("{} messages of {queue} are not delivered, such as {first:?}", owed.len()));
             }
             if moved.elapsed() > STUCK {
-                // With their causes: a cloud may have lost one together with its acknowledgement.
-                let causes = |id: &usize| self.book(queue, |book| book.sent[*id].after.clone());
-                again.extend(owed.iter().flat_map(|(id, _)| causes(id).into_iter().chain([*id])));
+                // With all their causes: a cloud may have lost one together with its acknowledgement.
+                let mut open: Vec<usize> = owed.iter().map(|(id, _)| *id).chain(std::mem::take(&mut again)).collect();
+                while let Some(id) = open.pop() {
+                    if again.insert(id) {
+                        open.extend(self.book(queue, |book| book.sent[id].after.clone()));
+                    }
+                }
             }
             if owed.len() < least || moved.elapsed() > STUCK {
                 (least, moved) = (owed.len(), Instant::now());

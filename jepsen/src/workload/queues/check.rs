@@ -113,6 +113,7 @@ pub fn causes_come_first(run: &Run<'_>) -> Verdict {
     })
 }
 
+/// A timeout is its home's word, so a liar's is worth nothing.
 pub fn quorums_come_first(run: &Run<'_>) -> Verdict {
     each_queue(run, |queue, notes| {
         let (mut voters, mut over, mut delivered) =
@@ -120,7 +121,11 @@ pub fn quorums_come_first(run: &Run<'_>) -> Verdict {
         for (_, note) in notes {
             match note {
                 Note::Confirming { id, at } => drop(voters.entry(id).or_default().insert(at)),
-                Note::Answered { timed_out, .. } => over.extend(timed_out),
+                Note::Answered { timed_out, path, .. }
+                    if path.last().is_some_and(|home| run.is_honest(home.as_str())) =>
+                {
+                    over.extend(timed_out)
+                }
                 Note::Delivered { ids, .. } => {
                     if let Some(id) =
                         ids.iter().find(|id| queue == BY_HAND && voters.get(id).map_or(0, BTreeSet::len) < 2)
@@ -129,7 +134,7 @@ pub fn quorums_come_first(run: &Run<'_>) -> Verdict {
                     }
                     delivered.extend(ids);
                 }
-                Note::Written(_) => {}
+                _ => {}
             }
         }
         over.intersection(&delivered).next().map(|id: &&usize| format!("{id} timed out, and was delivered"))

@@ -31,6 +31,11 @@ pub(super) async fn send(shared: &Shared, desk: &Desk, to: CloudId) -> Result<()
             let _ = board.changed().await;
             continue;
         };
+        // As with notes: a state that may be an old one says nothing.
+        if !shared.board.is_vouched_for() || shared.board.is_outdated(shared)? {
+            sleep(PAUSE).await;
+            continue;
+        }
         let has = match link.ask(Question::Copies(parcel.take())).await {
             Some(Answer::Copies(Ok(has))) => has,
             refused => {

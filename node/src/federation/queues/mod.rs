@@ -199,7 +199,11 @@ async fn run(shared: &Shared, mut errand: Errand) -> Result<Served, Failed> {
     }
 }
 
+/// A state that was put back from a backup would decide again, and maybe otherwise, whether a quorum came in time.
 fn desk(shared: &Shared) -> Result<Arc<Desk>, Failed> {
+    if shared.board.is_outdated(shared)? {
+        return Err(Rejection::EpochNotOpen.into());
+    }
     Ok(lock(&shared.desk).clone().ok_or(ProposeError::NoLeader)?)
 }
 
