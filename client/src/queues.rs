@@ -23,7 +23,7 @@ use tercet_api::queues::{Messages, Moved, Purge, Queues, Receive, Redrive, Settl
 use tercet_core::cloudevents::is_json;
 use together::Together;
 
-/// One queue. It is cheap to clone, and what clones publish or acknowledge at the same time goes in one request.
+/// One queue. It is cheap to clone, and what clones publish, receive or acknowledge at the same time goes in one request.
 #[derive(Debug, Clone)]
 pub struct Queue(Arc<Opened>);
 
@@ -38,6 +38,7 @@ struct Opened {
     /// Why it cannot sign is told to who publishes, and to no consumer.
     signer: Result<Signer, Error>,
     publishing: Together<Outgoing, Accepted>,
+    receiving: Together<usize, Vec<Message>>,
     acknowledging: Together<String, ()>,
 }
 
@@ -63,8 +64,18 @@ impl Client {
         let consuming =
             if guarantee == Guarantee::Broadcast { Route::Only(self.preferred().clone()) } else { Route::Any };
         let (client, lease) = (self.clone(), Duration::from_millis(lease_ms));
-        let (publishing, acknowledging) = (Together::new(), Together::new());
-        Ok(Queue(Arc::new(Opened { client, name, guarantee, lease, consuming, signer, publishing, acknowledging })))
+        let (publishing, receiving, acknowledging) = (Together::new(), Together::new(), Together::new());
+        Ok(Queue(Arc::new(Opened {
+            client,
+            name,
+            guarantee,
+            lease,
+            consuming,
+            signer,
+            publishing,
+            receiving,
+            acknowledging,
+        })))
     }
 
     pub async fn queue_stats(&self, route: &Route, name: &QueueName) -> Result<QueueStats, Error> {
@@ -106,7 +117,17 @@ impl Queue {
 
     /// Up to `max` messages, or none after `wait`, which is a minute at most.
     pub async fn receive(&self, max: usize, wait: Duration) -> Result<Vec<Message>, Error> {
-        self.receive_for(max, wait, self.lease()).await
+        // What is there already is fetched for all who ask. Whoever gets none of it waits by itself.
+        let queue = self.clone();
+        let fetch = |shares: Vec<usize>| async move {
+            let all = MAX_BATCH.min(shares.iter().sum());
+            let mut messages = queue.receive_for(all, Duration::ZERO, queue.lease()).await?.into_iter();
+            Ok(shares.into_iter().map(|share| Ok(messages.by_ref().take(share).collect())).collect())
+        };
+        match self.0.receiving.join(max.min(MAX_BATCH), fetch).await? {
+            none if none.is_empty() => self.receive_for(max, wait, self.lease()).await,
+            messages => Ok(messages),
+        }
     }
 
     /// The same with a lease of its own.

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 use tercet_tests::Cluster;
 
 const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
@@ -71,6 +72,26 @@ fn a_consumer_whose_reader_is_gone_takes_nothing() {
     drop(reader);
     consumer.args(["queue", "consume", "shop/jobs", "--count", "1", "--", "cat"]).stdout(writer).status().unwrap();
     assert_eq!(cli.json(&["queue", "peek", "shop/jobs", "a"])["deliveries"], 0);
+}
+
+#[test]
+fn tasks_that_share_a_queue_of_the_library_each_get_a_message_of_their_own() {
+    let cluster = declared("guarantee = 'global-quorum'");
+    let context = tercet::Context::read(&cluster.data_dir().join("context.toml")).unwrap();
+    let wait = Duration::from_secs(60);
+    let got = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = tercet::Client::new(&context, None, tercet::client::Patience::interactive(wait)).unwrap();
+        let jobs = client.queue(&context, "shop/jobs").await.unwrap();
+        let tasks = (0..50).map(|number| (number, jobs.clone())).map(|(number, jobs)| async move {
+            jobs.send(&number).await.unwrap();
+            let job = jobs.receive(1, wait).await.unwrap().remove(0);
+            jobs.acknowledge(&job).await.unwrap();
+            assert_eq!(jobs.extend(&job, wait).await.unwrap_err().code(), Some("stale_receipt"));
+            tercet::queues::payload(&job).unwrap()
+        });
+        tokio::task::JoinSet::from_iter(tasks).join_all().await
+    });
+    assert_eq!(BTreeSet::from_iter(got).len(), 50);
 }
 
 #[test]
