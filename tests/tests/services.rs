@@ -32,6 +32,14 @@ fn fleet() -> String {
     text
 }
 
+/// A service that moves starts its new container before the old one stops. It moves at the beginning, too, if an agent is late.
+fn until_containers(engines: &[Engine; 4], wanted: [usize; 4]) {
+    eventually("containers run where the service is placed, and nowhere else", LIMIT, || {
+        let running = engines.each_ref().map(Engine::running);
+        check(running.each_ref().map(Vec::len) == wanted, || format!("{running:?}"))
+    });
+}
+
 #[test]
 fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
     let Some(engines) = Engine::some::<4>() else { return };
@@ -54,13 +62,14 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
             |name: &str| devices.iter().any(|device: &Value| device["device"] == name && device["state"] == "runs");
         DEVICES.iter().map(|(name, _)| *name).filter(|name| runs(name)).collect()
     };
-    eventually("it runs on the cheapest three", LIMIT, || {
-        let running = running();
-        check(running == ["nyc-1", "min-1", "sea-1"], || format!("{running:?}"))
-    });
-    for (at, engine) in engines.iter().enumerate() {
-        assert_eq!(engine.running().contains(&CONTAINER.to_owned()), at < 3, "{}", DEVICES[at].0);
-    }
+    let runs_on_the_cheapest = || {
+        eventually("it runs on the cheapest three", LIMIT, || {
+            let running = running();
+            check(running == ["nyc-1", "min-1", "sea-1"], || format!("{running:?}"))
+        });
+        until_containers(&engines, [1, 1, 1, 0]);
+    };
+    runs_on_the_cheapest();
 
     // Whoever wants something that does not keep the tier is refused, whoever it is.
     let wrong = "placement = [{ name = \"shop/checkout\", devices = [\"nyc-1\"] }]";
@@ -85,11 +94,7 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
 
     // It comes back, and is cheaper: the other one stops what is placed elsewhere now.
     agents[1] = Some(run(1));
-    eventually("it runs on the cheapest three again", LIMIT, || {
-        let (running, there) = (running(), engines[3].running());
-        let moved = running == ["nyc-1", "min-1", "sea-1"] && !there.contains(&CONTAINER.to_owned());
-        check(moved, || format!("{running:?}, and on the fourth {there:?}"))
-    });
+    runs_on_the_cheapest();
 
     // Nothing can be placed without it, and then what runs is left alone.
     let refused = cli.run(&["service", "place", "--without", "nyc-1", "--without", "sea-1"]).expect(3);
@@ -161,13 +166,13 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
         });
     };
     is_green_on(["albany", "duluth", "tacoma"]);
-    assert_eq!(engines.each_ref().map(|engine| engine.running().len()), [1, 1, 1, 0]);
+    until_containers(&engines, [1, 1, 1, 0]);
     assert!(cli.run(&["service", "show"]).text().contains("TEST root"));
 
     drop(agents.remove(1));
     engines[1].docker(&["rm", "-f", "default.web"]).unwrap();
     is_green_on(["albany", "austin", "tacoma"]);
-    assert_eq!(engines.each_ref().map(|engine| engine.running().len()), [1, 0, 1, 1]);
+    until_containers(&engines, [1, 0, 1, 1]);
     cli.run(&["alert", "acknowledge", "duluth.silent"]).ok();
     assert!(cli.run(&["alert", "list"]).text().contains("acknowledged by"));
     let history = cli.json(&["history", "placement", "web", "--certificate", &path("moved.cert")]);
