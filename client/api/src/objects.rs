@@ -108,7 +108,7 @@ pub struct ChangeAnswer {
     /// The link that put it into force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub height: Option<u64>,
-    /// Whether every cloud has seen it. New administrators count from then on.
+    /// Whether every cloud has seen it. New administrators count once every cloud says so.
     #[serde(default)]
     pub sealed: bool,
 }

@@ -155,17 +155,18 @@ async fn declare(cluster: &Cluster, api: &Api, origin: &CloudEntry) -> Result<()
     let made = api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&first)).await?;
     let id = made["id"].as_str().context("the change has no id")?.to_owned();
     let begun = Instant::now();
-    // An administrator counts once every cloud has seen that.
-    while begun.elapsed() < REQUEST_TIMEOUT {
-        let seen = api.until_ok(origin, format!("/v1/changes/{id}"), |url| api.client.get(url)).await?;
-        if seen["sealed"] == true {
-            let tenant = administrator::tenant(&cluster.dir, genesis)?;
-            api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&tenant)).await?;
-            return Ok(());
+    // An administrator counts once every cloud has seen that, and whichever writes the next link knows that they have.
+    let change = format!("/v1/changes/{id}?timeoutMs=3000");
+    for entry in cluster.able() {
+        while api.until_ok(entry, change.clone(), |url| api.client.get(url)).await?["sealed"] != true {
+            if begun.elapsed() > REQUEST_TIMEOUT {
+                return Ok(());
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
     }
-    Ok(())
+    let tenant = administrator::tenant(&cluster.dir, genesis)?;
+    api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&tenant)).await.map(drop)
 }
 
 /// Submits one event and shows its lamps until it reaches `target`. Returns the level reached.

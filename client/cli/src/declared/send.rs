@@ -158,7 +158,9 @@ impl Sent {
         let who = if names.is_empty() { "the clouds to agree".into() } else { names.join(" and ") };
         let what = match self.answer.standing {
             Standing::Waiting => "the change was taken, and is not in force yet",
-            Standing::InForce => "the change is in force, and new administrators count once every cloud has seen it",
+            Standing::InForce => {
+                "new administrators count once every cloud has seen the change, and the rest of it is in force"
+            }
         };
         Failure::new(WAITING, format!("{what}: it waits for {who}, and goes on by itself"))
     }
@@ -271,6 +273,11 @@ impl Sender<'_> {
             let look = client.change_standing(&Route::Any, &answer.id, Duration::ZERO, Patience::once(LOOK));
             answer = look.await.unwrap_or(answer);
         }
+        // The next change is judged by what the cloud knows that writes its link, and that may be any that answers.
+        let lags = |(_, look): &(_, Result<ChangeAnswer, Error>)| look.as_ref().is_ok_and(|it| !it.sealed);
+        while self.begun.elapsed() + PAUSE < limit && standings(client, &answer.id).await.iter().any(lags) {
+            sleep(PAUSE).await;
+        }
         answer
     }
 }
@@ -286,13 +293,18 @@ fn culprit<'a>(steps: &'a [Step], text: &str) -> Option<&'a Step> {
     named.min_by_key(|(at, _)| *at).map(|(_, step)| step).or(if steps.len() == 1 { steps.first() } else { None })
 }
 
-/// The clouds that a change waits for: those that do not answer, else those that do not have it in force.
-async fn missing(client: &Client, change: &Hash) -> Vec<CloudId> {
+/// What each cloud knows of a change.
+async fn standings<'a>(client: &'a Client, change: &Hash) -> Vec<(&'a CloudId, Result<ChangeAnswer, Error>)> {
     let looks = client.clouds().iter().map(|cloud| async {
         let route = Route::Only(cloud.name.clone());
         (&cloud.name, client.change_standing(&route, change, Duration::ZERO, Patience::once(LOOK)).await)
     });
-    let looks = join_all(looks).await;
+    join_all(looks).await
+}
+
+/// The clouds that a change waits for: those that do not answer, else those that do not have it in force.
+async fn missing(client: &Client, change: &Hash) -> Vec<CloudId> {
+    let looks = standings(client, change).await;
     let names = |wanted: &dyn Fn(&Result<ChangeAnswer, Error>) -> bool| -> Vec<CloudId> {
         looks.iter().filter(|(_, look)| wanted(look)).map(|(name, _)| (*name).clone()).collect()
     };
