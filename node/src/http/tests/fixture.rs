@@ -10,6 +10,7 @@ use crate::http::{Api, router};
 use crate::peer::{PeerClient, PeerServer};
 use crate::raft::{Replica, ReplicaConfig, Retention};
 use crate::storage::MemoryEngine;
+use crate::storage::wal::MemoryLog;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
@@ -37,6 +38,7 @@ pub struct Node {
     pub router: Router,
     pub api: Api,
     pub wall: Arc<SimulatedWall>,
+    pub log: MemoryLog,
     _server: PeerServer,
     _controllers: AbortOnDropHandle<()>,
 }
@@ -147,7 +149,7 @@ impl Clouds {
         let directory = clouds.directory.clone();
         for entry in directory.clouds.iter().filter(|entry| names.contains(&entry.cloud.as_str())) {
             for node in &entry.nodes {
-                let started = clouds.start_node(entry, &node.node).await;
+                let started = clouds.start_node(entry, &node.node, MemoryLog::default()).await;
                 clouds.nodes.insert(node.node.to_string(), started);
             }
         }
@@ -157,7 +159,18 @@ impl Clouds {
         clouds
     }
 
-    async fn start_node(&self, entry: &CloudEntry, node: &NodeId) -> Node {
+    /// The only node of a cloud starts again from a backup.
+    pub async fn restore(&mut self, name: &str, backup: MemoryLog) {
+        let api = self.nodes.remove(name).unwrap().api;
+        self.network.crash(&api.node);
+        api.federation.stop().await;
+        api.replica.stop().await;
+        let entry = self.directory.clouds.iter().find(|entry| entry.nodes[0].node == api.node).unwrap();
+        let started = self.start_node(entry, &api.node, backup).await;
+        self.nodes.insert(name.into(), started);
+    }
+
+    async fn start_node(&self, entry: &CloudEntry, node: &NodeId, log: MemoryLog) -> Node {
         let wall = Arc::new(SimulatedWall::default());
         let env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
         let peers = PeerClient::new(env.clone());
@@ -175,7 +188,7 @@ impl Clouds {
             election_max: Duration::from_millis(3_000),
             retention: Retention::default(),
         };
-        let replica = Replica::start(config, env.clone(), peers.clone()).await.unwrap();
+        let replica = Replica::start_on(config, Arc::new(log.clone()), env.clone(), peers.clone()).await.unwrap();
         let key = key_of(node.as_str());
         let directory = self.directory.clone();
         let federation =
@@ -188,7 +201,7 @@ impl Clouds {
         let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
-        Node { router: router(api.clone()), api, wall, _server: server, _controllers }
+        Node { router: router(api.clone()), api, wall, log, _server: server, _controllers }
     }
 
     async fn until_ready(&self, node: &str) {

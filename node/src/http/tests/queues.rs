@@ -102,6 +102,31 @@ async fn what_had_its_quorum_outlives_the_home_and_what_timed_out_never_comes() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_home_that_is_put_back_from_a_backup_does_not_revive_what_timed_out() {
+    let mut clouds = declared("global-quorum").await;
+    clouds.isolate("gcp");
+    let backup = async {
+        sleep(Duration::from_millis(50)).await;
+        clouds.nodes["gcp-1"].log.copied()
+    };
+    let (told, backup) = tokio::join!(clouds.messages("gcp-1", "", json!({ "id": "late" })), backup);
+    assert_eq!(told.json()["code"], "timeout_exceeded");
+    clouds.network.heal_all();
+    sleep(Duration::from_secs(5)).await;
+    clouds
+        .post("gcp-1", "/v1/tenants/post/events?wait=sealed", &json!({ "id": "forgotten", "payload": 1 }))
+        .await
+        .expect(201);
+    clouds.restore("gcp-1", backup).await;
+    for node in ["gcp-1", "aws-1", "azure-1"].repeat(3) {
+        let told = clouds.messages(node, ":receive", json!({ "waitMs": 2_000 })).await.json();
+        assert!(told["messages"][0].is_null(), "{node}: {told}");
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(clouds.get("aws-1", &format!("{MESSAGES}/late")).await.json()["stage"], "timeout-exceeded");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_poll_ends_with_the_first_message_and_one_that_was_given_up_takes_none() {
     let clouds = declared("at-least-once").await;
     assert!(timeout(Duration::from_secs(1), clouds.consume("azure-1")).await.is_err());
