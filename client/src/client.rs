@@ -542,6 +542,24 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
+    async fn a_connection_that_was_only_slow_is_used_again() {
+        use axum::extract::ConnectInfo;
+        use std::net::SocketAddr;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let client = client_of_played([&[port]; 3]);
+        let transport = client.transport.clone();
+        let answer = move |ConnectInfo(from): ConnectInfo<SocketAddr>| {
+            transport.forget_silent(Instant::now());
+            async move { from.port().to_string() }
+        };
+        let node = axum::Router::new().fallback(answer).into_make_service_with_connect_info::<SocketAddr>();
+        tokio::spawn(axum::serve(listener, node).into_future());
+        let from = async || client.send(&Route::Any, &Call::get(&["v1"])).await.unwrap().json::<u16>().unwrap();
+        assert_eq!(from().await, from().await);
+    }
+
+    #[tokio::test]
     async fn after_a_node_that_hangs_another_cloud_is_asked() {
         // Nobody answers there, but the system takes connections.
         let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

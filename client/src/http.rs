@@ -294,6 +294,8 @@ impl Transport {
             Missed { failure: if is_unsent { Failure::Unsent(why) } else { Failure::Lost(why) }, untrusted }
         })?;
         *lock(&pool.heard) = Instant::now();
+        // If it was forgotten meanwhile, it was only slow. A new connection for each request would double the wait.
+        lock(&self.pools).insert(base.clone(), pool);
         Ok(response)
     }
 }

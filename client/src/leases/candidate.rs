@@ -29,9 +29,6 @@ const SPLIT_PAUSE: Duration = Duration::from_millis(50);
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long who stops to wait is held up by taking votes back.
 const WITHDRAW: Duration = Duration::from_secs(2);
-/// A lease is renewed so many times in its duration, and no round of votes takes longer than the time between two: a
-/// cloud that hangs must not hold up the next one.
-const RENEWALS: u32 = 3;
 /// How often a holder looks at its clock at least. A timer stands still while the machine sleeps, this clock does not.
 const CLOCK_LOOK: Duration = Duration::from_millis(100);
 
@@ -275,7 +272,7 @@ impl Shared {
     /// Sends one claim to all voters, and returns as soon as enough have voted, all have answered, or it is time for
     /// another claim. Late votes are still heard until there is one.
     async fn round(self: &Arc<Self>) -> bool {
-        let until = Instant::now() + self.duration / RENEWALS;
+        let until = Instant::now() + self.duration / Campaign::RENEWALS;
         let signed = Arc::new(self.campaign().ask(boottime()));
         let (answered, mut answers) = mpsc::unbounded_channel();
         for cloud in self.voters.clone() {
@@ -375,17 +372,15 @@ impl Shared {
     }
 }
 
-/// Renews until the time is over. A round that brought too few votes is followed by another one soon.
+/// Renews until the time is over.
 async fn renew(shared: Arc<Shared>) {
-    let pause = shared.duration / RENEWALS;
-    let mut granted = true;
     loop {
-        tokio::time::sleep(if granted { pause } else { pause / RENEWALS }).await;
+        let pause = shared.campaign().renews_in(boottime());
+        tokio::time::sleep(pause).await;
         if shared.campaign().holds(boottime()).is_none() {
             return;
         }
-        granted = shared.round().await;
-        if granted {
+        if shared.round().await {
             shared.renewed.send_replace(());
         }
         shared.tell();

@@ -442,6 +442,19 @@ fn a_campaign_counts_votes_for_its_last_claim_alone() {
 }
 
 #[test]
+fn slow_votes_do_not_put_off_the_next_renewal() {
+    let mut world = World::new("global");
+    let (mut campaign, at) = (world.campaign("global", "ada"), Duration::from_millis);
+    let claim = campaign.ask(at(100)).claim;
+    for cloud in ["aws", "azure"] {
+        assert_eq!(campaign.renews_in(at(900)).as_millis(), 111, "too few have voted");
+        let vote = world.vote(cloud, &claim, None).unwrap();
+        campaign.hear(world.sign(vote)).unwrap();
+    }
+    assert_eq!([100, 400, 500].map(|now| campaign.renews_in(at(now)).as_millis()), [333, 33, 0]);
+}
+
+#[test]
 fn a_leader_measures_the_latest_vote_alone() {
     let mut world = World::new("global");
     let (mut waits, at) = (Waits::default(), Duration::from_millis);

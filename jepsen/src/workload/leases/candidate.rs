@@ -184,7 +184,6 @@ pub async fn stand_for(world: Arc<World>, stand: Arc<Stand>, number: u64) {
 pub async fn keep(world: Arc<World>, stand: Arc<Stand>) -> usize {
     let mut random = Random::new(world.seed, 380);
     let clock = Clock::draw(&mut random, world.recorder.begun());
-    let third = Duration::from_millis(u64::from(stand.spec.duration_ms) / 3);
     let mut lost = 0;
     while !world.is_over() {
         let candidate = Arc::new(Candidate::new(&world, &stand, 0, clock, &mut random));
@@ -192,7 +191,8 @@ pub async fn keep(world: Arc<World>, stand: Arc<Stand>) -> usize {
             continue;
         }
         while !world.is_over() && candidate.grant().is_some() {
-            tokio::time::sleep(third).await;
+            let pause = lock(&candidate.campaign).renews_in(clock.now());
+            tokio::time::sleep(pause).await;
             candidate.round().await;
         }
         lost += usize::from(candidate.grant().is_none());

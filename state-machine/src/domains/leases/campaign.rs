@@ -67,6 +67,10 @@ struct Round {
 }
 
 impl Campaign {
+    /// A lease is renewed so many times in its duration, and no round of votes takes longer than the time between two: a
+    /// cloud that hangs must not hold up the next one.
+    pub const RENEWALS: u32 = 3;
+
     /// `key` is fresh for each campaign: it tells this process from another one of the same name.
     pub fn new(genesis: Genesis, openings: Vec<Opening>, spec: Spec, holder: HolderId, key: SigningKey) -> Self {
         Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None }
@@ -191,6 +195,16 @@ impl Campaign {
     /// Until when the holder may act.
     pub fn until(&self) -> Option<Duration> {
         self.held.as_ref().map(|(_, until)| *until)
+    }
+
+    /// How long the holder waits until it renews. That counts from its claim, as the lease does: slow votes shorten the wait, and not
+    /// the time that the next ones have. A claim that brought too few is followed by another one soon.
+    pub fn renews_in(&self, now: Duration) -> Duration {
+        let turn = Duration::from_millis(u64::from(self.spec.duration_ms)) / Self::RENEWALS;
+        match &self.round {
+            Some(round) if self.is_granted() => (round.asked_at + turn).saturating_sub(now),
+            _ => turn / Self::RENEWALS,
+        }
     }
 
     /// Whether the last claim got its votes.
