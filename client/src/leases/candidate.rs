@@ -27,6 +27,8 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
 const SPLIT_PAUSE: Duration = Duration::from_millis(50);
 /// How long clouds are told of a grant or a release.
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long who releases waits for clouds that are still shown the grant. A tenure that one never sees is not in its history.
+const SHOW_GRACE: Duration = Duration::from_millis(500);
 /// How long who stops to wait is held up by taking votes back.
 const WITHDRAW: Duration = Duration::from_secs(2);
 /// How often a holder looks at its clock at least. A timer stands still while the machine sleeps, this clock does not.
@@ -62,6 +64,8 @@ struct Shared {
     duration: Duration,
     /// Clouds that have to be shown the grant again.
     unaware: Mutex<BTreeSet<CloudId>>,
+    /// Has a receiver for each that is being shown it.
+    showing: watch::Sender<()>,
     /// What was given back last.
     released: Mutex<Option<Arc<Release>>>,
     renewed: watch::Sender<()>,
@@ -107,6 +111,7 @@ impl Candidate {
             campaign: Mutex::new(campaign),
             duration,
             unaware: Mutex::default(),
+            showing: watch::Sender::new(()),
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
@@ -334,11 +339,12 @@ impl Shared {
         let grant = self.campaign().holds(boottime()).cloned();
         let Some(grant) = grant.map(Arc::new) else { return };
         for cloud in std::mem::take(&mut *lock(&self.unaware)) {
-            let (shared, grant) = (self.clone(), grant.clone());
+            let (shared, grant, showing) = (self.clone(), grant.clone(), self.showing.subscribe());
             tokio::spawn(async move {
                 if let Err(error) = shared.client.show_grant(&cloud, &grant, TELL_TIMEOUT).await {
                     tracing::debug!(%cloud, %error, "the grant was not shown");
                 }
+                drop(showing);
             });
         }
     }
@@ -427,6 +433,7 @@ impl Held {
     pub async fn release(self, to: Option<HolderId>) {
         self.renewing.abort();
         self.shared.give_back(to).await;
+        let _ = timeout(SHOW_GRACE, self.shared.showing.closed()).await;
     }
 }
 
