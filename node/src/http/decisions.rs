@@ -81,6 +81,8 @@ fn only_content(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<
     let event = context.api.replica.read(|view| view.state.event(view.records, tenant, key))?;
     let event = event.ok_or_else(|| context.unknown_event(tenant, key))?;
     match event.record.contents.as_slice() {
+        // Votes may come before what they are about.
+        [] => Err(context.unknown_event(tenant, key)),
         [only] => Ok(*only),
         several => {
             let hashes: Vec<_> = several.iter().map(Hash::to_string).collect();

@@ -13,10 +13,14 @@ mod submit;
 use crate::exit::{Failure, REFUSED, TIMED_OUT};
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand, ValueEnum};
+use std::time::{Duration, Instant};
 use tercet::events::Wait;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
 use tercet_core::quote::{option, word};
+
+/// For so long an event that a cloud does not know may be one that another cloud has just taken.
+const ON_ITS_WAY: Duration = Duration::from_secs(2);
 
 /// Submit, read, import and decide on events
 #[derive(Debug, Subcommand)]
@@ -132,7 +136,13 @@ async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result
     let cloud: &CloudId = globals.required_cloud(what)?;
     let (context, client) = globals.asking()?;
     let (tenant, key) = (args.tenant.tenant(&context)?, args.key()?);
-    client.decide(cloud, &tenant, &key, confirm, answer.content_hash).await?;
+    let begun = Instant::now();
+    while let Err(error) = client.decide(cloud, &tenant, &key, confirm, answer.content_hash).await {
+        if error.code() != Some("unknown_event") || begun.elapsed() > ON_ITS_WAY {
+            return Err(error.into());
+        }
+        tokio::time::sleep(ON_ITS_WAY / 40).await;
+    }
     let view = client.event(&tercet::client::Route::Only(cloud.clone()), &tenant, &key).await?;
     let word = if confirm { "confirms" } else { "rejects" };
     tercet::tell!("cloud {cloud} {word} {key}");
