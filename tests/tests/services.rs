@@ -25,7 +25,7 @@ fn fleet() -> String {
          service = [{{ name = \"shop/checkout\", tier = \"trusting\", image = {IMAGE:?}, network = \"host\", \
          env = [\"ADDRESS=127.0.0.1:0\", \"NAME=checkout\"] }}]\n"
     );
-    let agents = DEVICES.map(|(name, _)| format!("{{ name = \"shop/{name}\", stale = \"3s\", witness = true }}"));
+    let agents = DEVICES.map(|(name, _)| format!("{{ name = \"shop/{name}\", stale = \"8s\", witness = true }}"));
     let devices = DEVICES
         .map(|(name, facts)| format!("{{ name = {name:?}, cloud = \"aws\", agent = \"shop/{name}\", {facts} }}"));
     text += &format!("agent = [{}]\ndevice = [{}]\n", agents.join(", "), devices.join(", "));
@@ -93,8 +93,11 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
     );
 
     // It comes back, and is cheaper: the other one stops what is placed elsewhere now.
+    let is_silent = || cli.run(&["get", "alerts"]).ok().text().contains("min-1.silent");
+    eventually("the clouds have noticed", LIMIT, || check(is_silent(), String::new));
     agents[1] = Some(run(1));
     runs_on_the_cheapest();
+    assert!(!is_silent(), "it was used again before the clouds trusted it");
 
     // Nothing can be placed without it, and then what runs is left alone.
     let refused = cli.run(&["service", "place", "--without", "nyc-1", "--without", "sea-1"]).expect(3);

@@ -5,7 +5,7 @@ use crate::fleet::Reports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::agents::Status;
-use tercet_core::alerts::{self, ALERT, Severity};
+use tercet_core::alerts::{self, ALERT, SILENT, Severity};
 use tercet_core::services::kind::{MOVE, PLACEMENT};
 use tercet_core::services::{DeviceId, Fleet, Miss, PlacementSpec, Rule, Sight, Step};
 
@@ -15,7 +15,6 @@ const MOVE_LIMIT_MS: u64 = 600_000;
 const GRACE: Duration = Duration::from_secs(20);
 /// Devices that come up together are all there before the first three of them are chosen.
 const SETTLED: Duration = Duration::from_secs(1);
-const SILENT: &str = "silent";
 
 type Devices = BTreeSet<DeviceId>;
 

@@ -39,6 +39,9 @@ pub struct SilenceSpec {
     pub until: WallMillis,
 }
 
+/// What is wrong with a device that is heard no more. It takes no service until that alert is resolved.
+pub const SILENT: &str = "silent";
+
 /// `SUBJECT.WHAT`, as in `shop/checkout.uptime`. The end of a subject that leaves no room gives way to its hash.
 pub fn name(subject: &str, what: &str) -> String {
     const HASH_BYTES: usize = 16;

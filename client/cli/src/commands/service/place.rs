@@ -15,6 +15,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_api::objects::Object;
+use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
 use tercet_core::services::{DeviceId, Fleet, Request, STEPS, choose};
 
@@ -50,6 +51,8 @@ struct Declared {
     fleet: Fleet,
     /// Also those that were deleted.
     placements: BTreeMap<String, Object>,
+    /// Devices that fell silent, and that the clouds do not use again yet: they would undo a placement there.
+    silent: BTreeSet<DeviceId>,
     height: u64,
 }
 
@@ -59,7 +62,12 @@ impl Declared {
         let objects = fleet::objects(cluster, true).await?;
         let placements = objects.iter().filter(|object| object.kind == PLACEMENT);
         let placements = placements.map(|object| (object.name.clone(), object.clone())).collect();
-        Ok(Self { fleet: fleet::of(objects)?, placements, height })
+        let fleet = fleet::of(objects)?;
+        let raised = cluster.client.objects(&cluster.globals.reading(), Some(ALERT), false).await?.objects;
+        let raised: BTreeSet<String> = raised.into_iter().map(|alert| alert.name).collect();
+        let is_silent = |device: &&DeviceId| raised.contains(&alerts::name(device.as_str(), SILENT));
+        let silent = fleet.agents.keys().filter(is_silent).cloned().collect();
+        Ok(Self { fleet, placements, silent, height })
     }
 }
 
@@ -117,11 +125,11 @@ async fn look(cluster: &Cluster<'_>, command: &Place, declared: &mut Declared) -
 }
 
 async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> Result<Decided, Failure> {
-    let Declared { fleet, placements: there, height } = declared;
+    let Declared { fleet, placements: there, silent, height } = declared;
     let mut unusable = fleet::without(fleet, &command.without)?;
     let reports = Reports::of(cluster, fleet).await;
     let dead = reports.dead(fleet);
-    unusable.extend(dead.iter().cloned());
+    unusable.extend(dead.union(silent).cloned());
     let wanted = command.service.as_deref().map(|name| cluster.id(SERVICE, Some(name))).transpose()?;
     if let Some(wanted) = wanted.as_ref().filter(|wanted| !fleet.services.contains_key(&wanted.name)) {
         return Err(Failure::new(REFUSED, format!("{wanted} is not declared; see `tercet get services`")));
