@@ -295,11 +295,17 @@ fn only_the_leader_deploys(agents: &Agents, leader: usize, token: u64) {
     let deploy = |at: usize, image: &str| {
         agents.ask(at, "POST", "/deploy", &format!("{{\"role\": \"primary\", \"image\": {image:?}}}"))
     };
-    let (status, refused) = deploy((leader + 1) % 3, engine::IMAGE);
-    assert_eq!(status, 421, "{refused}");
-    assert!(refused.contains("not_leader") && refused.contains(&name(leader)), "{refused}");
+    // The cloud that it asks may join the tenure only at a renewal.
+    eventually("a standby names the leader", LIMIT, || {
+        let (status, refused) = deploy((leader + 1) % 3, engine::IMAGE);
+        assert!(status == 421 && refused.contains("not_leader"), "{status} {refused}");
+        check(refused.contains(&name(leader)), || refused)
+    });
     assert_eq!(deploy(leader, "web; rm -rf /").0, 400);
-    assert_eq!(agents.ask(leader, "GET", "/leader/primary", "").0, 200);
+    eventually("the leader says that it leads", LIMIT, || {
+        let (status, said) = agents.ask(leader, "GET", "/leader/primary", "");
+        check(status == 200, || said)
+    });
     agents.engines[leader].docker(&["tag", engine::IMAGE, "tercet-test:2"]).unwrap();
     let (status, deployed) = deploy(leader, "tercet-test:2");
     assert_eq!(status, 200, "{deployed}");
@@ -311,8 +317,9 @@ fn only_the_leader_deploys(agents: &Agents, leader: usize, token: u64) {
 fn who_cannot_run_the_container_gives_the_role_up(agents: &Agents, leader: usize, token: u64) -> (usize, u64) {
     let engine = &agents.engines[leader];
     engine.docker(&["tag", "tercet-test:2", "tercet-test:kept"]).unwrap();
-    engine.docker(&["rm", "-f", "web"]).unwrap();
+    // The image first, or the agent may make the container again in between.
     engine.docker(&["rmi", "tercet-test:2"]).unwrap();
+    engine.docker(&["rm", "-f", "web"]).unwrap();
     let next = agents.settled_after(token);
     assert_ne!(next.0, leader);
     engine.docker(&["tag", "tercet-test:kept", "tercet-test:2"]).unwrap();

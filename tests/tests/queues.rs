@@ -24,7 +24,7 @@ fn written(cluster: &Cluster, name: &str, text: &str) -> String {
 
 #[test]
 fn what_gcp_took_is_consumed_at_aws_after_gcp_died_and_has_its_certificate() {
-    let mut cluster = declared("guarantee = \"global-quorum\"");
+    let mut cluster = declared("guarantee = 'global-quorum'\ntimeout = '20s'");
     let cli = cluster.cli();
     cli.run(&["queue", "publish", "shop/jobs", r#"{"n": 1}"#, "--id", "a", "--cloud", "gcp"]).ok();
     cluster.kill_cloud("gcp");
@@ -76,7 +76,7 @@ fn a_consumer_whose_reader_is_gone_takes_nothing() {
 
 #[test]
 fn tasks_that_share_a_queue_of_the_library_each_get_a_message_of_their_own() {
-    let cluster = declared("guarantee = 'global-quorum'");
+    let cluster = declared("guarantee = 'global-quorum'\ntimeout = '20s'");
     let context = tercet::Context::read(&cluster.data_dir().join("context.toml")).unwrap();
     let wait = Duration::from_secs(60);
     let got = tokio::runtime::Runtime::new().unwrap().block_on(async {
