@@ -117,7 +117,10 @@ pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
     // Everybody is asked once: a refusal is counted, and a client comes back when it is told to.
     let connect = |_| globals.client(&context, Patience::once(limit));
     let connections = (0..count).map(connect).collect::<Result<Vec<_>, Failure>>()?;
-    connections[0].send(&Route::Any, &tercet::http::Call::get(&["v1", "status"])).await?;
+    // Nodes that are just starting are waited for.
+    connections[0]
+        .send_for(&Route::Any, &tercet::http::Call::get(&["v1", "status"]), Patience::interactive(limit))
+        .await?;
     let shared = Arc::new(Shared {
         connections,
         signer,
