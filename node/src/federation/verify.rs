@@ -5,7 +5,7 @@
 use super::Shared;
 use super::board::Stats;
 use super::register::knows_rules_of;
-use super::upgraded::is_upgraded;
+use super::upgraded::all_know;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
@@ -178,7 +178,7 @@ async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     }
     let Some(signature) = &body.signature else {
         // A node of this cloud with an older program would not put it into its links, and so part from the others.
-        return Ok(Motion::read(&body.content).is_some() && is_upgraded(shared).await);
+        return Ok(Motion::read(&body.content).is_some() && all_know(shared, register::motion::SINCE).await);
     };
     let admitted = shared
         .replica
