@@ -33,10 +33,10 @@ fn fleet() -> String {
 }
 
 /// A service that moves starts its new container before the old one stops. It moves at the beginning, too, if an agent is late.
-fn until_containers(engines: &[Engine; 4], wanted: [usize; 4]) {
+fn until_containers(engines: &[Engine; 4], name: &str, wanted: [usize; 4]) {
     eventually("containers run where the service is placed, and nowhere else", LIMIT, || {
         let running = engines.each_ref().map(Engine::running);
-        check(running.each_ref().map(Vec::len) == wanted, || format!("{running:?}"))
+        check(running == wanted.map(|count| vec![name; count]), || format!("{running:?}"))
     });
 }
 
@@ -67,7 +67,7 @@ fn a_service_runs_on_three_devices_and_moves_when_one_dies() {
             let running = running();
             check(running == ["nyc-1", "min-1", "sea-1"], || format!("{running:?}"))
         });
-        until_containers(&engines, [1, 1, 1, 0]);
+        until_containers(&engines, CONTAINER, [1, 1, 1, 0]);
     };
     runs_on_the_cheapest();
 
@@ -169,13 +169,13 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
         });
     };
     is_green_on(["albany", "duluth", "tacoma"]);
-    until_containers(&engines, [1, 1, 1, 0]);
+    until_containers(&engines, "default.web", [1, 1, 1, 0]);
     assert!(cli.run(&["service", "show"]).text().contains("TEST root"));
 
     drop(agents.remove(1));
     engines[1].docker(&["rm", "-f", "default.web"]).unwrap();
     is_green_on(["albany", "austin", "tacoma"]);
-    until_containers(&engines, [1, 0, 1, 1]);
+    until_containers(&engines, "default.web", [1, 0, 1, 1]);
     cli.run(&["alert", "acknowledge", "duluth.silent"]).ok();
     assert!(cli.run(&["alert", "list"]).text().contains("acknowledged by"));
     let history = cli.json(&["history", "placement", "web", "--certificate", &path("moved.cert")]);
