@@ -1,8 +1,7 @@
 //! Outages under load: a leader dies, a whole cloud dies, two clouds die; nothing is lost, nothing
 //! becomes FINAL that should not, and everything heals without an operator. And strangers who hold connections cause none.
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -43,10 +42,9 @@ fn an_import_outlives_a_leader_and_a_cloud_and_is_sealed_when_the_cloud_returns(
     let after_kill = count(&cluster, "gcp", "events").unwrap();
     wait_for_events(&cluster, "gcp", after_kill + 200);
     // On a fast machine it would be through before the election is.
-    let signal = |signal| kill(Pid::from_raw(import.pid()), signal).unwrap();
-    signal(Signal::SIGSTOP);
+    process::signal(import.pid(), Signal::SIGSTOP);
     assert_ne!(cluster.leader("aws"), leader, "another node leads now");
-    signal(Signal::SIGCONT);
+    process::signal(import.pid(), Signal::SIGCONT);
     assert!(import.has_ended().is_none(), "the leader was killed during the import");
     cluster.kill_cloud("azure");
     assert!(import.has_ended().is_none(), "the cloud was killed during the import: {}", import.output());

@@ -165,7 +165,7 @@ impl Clouds {
         self.network.crash(&api.node);
         api.federation.stop().await;
         api.replica.stop().await;
-        let entry = self.directory.clouds.iter().find(|entry| entry.nodes[0].node == api.node).unwrap();
+        let entry = self.directory.cloud_of(&api.node).unwrap();
         let started = self.start_node(entry, &api.node, backup).await;
         self.nodes.insert(name.into(), started);
     }
