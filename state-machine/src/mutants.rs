@@ -128,7 +128,7 @@ planted! {
     // ---- traffic ----
     DeadCloudsStay, Core, "state-machine/src/domains/traffic/answers.rs", "the endpoints of a cloud that is down stay in the answers";
     ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
-    MinorityAnswersForItself, Simulation, "node/src/http/traffic.rs", "a node leaves out the clouds that it does not hear itself";
+    MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
 
     // ---- queues ----
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";

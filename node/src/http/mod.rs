@@ -1,62 +1,24 @@
-//! The HTTP API under `/v1`, with one file per domain. `error.rs` maps errors to problem+json.
+//! The HTTP API. This folder is the plumbing: connections, authentication, rights, admission control and errors. `resources/` has the
+//! handlers.
 //!
 //! Handlers read applied state locally and propose through `submits.rs`; they decide nothing. Every body, queue, wait and connection
-//! has a named limit. A domain's file provides its routes, their OpenAPI descriptions and its metrics; the JSON types are in
-//! `tercet-api`.
+//! has a named limit. The JSON types are in `tercet-api`.
 
+mod admission;
 mod auth;
-mod door;
 mod error;
-mod forms;
 mod freshness;
 mod request;
-mod respelled;
+mod resources;
 mod rights;
 mod routes;
 mod serve;
 mod submits;
 #[cfg(test)]
 mod tests;
-mod view;
 mod waits;
 
-/// Declares the modules that bring routes, and gathers what they bring. Formatting does not look into macros: `rustfmt node/src/http/*.rs`.
-macro_rules! domains {
-    ($($domain:ident),+ $(,)?) => {
-        $(mod $domain;)+
-
-        fn domains() -> routes::Routes {
-            routes::Routes::default()$(.and($domain::routes()))+
-        }
-    };
-}
-
-domains! {
-    agents,
-    alerts,
-    batch,
-    certificates,
-    clouds,
-    contents,
-    decisions,
-    devices,
-    events,
-    evidence,
-    health,
-    leases,
-    listing,
-    metrics,
-    objects,
-    openapi,
-    queues,
-    services,
-    status,
-    tenants,
-    traffic,
-    watch,
-}
-
-pub(crate) use health::{CUT_OFF, REFUSING, SIGNING};
+pub(crate) use resources::health::{CUT_OFF, REFUSING, SIGNING};
 pub use serve::serve;
 
 use crate::config::Directory;
@@ -68,6 +30,7 @@ use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use error::Problem;
+use resources::{health, listing, metrics, queues, watch};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -120,7 +83,7 @@ pub(crate) struct Context {
     pub fed: FedId,
     pub cloud: CloudId,
     pub submits: submits::Submits,
-    pub door: Arc<door::Door>,
+    pub admission: Arc<admission::Admission>,
     pub waiters: Arc<waits::Waiters>,
     pub metrics: metrics::Metrics,
     pub watchers: Arc<Semaphore>,
@@ -136,7 +99,7 @@ pub(crate) struct Context {
 /// The whole API as a service, and its OpenAPI document at `/openapi.json`. To be called in a
 /// runtime: it starts the tasks that coalesce submissions and wake waiting requests.
 pub fn router(api: Api) -> axum::Router {
-    let domains = domains();
+    let domains = resources::routes();
     let context = Context::start(api, &domains);
     domains.into_router(context)
 }
@@ -156,7 +119,7 @@ impl Context {
         let cloud = cloud.expect("a node starts only if its configuration names it");
         Arc::new(Self {
             fed: api.directory.genesis.fed_id(),
-            door: door::Door::start(&api.replica, &cloud),
+            admission: admission::Admission::start(&api.replica, &cloud),
             cloud,
             submits: submits::Submits::start(api.replica.clone(), api.env.wall.clone()),
             waiters: waits::Waiters::start(&api.replica),

@@ -1,9 +1,10 @@
 //! Collects each domain's routes, OpenAPI descriptions and metrics. A handler is mounted at the path in its description, so the two
 //! cannot differ.
 
-use super::metrics::Measure;
+use super::resources::metrics::{self, Measure};
+use super::resources::traffic;
 use super::rights::{Access, Policy};
-use super::{Context, auth, error, freshness, metrics, traffic};
+use super::{Context, auth, error, freshness};
 use crate::http::error::Problem;
 use axum::Router;
 use axum::extract::Request;

@@ -4,8 +4,9 @@
 mod guests;
 mod heads;
 
+use super::Stopping;
 use super::error::Problem;
-use super::{Stopping, watch};
+use super::resources::watch;
 use crate::shares::{Files, Shares, host};
 use axum::http::Request;
 use axum::response::{IntoResponse, Response};

@@ -18,7 +18,7 @@ mod submitting;
 mod traffic;
 mod watching;
 
-use super::openapi;
+use super::resources::openapi;
 use axum::body::Body;
 use axum::http::{Method, Request};
 use fixture::{Clouds, json_request, open_tenant, request};

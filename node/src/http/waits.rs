@@ -2,7 +2,7 @@
 //! nothing for unrelated waiters.
 
 use super::error::Problem;
-use super::listing::READ_RUN;
+use super::resources::listing::READ_RUN;
 use super::{Context, Stopping};
 use crate::raft::Replica;
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use super::fixture::{Answer, Clouds, json_request, key_of, request};
 use super::rights::{put, signed};
-use crate::http::evidence::EVIDENCE_TYPE;
+use crate::http::resources::evidence::EVIDENCE_TYPE;
 use axum::body::Body;
 use axum::http::Request;
 use futures::StreamExt;

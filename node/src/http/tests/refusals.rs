@@ -2,7 +2,7 @@
 
 use super::fixture::{Answer, Clouds, TOKEN, open_tenant, request};
 use crate::http::error::Problem;
-use crate::http::events::MAX_SUBMIT_BODY_BYTES;
+use crate::http::resources::events::MAX_SUBMIT_BODY_BYTES;
 use axum::body::{Body, Bytes};
 use axum::http::Request;
 use futures::future::join_all;

@@ -1,7 +1,7 @@
 //! Authorization on every route in the OpenAPI document.
 
 use super::fixture::{CLOUDS, Clouds, json_request, request};
-use crate::http::openapi::document;
+use crate::http::resources::openapi::document;
 use axum::body::Body;
 use axum::http::StatusCode;
 use serde_json::{Value, json, value::to_raw_value};

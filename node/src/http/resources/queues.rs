@@ -3,14 +3,14 @@
 mod consume;
 mod publish;
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::{Measure, Number};
 use super::objects::AfterSearch;
-use super::request::{Params, Search};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
 use crate::federation::queues::{Errand, Failed, Found, Served, Task};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};

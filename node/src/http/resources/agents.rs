@@ -2,13 +2,13 @@
 //! chance at a free lease. `POST /federation/consensus` and `GET /federation/leader` keep the paths that peers of other systems use;
 //! all other routes are under `/v1`.
 
-use super::Context;
-use super::error::Problem;
-use super::request::{Params, Search, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
 use super::view::timestamp;
 use crate::federation::{LeaseAnswer, LeaseStatus};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -163,7 +163,7 @@ pub async fn report(
         Some(known) if report.verifies(&context.fed, &known.agent.secret) => known,
         known => {
             // Only callers who may read the tenant learn which agents exist.
-            let caller = super::auth::optional_caller(&context, &headers)?;
+            let caller = crate::http::auth::optional_caller(&context, &headers)?;
             if !caller.is_some_and(|caller| caller.may(&tenant, tercet_core::accounts::Right::Viewer)) {
                 let detail =
                     format!("tenant {tenant} has no agent {id} with this secret; check the names and the secret file");

@@ -1,7 +1,7 @@
 //! The OpenAPI 3.1 document, made from the descriptions beside the handlers.
 
-use super::domains;
-use super::routes::{Routes, routes};
+use super::routes as all_routes;
+use crate::http::routes::{Routes, routes};
 use axum::http::header;
 use axum::response::IntoResponse;
 use std::sync::LazyLock;
@@ -40,7 +40,7 @@ impl Modify for Common {
 }
 
 pub fn document() -> utoipa::openapi::OpenApi {
-    Frame::openapi().merge_from(domains().document)
+    Frame::openapi().merge_from(all_routes().document)
 }
 
 pub fn routes() -> Routes {

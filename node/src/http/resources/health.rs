@@ -1,9 +1,9 @@
 //! Liveness, readiness and health. These routes need no token and name no tenant.
 
-use super::Context;
-use super::error::Problem;
-use super::routes::{Routes, routes};
 use super::status::role;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::routes::{Routes, routes};
 use crate::raft::Replica;
 use axum::Json;
 use axum::extract::{RawQuery, State};
@@ -109,7 +109,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         (None, true) => "this cloud is proven to have lied: the other clouds no longer count its votes".to_owned(),
         (None, false) => "allowed".to_owned(),
     };
-    let queue_ok = queued < super::submits::MAX_QUEUED;
+    let queue_ok = queued < crate::http::submits::MAX_QUEUED;
     let check = |name: &str, ok, detail: String| Check { name: name.to_owned(), ok, detail };
     Ok(vec![
         check("leader", leader.is_some(), leader_detail),
@@ -150,7 +150,7 @@ pub async fn health(
         latency: context.submits.median_ms(),
         probes: probes.collect(),
         down: context.down(),
-        load: context.submits.load().max(context.door.load()),
+        load: context.submits.load().max(context.admission.load()),
         latency_ms: context.submits.latency_ms(),
         cloud: context.cloud.clone(),
         node: context.api.node.clone(),

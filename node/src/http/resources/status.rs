@@ -1,11 +1,12 @@
 //! One node's view of its cloud and of the federation. `tercet status` asks every node and merges.
 
-use super::door::Wait;
-use super::error::Problem;
+use super::health;
 use super::metrics::{Measure, Number, Seconds};
-use super::routes::{Routes, routes};
 use super::view::timestamp;
-use super::{Context, health};
+use crate::http::Context;
+use crate::http::admission::Wait;
+use crate::http::error::Problem;
+use crate::http::routes::{Routes, routes};
 use crate::keys;
 use crate::raft::Replica;
 use axum::Json;
@@ -96,7 +97,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Status>, Pr
         Ok((genesis.clouds().map(cloud_view).collect(), tenants, view.state.counts(), view.applied))
     })?;
     let events::Counts { events, pending, quarantined, r#final, sealed } = counts;
-    let Wait { latest, oldest, refuses } = context.door.wait();
+    let Wait { latest, oldest, refuses } = context.admission.wait();
     let (latest_ms, oldest_ms) = (latest.as_millis() as u64, oldest.as_millis() as u64);
     let signed_size = api.federation.signed_note().borrow().as_ref().map(|note| note.body.size);
     let (now, certificates) = (api.env.wall.now(), api.env.network.certificates().into_iter());

@@ -1,9 +1,9 @@
 //! Content negotiation for CloudEvents: structured, batch or binary mode, according to `Accept`. A plain event lacks the `type` that
 //! CloudEvents require, so it is served as JSON only.
 
-use super::Context;
-use super::error::Problem;
 use super::view::content_shown;
+use crate::http::Context;
+use crate::http::error::Problem;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};

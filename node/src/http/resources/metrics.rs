@@ -1,10 +1,11 @@
 //! `/metrics`. Requests are counted as they pass; each domain registers its own series and reads them from applied state on a scrape.
 //! The route is open, so every series that names a tenant or something of a tenant must have the label `tenant`, which hides it from others.
 
-use super::error::Problem;
-use super::rights::Caller;
-use super::routes::{Routes, routes};
-use super::{Context, alerts, auth};
+use super::alerts;
+use crate::http::error::Problem;
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::http::{Context, auth};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, Method, header};
 use axum::middleware::Next;

@@ -3,11 +3,11 @@
 use super::misfit;
 use crate::federation::queues::{self, Found, Served, Task, Waiting};
 use crate::http::Context;
-use crate::http::batch::BATCH_SIGNATURE;
 use crate::http::error::Problem;
-use crate::http::events::read_event;
-use crate::http::forms::{BATCH, JSON, STRUCTURED};
 use crate::http::request::{Params, Search, from_json, idempotency_key, media_type, unsupported};
+use crate::http::resources::batch::BATCH_SIGNATURE;
+use crate::http::resources::events::read_event;
+use crate::http::resources::forms::{BATCH, JSON, STRUCTURED};
 use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;

@@ -1,13 +1,14 @@
 //! The services API: the current placement, the replica states that this cloud has received, and SLA measurements.
 
-use super::error::Problem;
+use super::alerts;
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::objects::{self, AfterSearch, TimeSearch, unknown};
-use super::request::{Params, Search, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
-use super::{Context, Stopping, alerts};
 use crate::fleet::{ReplicaState, Reports, around_service, spec};
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

@@ -1,11 +1,11 @@
 //! The clouds' logs for external auditors: checkpoints in the standard C2SP format, leaves, and inclusion proofs. Another cloud's log
 //! is served from this cloud's mirror.
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::{CloudLabels, Measure, Number};
-use super::request::{Params, Search};
-use super::routes::{Routes, routes};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use axum::http::header;

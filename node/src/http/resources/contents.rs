@@ -1,12 +1,12 @@
 //! Each content of an event with its votes, their audits and its body, plus the decision if there is one. An operator reads this before
 //! resolving a CONFLICT.
 
-use super::Context;
 use super::decisions::SourceSearch;
-use super::error::Problem;
-use super::request::{Params, Search};
-use super::routes::{Routes, routes};
 use super::view::envelope;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;

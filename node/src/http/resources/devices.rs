@@ -1,12 +1,12 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
-use super::Context;
-use super::error::Problem;
 use super::objects::{expect_seen, height, unknown};
-use super::request::{Params, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
 use crate::fleet::{Reports, around_device};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

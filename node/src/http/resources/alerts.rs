@@ -1,14 +1,14 @@
 //! Active alerts, both agreed and local, with their acknowledgements and silences.
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::Number;
 use super::objects::AfterSearch;
-use super::request::Search;
-use super::rights::Caller;
-use super::routes::{Routes, routes};
 use crate::federation::{LOG_REJECTED, UNREACHABLE};
 use crate::fleet::spec;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::Search;
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use crate::local_alerts::LocalAlert;
 use axum::Json;
 use axum::extract::State;

@@ -1,14 +1,15 @@
 //! Submitting one event, and reading events. A submission is canonicalized, its tenant's signature is verified here so that Raft never
 //! carries unauthorized content, and then it is proposed.
 
-use super::error::Problem;
 use super::forms::{self, Form, JSON, STRUCTURED};
 use super::metrics::{Measure, Number};
-use super::request::{Params, Search, media_type, read_json, unsupported};
 use super::respelled::Spelled;
-use super::routes::{Routes, routes};
-use super::waits::{WaitFor, WaitSearch, wait_for_level};
-use super::{Context, Stopping, view};
+use super::view;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, media_type, read_json, unsupported};
+use crate::http::routes::{Routes, routes};
+use crate::http::waits::{WaitFor, WaitSearch, wait_for_level};
+use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -108,8 +109,8 @@ pub async fn submit(
 ) -> Result<Response, Problem> {
     let (bytes, room) = context.read_large(&headers, body, MAX_SUBMIT_BODY_BYTES).await?;
     let known = context.tenant(&tenant).await?;
-    let pass = context.door.enter(bytes.len()).await?;
-    let turn = context.door.turn().await;
+    let pass = context.admission.enter(bytes.len()).await?;
+    let turn = context.admission.turn().await;
     let (content, signature) = read_event(&tenant, &headers, &bytes)?;
     drop(bytes);
     context.over_quota(&known, &[&content.key])?.pop().flatten().map_or(Ok(()), Err)?;

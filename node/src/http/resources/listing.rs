@@ -1,12 +1,12 @@
 //! Pagination of a tenant's events in this cloud's order of acceptance. A list filtered by level may scan far, so scans take turns,
 //! read little under each lock, and pause while there is other work.
 
-use super::Context;
-use super::error::Problem;
 use super::forms::{self, BATCH, Form, JSON};
-use super::request::{Params, Search};
-use super::routes::{Routes, routes};
 use super::view::summary;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::routes::{Routes, routes};
 use crate::raft::Replica;
 use axum::Json;
 use axum::extract::State;

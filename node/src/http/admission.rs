@@ -21,7 +21,7 @@ use tercet_core::records::Broken;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a request waits at the door before it is refused, and how many may.
+/// How long a request waits for admission before it is refused, and how many may.
 const PATIENCE: Duration = Duration::from_millis(250);
 const MAX_AT_DOOR: usize = 1024;
 /// What a request costs beside its bytes: events that come one by one cost more than those of a batch.
@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// For so long after a refusal this node counts as one that refuses.
 const REFUSES: Duration = Duration::from_secs(2);
 
-pub struct Door {
+pub struct Admission {
     inner: Mutex<Inner>,
     /// Told when a request is committed.
     committed: watch::Sender<()>,
@@ -41,13 +41,13 @@ pub struct Door {
 
 struct Inner {
     gate: Gate,
-    /// Who waits at the door: for how many bytes, and how it is told.
+    /// Waiting requests: their bytes, and how to wake them.
     queue: VecDeque<(u64, oneshot::Sender<Pass>)>,
 }
 
 /// A request that was let in. It gives back its room when it is dropped.
 pub struct Pass {
-    door: Arc<Door>,
+    admission: Arc<Admission>,
     bytes: u64,
     since: Instant,
 }
@@ -63,19 +63,19 @@ pub struct Wait {
     pub refuses: bool,
 }
 
-impl Door {
+impl Admission {
     /// Begins to look at audits. The task ends with the last handler.
     pub fn start(replica: &Replica, me: &CloudId) -> Arc<Self> {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         let log = log_of(replica, me).unwrap_or_default();
         let (committed, commits) = watch::channel(());
-        let door = Arc::new(Self {
+        let admission = Arc::new(Self {
             inner: Mutex::new(Inner { gate: Gate::new(log, Instant::now()), queue: VecDeque::new() }),
             committed,
             turns: Semaphore::new((workers / 2).max(1)),
         });
-        tokio::spawn(look(Arc::downgrade(&door), commits, replica.clone(), me.clone()));
-        door
+        tokio::spawn(look(Arc::downgrade(&admission), commits, replica.clone(), me.clone()));
+        admission
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -123,7 +123,7 @@ impl Door {
     }
 
     fn pass(self: &Arc<Self>, bytes: u64) -> Pass {
-        Pass { door: self.clone(), bytes, since: Instant::now() }
+        Pass { admission: self.clone(), bytes, since: Instant::now() }
     }
 
     /// Lets in who waits and has room now.
@@ -138,7 +138,7 @@ impl Door {
 }
 
 impl Inner {
-    /// The next one at the door, with the room that it needs.
+    /// The next waiting request, with the room that it needs.
     fn next(&mut self) -> Option<(u64, oneshot::Sender<Pass>)> {
         while self.queue.front().is_some_and(|(_, tell)| tell.is_closed()) {
             self.queue.pop_front();
@@ -153,8 +153,8 @@ impl Pass {
     pub fn committed(mut self, replica: &Replica) -> Result<(), Broken> {
         let end = replica.read(|view| Ok(view.state.own_size()))?;
         let bytes = std::mem::take(&mut self.bytes);
-        self.door.inner().gate.commit(bytes, self.since, end, Instant::now());
-        self.door.committed.send_replace(());
+        self.admission.inner().gate.commit(bytes, self.since, end, Instant::now());
+        self.admission.committed.send_replace(());
         Ok(())
     }
 }
@@ -162,9 +162,9 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.door.inner().gate.leave(self.bytes, self.since, Instant::now());
+            self.admission.inner().gate.leave(self.bytes, self.since, Instant::now());
         }
-        self.door.call();
+        self.admission.call();
     }
 }
 
@@ -178,14 +178,14 @@ fn log_of(replica: &Replica, me: &CloudId) -> Result<Log, Broken> {
 }
 
 /// Looks at audits for as long as something waits for them.
-async fn look(door: Weak<Door>, mut commits: watch::Receiver<()>, replica: Replica, me: CloudId) {
+async fn look(admission: Weak<Admission>, mut commits: watch::Receiver<()>, replica: Replica, me: CloudId) {
     while commits.changed().await.is_ok() {
         let mut waits = true;
         while waits {
             sleep(LOOK).await;
-            let (Some(door), Ok(log)) = (door.upgrade(), log_of(&replica, &me)) else { return };
-            waits = door.inner().gate.look(log, Instant::now());
-            door.call();
+            let (Some(admission), Ok(log)) = (admission.upgrade(), log_of(&replica, &me)) else { return };
+            waits = admission.inner().gate.look(log, Instant::now());
+            admission.call();
         }
     }
 }

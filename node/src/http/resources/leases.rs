@@ -1,14 +1,14 @@
 //! The leases API. A lease is created on each cloud separately. A candidate asks each cloud for its vote, then shows the resulting
 //! grant to all of them. Any node answers, and forwards to its cloud's Raft leader where needed.
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::{Measure, Number, Seconds};
-use super::request::{Params, Search, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
 use super::view::timestamp;
 use crate::federation::{LeaseAnswer, LeaseStatus};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

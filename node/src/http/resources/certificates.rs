@@ -1,11 +1,11 @@
 //! Certificates and the trust bundle, with which third parties verify an event offline.
 
 use super::decisions::SourceSearch;
-use super::error::Problem;
-use super::request::{Params, Search};
-use super::routes::{Routes, routes};
-use super::{Context, Stopping};
 use crate::federation::Elsewhere;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::routes::{Routes, routes};
+use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::extract::State;
 use axum::http::header;

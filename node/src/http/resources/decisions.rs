@@ -1,9 +1,9 @@
 //! Decisions of this cloud's operator on events of tenants with manual confirmation.
 
-use super::Context;
-use super::error::Problem;
-use super::request::{Params, Search, read_json};
-use super::routes::{Routes, routes};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, read_json};
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

@@ -1,11 +1,11 @@
 //! Traffic routes, and degraded mode, in which two clouds see the third as down.
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::{CloudLabels, Measure, Number};
-use super::request::Search;
-use super::rights::Caller;
-use super::routes::{Routes, routes};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::Search;
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
@@ -86,7 +86,7 @@ pub async fn tell_degraded(State(context): State<Arc<Context>>, mut response: Re
 }
 
 impl Context {
-    pub(super) fn down(&self) -> Vec<CloudId> {
+    pub(in crate::http) fn down(&self) -> Vec<CloudId> {
         self.committed.borrow().down.clone()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an event may wait for FINAL, from the door on, before less is let in.
+/// How long an event may wait for FINAL, from its arrival, before less is let in.
 pub const TARGET: Duration = Duration::from_secs(1);
 /// When nothing was audited for so long although something waits, FINAL stands still.
 pub const STANDSTILL: Duration = Duration::from_secs(5);

@@ -5,12 +5,12 @@
 
 mod feed;
 
-use super::error::Problem;
 use super::metrics::{Measure, Number};
-use super::request::Search;
-use super::routes::{Routes, routes};
-use super::{Context, MAX_WATCHERS, Stopping};
 use crate::config::latest_opening;
+use crate::http::error::Problem;
+use crate::http::request::Search;
+use crate::http::routes::{Routes, routes};
+use crate::http::{Context, MAX_WATCHERS, Stopping};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};

@@ -1,14 +1,15 @@
 //! Batch submission. A batch becomes one command, so it costs one Raft round, and a batch signature costs one verification. Each event
 //! gets its own result.
 
-use super::error::Problem;
 use super::events::Verifier;
 use super::forms::{BATCH, JSON};
-use super::request::{Params, Search, media_type, unsupported};
 use super::respelled::Spelled;
-use super::routes::{Routes, routes};
-use super::waits::{WaitSearch, wait_for_levels};
-use super::{Context, Stopping, view};
+use super::view;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, media_type, unsupported};
+use crate::http::routes::{Routes, routes};
+use crate::http::waits::{WaitSearch, wait_for_levels};
+use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -56,8 +57,8 @@ pub async fn submit_batch(
 ) -> Result<Json<BatchAnswer>, Problem> {
     let (bytes, room) = context.read_large(&headers, body, MAX_BATCH_BYTES).await?;
     let known = context.tenant(&tenant).await?;
-    let pass = context.door.enter(bytes.len()).await?;
-    let turn = context.door.turn().await;
+    let pass = context.admission.enter(bytes.len()).await?;
+    let turn = context.admission.turn().await;
     let (events, signature) = read_batch(&tenant, &headers, &bytes)?;
     drop(bytes);
     let events = match signature {
@@ -130,7 +131,7 @@ fn read_batch(
             };
             check_count(events.len())?;
             let events = events.into_iter().map(|event| Ok((cloudevents::from_structured_json(tenant, event)?, None)));
-            let signature = headers.get(BATCH_SIGNATURE).map(|value| super::request::from_json(value.as_bytes()));
+            let signature = headers.get(BATCH_SIGNATURE).map(|value| crate::http::request::from_json(value.as_bytes()));
             (events.collect(), signature.transpose()?)
         }
         _ => return Err(unsupported(&media_type, &[JSON, BATCH])),
@@ -146,7 +147,7 @@ fn read_plain_batch(tenant: &TenantId, body: &[u8]) -> Result<(Vec<Parsed>, Opti
     for (name, value) in members {
         match (name.as_ref(), value) {
             ("events", Value::Array(items)) => events = Some(items),
-            ("batchSignature", value) => signature = Some(super::request::from_json(&value.canonical())?),
+            ("batchSignature", value) => signature = Some(crate::http::request::from_json(&value.canonical())?),
             ("events", other) => {
                 return Err(Problem::invalid(format!("\"events\" must be an array, not {}", other.kind())));
             }

@@ -1,8 +1,8 @@
 //! Recognizes a resubmitted CloudEvent whose `time` is spelled differently, as when another library writes `.000Z` or `+01:00` for `Z`.
 //! Clouds vote on the exact bytes, so the first spelling is kept, and a later one is treated as a duplicate of it.
 
-use super::Context;
-use super::error::Problem;
+use crate::http::Context;
+use crate::http::error::Problem;
 use tercet_core::content::Content;
 use tercet_core::events::Receipt;
 use tercet_core::ids::{EventKey, Hash, TenantId};

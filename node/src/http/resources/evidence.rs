@@ -1,11 +1,11 @@
 //! Evidence that a cloud is Byzantine: routes to list it, download it and submit it.
 
-use super::Context;
-use super::error::Problem;
 use super::metrics::{Measure, Number};
-use super::request::{Params, expect_type, read_body};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, expect_type, read_body};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

@@ -1,10 +1,10 @@
 //! The tenant routes. They read and write this cloud only, and never return a tenant's secret.
 
-use super::Context;
-use super::error::Problem;
-use super::request::{Params, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

@@ -1,14 +1,14 @@
 //! The routes of the register: objects, their history, and changes. A node reads from its own cloud's copy, which may be stale. A caller
 //! gets the same answer for an object or change that it may not see as for one that does not exist.
 
-use super::error::Problem;
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::metrics::{Measure, Number};
-use super::request::{Params, Search, read_json};
-use super::rights::Caller;
-use super::routes::{Routes, routes};
-use super::waits::MAX_WAIT;
-use super::{Context, Stopping};
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::http::waits::MAX_WAIT;
+use crate::http::{Context, Stopping};
 use crate::raft::View;
 use axum::Json;
 use axum::body::Body;

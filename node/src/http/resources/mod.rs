@@ -1,0 +1,56 @@
+//! The API's resources. Each file provides its routes, their OpenAPI descriptions and its metrics.
+
+pub mod agents;
+pub mod alerts;
+pub mod batch;
+pub mod certificates;
+pub mod clouds;
+pub mod contents;
+pub mod decisions;
+pub mod devices;
+pub mod events;
+pub mod evidence;
+pub mod forms;
+pub mod health;
+pub mod leases;
+pub mod listing;
+pub mod metrics;
+pub mod objects;
+pub mod openapi;
+pub mod queues;
+pub mod respelled;
+pub mod services;
+pub mod status;
+pub mod tenants;
+pub mod traffic;
+pub mod view;
+pub mod watch;
+
+use super::routes::Routes;
+
+/// Every route of the API.
+pub fn routes() -> Routes {
+    Routes::default()
+        .and(agents::routes())
+        .and(alerts::routes())
+        .and(batch::routes())
+        .and(certificates::routes())
+        .and(clouds::routes())
+        .and(contents::routes())
+        .and(decisions::routes())
+        .and(devices::routes())
+        .and(events::routes())
+        .and(evidence::routes())
+        .and(health::routes())
+        .and(leases::routes())
+        .and(listing::routes())
+        .and(metrics::routes())
+        .and(objects::routes())
+        .and(openapi::routes())
+        .and(queues::routes())
+        .and(services::routes())
+        .and(status::routes())
+        .and(tenants::routes())
+        .and(traffic::routes())
+        .and(watch::routes())
+}
