@@ -123,8 +123,8 @@ macro_rules! kinds {
 
             fn needs(&self, id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
                 match id.kind.as_str() {
-                    $(<$kept>::KIND => read::<$kept>(spec)?.needs(id),)*
-                    $(<$other>::KIND => read::<$other>(spec)?.needs(id),)*
+                    $(<$kept>::KIND => needs::<$kept>(id, spec),)*
+                    $(<$other>::KIND => needs::<$other>(id, spec),)*
                     other => Err(format!("{other:?} is not a kind of object; check the spelling")),
                 }
             }
@@ -207,7 +207,7 @@ kinds! {
     {
         services::DeviceSpec;
         services::TierSpec;
-        services::ServiceSpec;
+        services::ServiceDefinition;
         services::PlacementSpec;
         services::MoveSpec;
         services::SurveySpec;
@@ -255,6 +255,11 @@ pub fn needs_of(id: &ObjectId, spec: &[u8]) -> Option<Result<Needs, String>> {
 /// Refuses to change what never changes in an object of a domain.
 pub fn may_become(id: &ObjectId, before: &[u8], new: &[u8]) -> Result<(), String> {
     Declarable.may_become(id, before, Some(new))
+}
+
+fn needs<T: Declared>(id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
+    let needs = read::<T>(spec)?.needs(id)?;
+    Ok(Needs { since: needs.since.max(T::since(spec)), ..needs })
 }
 
 fn validate<T: Declared>(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {

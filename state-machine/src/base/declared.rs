@@ -110,6 +110,12 @@ pub(crate) trait Declared: DeserializeOwned {
     /// Since which version of the register's rules there are such objects.
     const SINCE: u32 = 1;
 
+    /// The rules that this spelling of a spec needs. A field that came later than its kind needs the later rules even if it is empty,
+    /// because older programs refuse it.
+    fn since(_spec: &[u8]) -> u32 {
+        0
+    }
+
     /// Refuses what can never be.
     fn needs(&self, id: &ObjectId) -> Result<Needs, String>;
 
@@ -155,6 +161,11 @@ pub(crate) trait Kept: Declared {
 
     /// `None` if there is nothing to do.
     fn remove(id: &ObjectId) -> Option<Self::Command>;
+}
+
+/// `since`, unless the type that older programs have for this kind can read the spec.
+pub(crate) fn since_unless<Older: DeserializeOwned>(spec: &[u8], since: u32) -> u32 {
+    if serde_json::from_slice::<Older>(spec).is_ok() { 0 } else { since }
 }
 
 /// `None` for what is deleted.

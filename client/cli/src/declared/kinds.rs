@@ -18,7 +18,7 @@ use tercet_core::leases::RoleSpec;
 use tercet_core::queues::{HOME, QUEUE, QueueSpec};
 use tercet_core::quote::escape;
 use tercet_core::services::kind::{ATTESTATION, CREDIT, GRID, HARDWARE_ROOT, MOVE, NETWORK};
-use tercet_core::services::{DeviceSpec, GridSpec, NetworkSpec, PlacementSpec, ServiceSpec, TierSpec};
+use tercet_core::services::{DeviceSpec, GridSpec, NetworkSpec, PlacementSpec, ServiceDefinition, TierSpec};
 use tercet_core::tenants::TenantSpec;
 use tercet_core::time::WallMillis;
 use tercet_core::traffic::{ENDPOINT, EndpointSpec, ROUTE, RecordSpec, RouteSpec, ZONE, ZoneSpec};
@@ -198,7 +198,7 @@ pub fn settled(kind: &str, spec: Spec) -> Result<Spec, String> {
         AGENT => through::<AgentSpec>(spec),
         DEVICE => through::<DeviceSpec>(spec),
         TIER => through::<TierSpec>(spec),
-        SERVICE => through::<ServiceSpec>(spec),
+        SERVICE => through::<ServiceDefinition>(spec),
         PLACEMENT => through::<PlacementSpec>(spec),
         NETWORK => through::<NetworkSpec>(spec),
         GRID => through::<GridSpec>(spec),

@@ -1,4 +1,4 @@
-//! The `device`, `tier`, `service`, `placement` and `move` kinds. A placement is accepted only if its devices, as they are at that point
+//! The `device`, `tier`, `placement` and `move` kinds. A placement is accepted only if its devices, as they are at that point
 //! of the register, satisfy the service's tier.
 
 use super::classify::Sources;
@@ -6,13 +6,12 @@ use super::device::{Device, DeviceId, Known, Label, Vendor};
 use super::kind;
 use super::level::Miss;
 use super::region::RegionTable;
+use super::service::ServiceDefinition;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, Tier, TierSpec};
-use crate::base::address::Probe;
-use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Others, Writers};
-use crate::base::ids::{CloudId, HolderId, LeaseId};
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::wire::sha256;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeSet;
@@ -21,10 +20,9 @@ use std::collections::BTreeSet;
 pub const MAX_DEVICES: usize = 2 * MAX_REPLICAS as usize;
 /// The longest text that names an address or an image, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
-const MAX_ARGUMENTS: usize = 64;
 
 /// The version of the register's rules that brought these kinds.
-const SINCE: u32 = 2;
+pub(super) const SINCE: u32 = 2;
 
 /// A machine that can run services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,102 +157,6 @@ impl Declared for TierSpec {
     }
 }
 
-/// What runs on several devices at once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ServiceSpec {
-    /// In place of the image's own.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub command: Vec<String>,
-    /// What its devices must declare.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub compliance_requirements: BTreeSet<Label>,
-    /// `NAME=value`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub env: Vec<String>,
-    /// Without one nothing is started: whoever runs it reads the placement.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<String>,
-    /// `host`, `none`, `bridge` or a network's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub network: Option<String>,
-    /// What answers while all is well.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub probe: Option<Probe>,
-    /// A role of its tenant, which one of its replicas holds.
-    #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
-    pub role: Option<String>,
-    #[serde(deserialize_with = "small")]
-    pub tier: String,
-}
-
-fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    Ok(String::deserialize(from)?.to_lowercase())
-}
-
-/// Never `null`, which the rules before roles refused.
-fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    String::deserialize(from).map(Some)
-}
-
-impl ServiceSpec {
-    /// Its role, which may be written with its tenant or without.
-    pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
-        let Some(role) = &self.role else { return Ok(None) };
-        let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
-        LeaseId::new(name).map(Some).map_err(|_| format!("{role:?} is not a role of tenant {tenant}"))
-    }
-}
-
-/// Under which name a device's agent reports a service: by its hash, if its own is too long.
-pub fn standing_name(service: &str) -> Option<LeaseId> {
-    LeaseId::new(service.replace('/', "-")).or_else(|_| LeaseId::new(sha256(service.as_bytes()).to_string())).ok()
-}
-
-impl Declared for ServiceSpec {
-    const KIND: &'static str = kind::SERVICE;
-    const SINCE: u32 = SINCE;
-
-    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        let (tenant, name) = id.in_tenant()?;
-        HolderId::new(name)
-            .map_err(|_| "a service's name may contain only lowercase letters, digits and '-'".to_owned())?;
-        let texts = self.command.iter().chain(&self.env).chain(&self.image).chain(&self.network);
-        texts.map(String::as_str).try_for_each(|text| short(Some(text)))?;
-        if self.command.len().max(self.env.len()) > MAX_ARGUMENTS {
-            return Err(format!("command and env may have at most {MAX_ARGUMENTS} entries each"));
-        }
-        let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(TierSpec::KIND, &self.tier));
-        let role = self.lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
-        let since = if role.is_some() { survey::SINCE } else { SINCE };
-        let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
-        Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
-    }
-
-    fn validate(edits: &[Edit<'_, Self>], _: &dyn Objects) -> Answer {
-        let is_name = |network: &str| network.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
-        for Edit { id, before, after } in edits {
-            let [stored, network] = [before, after].map(|spec| spec.as_ref().and_then(|spec| spec.network.as_deref()));
-            if let Some(network) = network.filter(|network| !is_name(network) && stored != Some(*network)) {
-                let advice = "use \"bridge\", \"none\", \"host\" or the name of a network";
-                return refuse(Code::InvalidRequest, format!("{id}: network {network:?} is not allowed; {advice}"));
-            }
-        }
-        Ok(())
-    }
-
-    /// A container outside its own network namespace reaches other tenants, so an administrator approves every version of it.
-    fn check_delegated(_: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
-        let Some(network) = after.and_then(|after| after.network.as_deref()) else { return Ok(()) };
-        // An engine also finds a network, including the host's, by a prefix of its id.
-        let is_id = !network.is_empty() && network.bytes().all(|byte| byte.is_ascii_hexdigit());
-        match network.eq_ignore_ascii_case("host") || network.contains(':') || is_id {
-            true => Err(format!("create or change a service with network {network:?}")),
-            false => Ok(()),
-        }
-    }
-}
-
 /// On which devices the service of the same name runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -281,7 +183,7 @@ impl Declared for PlacementSpec {
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let service: ServiceSpec = find(others, &ObjectId::new(ServiceSpec::KIND, &id.name))?;
+        let service: ServiceDefinition = find(others, &ObjectId::new(kind::SERVICE, &id.name))?;
         let tier = match Standard::named(&service.tier) {
             Some(known) => Ok(known.tier()),
             None => find::<TierSpec>(others, &ObjectId::new(TierSpec::KIND, &service.tier))?.tier(),
@@ -337,7 +239,7 @@ fn look<T: Declared>(others: Others<'_>, id: &ObjectId) -> Answer<Option<T>> {
     Ok(others(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
-fn refuse<T>(code: Code, detail: String) -> Answer<T> {
+pub(super) fn refuse<T>(code: Code, detail: String) -> Answer<T> {
     Err(Rejection::Refused { code, detail }.into())
 }
 

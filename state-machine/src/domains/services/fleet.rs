@@ -1,11 +1,12 @@
 //! The fleet: devices, tiers, services and their placements, loaded from a file or from the register.
 
 use super::classify::{Reason, Sources};
-use super::declared::{DeviceSpec, MoveSpec, PlacementSpec, ServiceSpec};
+use super::declared::{DeviceSpec, MoveSpec, PlacementSpec};
 use super::device::{Device, DeviceId};
 use super::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use super::level::{Judgement, Rule};
 use super::region::RegionTable;
+use super::service::{ServiceDefinition, ServiceSpec};
 use super::survey::{GridSpec, SurveySpec};
 use super::tier::{Standard, Tier, TierSpec};
 use crate::base::declared::{ObjectId, read_spec, set};
@@ -20,7 +21,9 @@ pub struct Fleet {
     /// Who reports for a device, as `TENANT/NAME`.
     pub agents: BTreeMap<DeviceId, String>,
     pub drained: BTreeSet<DeviceId>,
+    /// The older fields of each of `definitions`.
     pub services: BTreeMap<String, ServiceSpec>,
+    pub definitions: BTreeMap<String, ServiceDefinition>,
     /// Where services run, and where they are about to, by their names.
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
@@ -52,7 +55,11 @@ impl Fleet {
             TIER => {
                 set(&mut self.tiers, name.to_lowercase(), read_spec::<TierSpec>(spec)?.map(|it| it.tier()).transpose()?)
             }
-            SERVICE => set(&mut self.services, name, read_spec(spec)?),
+            SERVICE => {
+                let definition = read_spec::<ServiceDefinition>(spec)?;
+                set(&mut self.services, name.clone(), definition.as_ref().map(ServiceDefinition::spec));
+                set(&mut self.definitions, name, definition);
+            }
             PLACEMENT => set(&mut self.placements, name, read_spec::<PlacementSpec>(spec)?.map(|it| it.devices)),
             MOVE => set(&mut self.moves, name, read_spec::<MoveSpec>(spec)?.map(|it| it.0.devices)),
             _ => {}

@@ -25,6 +25,7 @@ mod atlas;
 mod choose;
 mod classify;
 mod compliance;
+mod container;
 mod countries;
 mod declared;
 mod device;
@@ -36,11 +37,16 @@ mod numbered;
 mod obstacle;
 mod rebalance;
 mod region;
+mod revision;
 mod search;
+mod service;
 mod sieve;
 mod spelling;
 mod survey;
 mod tier;
+
+/// The register rules that brought rollouts, ports, resource limits and secrets.
+const ROLLOUTS_SINCE: u32 = 6;
 
 /// The kinds of objects that this domain brings.
 pub mod kind {
@@ -63,8 +69,9 @@ pub use crate::base::severity::Severity;
 pub use choose::{Placement, Request, STEPS, choose};
 pub use classify::Reason;
 pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};
+pub use container::{HealthCheck, Port, Protocol, Volume, is_mount_path};
 pub use countries::Country;
-pub use declared::{DeclaredFacts, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec, ServiceSpec, standing_name};
+pub use declared::{DeclaredFacts, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec};
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
 pub use fleet::Fleet;
 pub use groups::Attribute;
@@ -74,6 +81,8 @@ pub use measured::{Command, Fact};
 pub use obstacle::{Addition, Obstacle};
 pub use rebalance::{Sight, Step};
 pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
+pub use revision::{Assignment, Phase, Prepared, ReplicaStatus, Revision, RevisionId};
+pub use service::{ServiceDefinition, ServiceSpec, standing_name};
 pub use spelling::{normalize_places, state_code};
 pub use survey::{
     ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,

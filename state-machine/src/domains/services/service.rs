@@ -1,0 +1,194 @@
+//! The `service` kind.
+
+use super::container::{HealthCheck, Port, Volume};
+use super::declared::{SINCE, refuse, short};
+use super::device::Label;
+use super::tier::{Standard, TierSpec};
+use super::{ROLLOUTS_SINCE, kind, survey};
+use crate::base::address::Probe;
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, since_unless};
+use crate::base::ids::{HolderId, LeaseId};
+use crate::base::rejection::{Answer, Code};
+use crate::base::wire::sha256;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_ARGUMENTS: usize = 64;
+
+/// The spec of a service: a container that runs on several devices at once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ServiceDefinition {
+    /// In place of the image's own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// What its devices must declare.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub compliance_requirements: BTreeSet<Label>,
+    /// `NAME=value`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<String>,
+    /// Without one nothing is started: whoever runs it reads the placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// `host`, `none`, `bridge` or a network's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<String>,
+    /// Passes while the replica is healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<HealthCheck>,
+    /// A role of its tenant, which one of its replicas holds.
+    #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    #[serde(deserialize_with = "small")]
+    pub tier: String,
+    /// Container ports that are published on each device.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<Port>,
+    /// The memory limit, which placement also reserves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The CPU limit in thousandths of a core, which placement also reserves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_milli: Option<u32>,
+    /// Named volumes. Each device has its own, and they do not move.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Volume>,
+    /// Environment variables, each with the name of the tenant's secret that holds its value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, String>,
+    /// Absolute paths in the container, each with the name of the secret that the file holds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_files: BTreeMap<String, String>,
+    /// The secret with the registry's credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry_secret: Option<String>,
+    /// How long a new container may fail its probe before it counts as unhealthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_grace_ms: Option<u64>,
+    /// The time between SIGTERM and SIGKILL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_grace_ms: Option<u64>,
+    /// How many replicas a rollout replaces at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parallel: Option<u8>,
+    /// How long a new replica must stay healthy before a rollout goes on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_healthy_ms: Option<u64>,
+    /// How long a rollout waits for one replica before it reverts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+    /// `tercet service restart` increments it, which starts a rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<u64>,
+}
+
+/// The fields that a service had up to register rules 5. [`ServiceDefinition`] has all of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ServiceSpec {
+    /// In place of the image's own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// What its devices must declare.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub compliance_requirements: BTreeSet<Label>,
+    /// `NAME=value`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<String>,
+    /// Without one nothing is started: whoever runs it reads the placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// `host`, `none`, `bridge` or a network's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<String>,
+    /// What answers while all is well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<Probe>,
+    /// A role of its tenant, which one of its replicas holds.
+    #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    #[serde(deserialize_with = "small")]
+    pub tier: String,
+}
+
+fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Ok(String::deserialize(from)?.to_lowercase())
+}
+
+/// Never `null`, which the rules before roles refused.
+fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(from).map(Some)
+}
+
+impl ServiceSpec {
+    /// Its role, which may be written with its tenant or without.
+    pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
+        let Some(role) = &self.role else { return Ok(None) };
+        let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
+        LeaseId::new(name).map(Some).map_err(|_| format!("{role:?} is not a role of tenant {tenant}"))
+    }
+}
+
+impl ServiceDefinition {
+    /// The part that programs up to register rules 5 can read.
+    pub fn spec(&self) -> ServiceSpec {
+        let Self { command, compliance_requirements, env, image, network, probe, role, tier, .. } = self.clone();
+        let probe = if let Some(HealthCheck::Http(probe)) = probe { Some(probe) } else { None };
+        ServiceSpec { command, compliance_requirements, env, image, network, probe, role, tier }
+    }
+}
+
+/// Under which name a device's agent reports a service: by its hash, if its own is too long.
+pub fn standing_name(service: &str) -> Option<LeaseId> {
+    LeaseId::new(service.replace('/', "-")).or_else(|_| LeaseId::new(sha256(service.as_bytes()).to_string())).ok()
+}
+
+impl Declared for ServiceDefinition {
+    const KIND: &'static str = kind::SERVICE;
+    const SINCE: u32 = SINCE;
+
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<ServiceSpec>(spec, ROLLOUTS_SINCE)
+    }
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let (tenant, name) = id.in_tenant()?;
+        HolderId::new(name)
+            .map_err(|_| "a service's name may contain only lowercase letters, digits and '-'".to_owned())?;
+        let texts = self.command.iter().chain(&self.env).chain(&self.image).chain(&self.network);
+        texts.map(String::as_str).try_for_each(|text| short(Some(text)))?;
+        if self.command.len().max(self.env.len()) > MAX_ARGUMENTS {
+            return Err(format!("command and env may have at most {MAX_ARGUMENTS} entries each"));
+        }
+        let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(TierSpec::KIND, &self.tier));
+        let role = self.spec().lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
+        let since = if role.is_some() { survey::SINCE } else { SINCE };
+        let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
+        Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
+    }
+
+    fn validate(edits: &[Edit<'_, Self>], _: &dyn Objects) -> Answer {
+        let is_name = |network: &str| network.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
+        for Edit { id, before, after } in edits {
+            let [stored, network] = [before, after].map(|spec| spec.as_ref().and_then(|spec| spec.network.as_deref()));
+            if let Some(network) = network.filter(|network| !is_name(network) && stored != Some(*network)) {
+                let advice = "use \"bridge\", \"none\", \"host\" or the name of a network";
+                return refuse(Code::InvalidRequest, format!("{id}: network {network:?} is not allowed; {advice}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A container outside its own network namespace reaches other tenants, so an administrator approves every version of it.
+    fn check_delegated(_: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
+        let Some(network) = after.and_then(|after| after.network.as_deref()) else { return Ok(()) };
+        // An engine also finds a network, including the host's, by a prefix of its id.
+        let is_id = !network.is_empty() && network.bytes().all(|byte| byte.is_ascii_hexdigit());
+        match network.eq_ignore_ascii_case("host") || network.contains(':') || is_id {
+            true => Err(format!("create or change a service with network {network:?}")),
+            false => Ok(()),
+        }
+    }
+}
