@@ -1,8 +1,8 @@
 //! This node's cache of the committed zones, endpoints, routes and outages, from which the API and the DNS server answer. The node's own
 //! observations never enter it.
 
+use crate::object_cache::ObjectCache;
 use crate::raft::Replica;
-use crate::table::Table;
 use std::sync::Arc;
 use tercet_core::ids::CloudId;
 use tercet_core::traffic::{Health, Traffic};
@@ -21,12 +21,16 @@ pub struct Committed {
 pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
     let (replica, (tell, told)) = (replica.clone(), watch::channel(Arc::default()));
     tokio::spawn(async move {
-        let (mut table, mut agreed) = (Table::new(Traffic::KINDS), replica.agreed());
-        while let Ok(changed) = table.follow(&replica).await {
+        let (mut objects, mut agreed) = (ObjectCache::new(Traffic::KINDS), replica.agreed());
+        while let Ok(changed) = objects.follow(&replica).await {
             if !changed.is_empty() {
-                let down = table.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
+                let down = objects.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);
                 let down = down.filter_map(|(name, _)| CloudId::new(name).ok()).collect();
-                tell.send_replace(Arc::new(Committed { traffic: table.traffic.clone(), height: table.height, down }));
+                tell.send_replace(Arc::new(Committed {
+                    traffic: objects.traffic.clone(),
+                    height: objects.height,
+                    down,
+                }));
             }
             tokio::select! {
                 biased;

@@ -1,7 +1,7 @@
 //! Reconciles the alert objects in the register with the problems found in this round. Alerts are raised quickly and resolved slowly,
 //! and the delay grows with each recurrence to damp flapping.
 
-use super::{Round, Want};
+use super::{Controller, Desired, Reconciling, Round};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tercet_core::alerts::{ALERT, AlertSpec, Severity, name};
@@ -37,16 +37,28 @@ impl Raised {
     }
 }
 
-pub fn reconcile(round: &mut Round<'_>) -> Result<(), Broken> {
+pub struct Alerts;
+
+impl Controller for Alerts {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![ALERT]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { raise_and_resolve(round) })
+    }
+}
+
+fn raise_and_resolve(round: &mut Round<'_>) -> Result<(), Broken> {
     let mut raised = BTreeSet::new();
     for Raised { name, spec, after } in std::mem::take(&mut round.alerts) {
-        round.wants.push(Want::put(ALERT, &name, &spec, &spec.says).after(after));
+        round.desired.push(Desired::put(ALERT, &name, &spec, &spec.says).after(after));
         raised.insert(name);
     }
-    for id in round.table.of(ALERT).filter(|id| !raised.contains(&id.name)) {
+    for id in round.objects.of(ALERT).filter(|id| !raised.contains(&id.name)) {
         let follows_outage = id.name.rsplit_once('.').is_some_and(|(_, what)| [DOWN, FAILS].contains(&what));
         let calm = if follows_outage { 0 } else { CALM_S[deletions(round, id, HOUR_MS)?.min(CALM_S.len() - 1)] };
-        round.wants.push(Want::delete(ALERT, &id.name, "resolved").after(Duration::from_secs(calm)));
+        round.desired.push(Desired::delete(ALERT, &id.name, "resolved").after(Duration::from_secs(calm)));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Compares measurements with each service's tier (its SLA): raises burn-rate alerts, issues credits after each month, and records the
 //! diversity score over time.
 
-use super::{Raised, Round, Want};
+use super::{Controller, Desired, Raised, Reconciling, Round};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_core::command::Command;
@@ -27,29 +27,39 @@ pub struct Compliance {
     credits: BTreeMap<String, BTreeMap<String, u8>>,
 }
 
+impl Controller for Compliance {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![CREDIT]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(self.judge_all(round))
+    }
+}
+
 impl Compliance {
-    /// What this cloud has to write down for itself.
-    pub async fn look(&mut self, round: &mut Round<'_>) -> Result<Vec<Command>, Broken> {
+    async fn judge_all(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
         let mut commands = Vec::new();
         let has_news = round.changed.iter().any(|id| id.kind == SERVICE || id.kind == PLACEMENT);
         if has_news || self.at.is_none_or(|at| at.elapsed() >= EVERY) {
             *self = Self { at: Some(Instant::now()), ..Self::default() };
             commands = forgotten(round)?;
-            for name in round.table.fleet.services.keys() {
+            for name in round.objects.fleet.services.keys() {
                 commands.extend(self.judge(round, name)?);
                 tokio::task::yield_now().await;
             }
         }
         round.alerts.extend(self.alerts.iter().cloned());
-        for (name, percent) in self.credits.iter().filter(|(name, _)| !round.table.has(CREDIT, name)) {
+        for (name, percent) in self.credits.iter().filter(|(name, _)| !round.objects.has(CREDIT, name)) {
             let spec = CreditSpec { percent: percent.clone() };
-            round.wants.push(Want::put(CREDIT, name, &spec, "a tier was not kept in that month"));
+            round.desired.push(Desired::put(CREDIT, name, &spec, "a tier was not kept in that month"));
         }
-        Ok(commands.into_iter().map(Command::Services).collect())
+        round.commands.extend(commands.into_iter().map(Command::Services));
+        Ok(())
     }
 
     fn judge(&mut self, round: &Round<'_>, name: &str) -> Result<Option<measured::Command>, Broken> {
-        let (fleet, before) = (&round.table.fleet, |ms| WallMillis(round.now.0.saturating_sub(ms)));
+        let (fleet, before) = (&round.objects.fleet, |ms| WallMillis(round.now.0.saturating_sub(ms)));
         let service = &fleet.services[name];
         let (Ok(tier), Ok(rule)) = (fleet.tier(service), fleet.rule(service)) else { return Ok(None) };
         let course = round.replica.read(|view| Course::of(view.records, name))?;
@@ -84,7 +94,7 @@ fn forgotten(round: &Round<'_>) -> Result<Vec<measured::Command>, Broken> {
         let Some(last) = page.last() else { return Ok(commands) };
         after = Some(last.service.clone());
         for Course { service, since, .. } in page {
-            if round.table.fleet.services.get(&service).is_none_or(|spec| spec.image.is_none() && since.is_some()) {
+            if round.objects.fleet.services.get(&service).is_none_or(|spec| spec.image.is_none() && since.is_some()) {
                 commands.push(measured::Command::Forget { service });
             }
         }

@@ -1,10 +1,18 @@
 //! Alerts for conditions that only a Byzantine cloud can cause.
 
-use super::{Raised, Round};
+use super::{Controller, Raised, Reconciling, Round};
 use tercet_core::alerts::Severity::Critical;
 use tercet_core::records::Broken;
 
-pub fn look(round: &mut Round<'_>) -> Result<(), Broken> {
+pub struct Lies;
+
+impl Controller for Lies {
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { raise(round) })
+    }
+}
+
+fn raise(round: &mut Round<'_>) -> Result<(), Broken> {
     let tenants = round.replica.read(|view| {
         let convicted: Vec<_> = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud)).collect();
         for cloud in &convicted {

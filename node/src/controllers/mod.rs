@@ -16,26 +16,21 @@ mod unapplied;
 use crate::env::Env;
 use crate::federation::Federation;
 use crate::fleet::Reports;
+use crate::object_cache::ObjectCache;
 use crate::raft::Replica;
-use crate::table::Table;
 use alerts::Raised;
-use motions::{Motions, Want};
-use probes::Probes;
+use futures::future::BoxFuture;
+use motions::{Desired, Motions};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_core::alerts::{ALERT, Severity};
+use tercet_core::alerts::Severity;
+use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
-use tercet_core::queues::{HOME, QUEUE};
 use tercet_core::records::Broken;
-use tercet_core::services::{Fleet, kind};
 use tercet_core::time::WallMillis;
-use tercet_core::traffic::Traffic;
 
-/// Kinds of which only the versions are kept in memory.
-const OTHER_KINDS: [&str; 7] =
-    [ALERT, HOME, QUEUE, kind::ATTESTATION, kind::CREDIT, kind::HARDWARE_ROOT, kind::NETWORK];
-/// Between two rounds.
+/// The reconcile interval.
 const TICK: Duration = Duration::from_millis(500);
 /// How long proposals may fail before that raises an alert.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
@@ -49,21 +44,58 @@ pub struct Controllers {
     pub databases: Option<PathBuf>,
 }
 
-/// One look at everything, and what comes of it.
+/// Compares objects with what this cloud observes. A new leader starts each controller afresh.
+trait Controller: Send {
+    /// The kinds that it needs in [`Round::objects`].
+    fn kinds(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// Adds to the round everything that should be so now, not only what has changed. It must not wait for the network.
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a>;
+
+    /// Called while this cloud is cut off from both others, when its probes say nothing about them.
+    fn forget_observations(&mut self) {}
+}
+
+type Reconciling<'a> = BoxFuture<'a, Result<(), Broken>>;
+
+/// The inputs and results of running every controller once.
 struct Round<'a> {
     replica: &'a Replica,
-    table: &'a Table,
+    federation: &'a Federation,
+    env: &'a Env,
+    objects: &'a ObjectCache,
+    reports: &'a Reports,
     /// Since the round before; everything, in the first one.
     changed: &'a [ObjectId],
     now: WallMillis,
-    wants: Vec<Want>,
-    /// All that is wrong. An alert that is not among these is resolved.
+    /// Objects as they should be. Each takes effect once two clouds want the same.
+    desired: Vec<Desired>,
+    /// Every current problem. An alert that is not among these is resolved.
     alerts: Vec<Raised>,
+    /// Commands for this cloud's own Raft log.
+    commands: Vec<Command>,
+    /// Whether a controller needs the next round even if no object changes.
+    is_active: bool,
 }
 
 impl Controllers {
     pub async fn run(self) {
         tokio::join!(self.run_while_leading(), unapplied::run(&self.replica));
+    }
+
+    /// In the order in which they run. `Alerts` comes last, because it reconciles what the others raised.
+    fn controllers(&self) -> Vec<Box<dyn Controller>> {
+        vec![
+            Box::new(survey::Survey::new(self.databases.clone())),
+            Box::new(placement::Placement::default()),
+            Box::new(traffic::Failover::default()),
+            Box::new(compliance::Compliance::default()),
+            Box::new(queues::QueueHomes),
+            Box::new(lies::Lies),
+            Box::new(alerts::Alerts),
+        ]
     }
 
     async fn run_while_leading(&self) {
@@ -79,30 +111,36 @@ impl Controllers {
     }
 
     async fn lead(&self) -> Result<(), Broken> {
-        let mut table = Table::new(Fleet::KINDS.into_iter().chain(Traffic::KINDS).chain(OTHER_KINDS));
-        let (mut motions, mut probes) = (Motions::default(), Probes::default());
-        let mut survey = survey::Survey::new(self.databases.clone());
-        let (mut placement, mut compliance) = (placement::Placement::default(), compliance::Compliance::default());
+        let (mut controllers, mut motions) = (self.controllers(), Motions::default());
+        let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
         loop {
             let has_evidence = agreed.borrow_and_update().evidence > 0;
-            let changed = table.follow(&self.replica).await?;
-            let (replica, now) = (&self.replica, self.env.wall.now());
-            let mut round = Round { replica, table: &table, changed: &changed, now, wants: vec![], alerts: vec![] };
-            survey.look(&mut round).await?;
-            let reports = Reports::of(replica, &table.fleet)?;
-            placement.look(&mut round, &reports).await;
-            traffic::look(&mut round, self, &reports, &mut probes)?;
-            let commands = compliance.look(&mut round).await?;
-            queues::look(&mut round)?;
-            lies::look(&mut round)?;
-            alerts::reconcile(&mut round)?;
-            let is_idle = round.wants.is_empty() && table.fleet.devices.is_empty() && !table.watches_clouds();
-            // What a cloud sees while it is cut off says something of itself alone.
-            if !self.federation.peers().iter().any(|peer| peer.connected) {
-                (motions, probes, round.wants) = Default::default();
+            let changed = objects.follow(&self.replica).await?;
+            let reports = Reports::of(&self.replica, &objects.fleet)?;
+            let mut round = Round {
+                replica: &self.replica,
+                federation: &self.federation,
+                env: &self.env,
+                objects: &objects,
+                reports: &reports,
+                changed: &changed,
+                now: self.env.wall.now(),
+                desired: Vec::new(),
+                alerts: Vec::new(),
+                commands: Vec::new(),
+                is_active: false,
+            };
+            for controller in &mut controllers {
+                controller.reconcile(&mut round).await?;
             }
+            let is_idle = round.desired.is_empty() && !round.is_active;
+            if !self.federation.peers().iter().any(|peer| peer.connected) {
+                (motions, round.desired) = Default::default();
+                controllers.iter_mut().for_each(|controller| controller.forget_observations());
+            }
+            let commands = std::mem::take(&mut round.commands);
             let moved = motions.due(round)?;
             let mut blocked = None;
             for command in moved.into_iter().chain(commands) {

@@ -26,7 +26,7 @@ const MEMORY: Duration = Duration::from_secs(600);
 
 /// How an object should be.
 #[derive(Debug, Clone)]
-pub struct Want {
+pub struct Desired {
     id: ObjectId,
     spec: Option<Vec<u8>>,
     why: String,
@@ -34,7 +34,7 @@ pub struct Want {
     is_lasting: bool,
 }
 
-impl Want {
+impl Desired {
     pub fn put(kind: &str, name: &str, spec: &impl Serialize, why: impl Into<String>) -> Self {
         let json = serde_json::to_vec(spec).expect("specs are plain JSON");
         Self { spec: Some(canonicalise(&json).unwrap_or(json)), ..Self::delete(kind, name, why) }
@@ -77,14 +77,14 @@ impl Motions {
 
     /// What is to be proposed now.
     pub fn due(&mut self, round: Round<'_>) -> Result<Vec<Command>, Broken> {
-        let Round { replica, table, now: at, wants, .. } = round;
+        let Round { replica, objects, now: at, desired, .. } = round;
         let turn = replica
             .read(|view| Ok(view.state.genesis().position(view.state.me()).filter(|_| view.state.may_vote())))?;
         let Some(turn) = turn else { return Ok(Vec::new()) };
         let (now, mut wishes, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let last_round = self.last_round.replace(now);
-        for Want { id, spec, why, after, is_lasting } in wants {
-            let (there, wanted) = (table.version(&id.kind, &id.name), spec.as_deref().map(sha256));
+        for Desired { id, spec, why, after, is_lasting } in desired {
+            let (there, wanted) = (objects.version(&id.kind, &id.name), spec.as_deref().map(sha256));
             if there.and_then(|there| there.spec) == wanted {
                 continue;
             }

@@ -1,7 +1,8 @@
 //! Keeps each service on live devices that satisfy its tier, and raises alerts where that fails.
 
-use super::{Raised, Round, Want};
+use super::{Controller, Desired, Raised, Reconciling, Round};
 use crate::fleet::Reports;
+use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::agents::Status;
@@ -27,9 +28,20 @@ pub struct Placement {
     steps: BTreeMap<String, ((Devices, bool), Step)>,
 }
 
+impl Controller for Placement {
+    fn kinds(&self) -> Vec<&'static str> {
+        Fleet::KINDS.into()
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(self.place(round).map(Ok))
+    }
+}
+
 impl Placement {
-    pub async fn look(&mut self, round: &mut Round<'_>, reports: &Reports) {
-        let (table, fleet) = (round.table, &round.table.fleet);
+    async fn place(&mut self, round: &mut Round<'_>) {
+        let (objects, fleet, reports) = (round.objects, &round.objects.fleet, round.reports);
+        round.is_active |= !fleet.devices.is_empty();
         let unusable = unusable(round, reports);
         if unusable != self.unusable || round.changed.iter().any(|id| Fleet::KINDS.contains(&id.kind.as_str())) {
             let without_agent = fleet.devices.keys().filter(|device| !fleet.agents.contains_key(device));
@@ -43,10 +55,10 @@ impl Placement {
             let Ok(rule) = fleet.rule(service) else { continue };
             let involved = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
             let running: Devices = involved.filter(|it| reports.state(it, name, service).counts()).cloned().collect();
-            let is_overdue = table.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
+            let is_overdue = objects.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
             let seen = (running, is_overdue);
             if self.steps.get(name).is_none_or(|(before, _)| *before != seen) {
-                let is_by_hand = table.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
+                let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
                 let sight = Sight { unusable: &self.unusable, running: &seen.0, is_overdue, is_by_hand };
                 // An image goes where agents are, if those devices can keep its tier.
                 let step = (service.image.is_some() && !is_by_hand && self.unattended.len() > self.unusable.len())
@@ -60,13 +72,13 @@ impl Placement {
             self.take(round, name, step);
             judge(round, name, &rule, running);
         }
-        for id in table.of(PLACEMENT).chain(table.of(MOVE)).filter(|id| !fleet.services.contains_key(&id.name)) {
-            round.wants.push(Want::delete(&id.kind, &id.name, "the service is gone"));
+        for id in objects.of(PLACEMENT).chain(objects.of(MOVE)).filter(|id| !fleet.services.contains_key(&id.name)) {
+            round.desired.push(Desired::delete(&id.kind, &id.name, "the service is gone"));
         }
     }
 
     fn take(&self, round: &mut Round<'_>, name: &str, step: &Step) {
-        let fleet = &round.table.fleet;
+        let fleet = &round.objects.fleet;
         let placed = fleet.placements.get(name);
         let put = |kind, devices: &Devices| {
             let why = match placed.map(|placed| placed.intersection(&self.unusable).next()) {
@@ -75,14 +87,14 @@ impl Placement {
                 Some(Some(device)) => format!("{device} is silent"),
                 Some(None) => "other devices fit it better".into(),
             };
-            Want::put(kind, name, &PlacementSpec { devices: devices.clone() }, why)
+            Desired::put(kind, name, &PlacementSpec { devices: devices.clone() }, why)
         };
         match step {
             Step::Stay => {}
-            Step::Place(devices) if placed.is_none() => round.wants.push(put(PLACEMENT, devices).after(SETTLED)),
-            Step::Place(devices) => round.wants.push(put(PLACEMENT, devices)),
-            Step::Move(devices) => round.wants.push(put(MOVE, devices)),
-            Step::EndMove => round.wants.push(Want::delete(MOVE, name, "it is over")),
+            Step::Place(devices) if placed.is_none() => round.desired.push(put(PLACEMENT, devices).after(SETTLED)),
+            Step::Place(devices) => round.desired.push(put(PLACEMENT, devices)),
+            Step::Move(devices) => round.desired.push(put(MOVE, devices)),
+            Step::EndMove => round.desired.push(Desired::delete(MOVE, name, "it is over")),
             Step::Stuck(why) => {
                 let labels = fleet.services[name].compliance_requirements.iter();
                 let says =
@@ -95,11 +107,11 @@ impl Placement {
 
 /// Devices that take nothing. One that fell silent stays so until its alert is resolved, which waits longer each time.
 fn unusable(round: &mut Round<'_>, reports: &Reports) -> Devices {
-    let fleet = &round.table.fleet;
+    let fleet = &round.objects.fleet;
     let mut unusable = fleet.drained.clone();
     for device in fleet.agents.keys().filter(|device| !fleet.drained.contains(*device)) {
         let (status, has_alert) =
-            (reports.status(device), round.table.has(ALERT, &alerts::name(device.as_str(), SILENT)));
+            (reports.status(device), round.objects.has(ALERT, &alerts::name(device.as_str(), SILENT)));
         // One that never reported is not there yet, unless this cloud forgot what it heard.
         if status == Some(Status::Stale) || (has_alert && status != Some(Status::Alive)) {
             let says = format!("no heartbeat from device {device}; start `tercet device run` there, or drain it");
@@ -113,7 +125,7 @@ fn unusable(round: &mut Round<'_>, reports: &Reports) -> Devices {
 }
 
 fn judge(round: &mut Round<'_>, name: &str, rule: &Rule, running: &Devices) {
-    let fleet = &round.table.fleet;
+    let fleet = &round.objects.fleet;
     let Some(placed) = fleet.placements.get(name) else { return };
     if !fleet.keeps(rule, placed) {
         let judged = fleet.judge(rule, placed);

@@ -1,26 +1,43 @@
 //! Proposes a new home for a queue while its home is down or convicted, and raises an alert that messages may be waiting there.
 
-use super::{Raised, Round, Want};
+use super::{Controller, Desired, Raised, Reconciling, Round};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{HOME, HomeSpec, QUEUE};
 use tercet_core::records::Broken;
 use tercet_core::traffic::{Health, Subject};
 
-pub fn look(round: &mut Round<'_>) -> Result<(), Broken> {
-    let table = round.table;
+pub struct QueueHomes;
+
+impl Controller for QueueHomes {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![QUEUE, HOME]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { choose_homes(round) })
+    }
+}
+
+fn choose_homes(round: &mut Round<'_>) -> Result<(), Broken> {
+    let objects = round.objects;
     round.replica.read(|view| {
         let health = |cloud: &CloudId| match view.state.is_flagged(cloud) {
             true => Health::Down,
-            false => table.traffic.health(&Subject::Cloud(cloud.clone())),
+            false => objects.traffic.health(&Subject::Cloud(cloud.clone())),
         };
         let best = view.state.genesis().clouds().filter(|it| health(it) != Health::Down).min_by_key(|it| health(it));
         for (name, queue) in view.state.queues().declared() {
             let (name, own, home) = (name.to_string(), &queue.spec.home, &queue.home);
             if health(own) == Health::Up {
-                round.wants.push(Want::delete(HOME, &name, format!("{own} is well")));
+                round.desired.push(Desired::delete(HOME, &name, format!("{own} is well")));
             } else if let Some(cloud) = best.filter(|_| health(home) == Health::Down).cloned() {
-                round.wants.push(Want::put(HOME, &name, &HomeSpec { cloud }, format!("{home} is down, or convicted")));
+                round.desired.push(Desired::put(
+                    HOME,
+                    &name,
+                    &HomeSpec { cloud },
+                    format!("{home} is down, or convicted"),
+                ));
             }
             if own != home && health(own) == Health::Down {
                 let says =
@@ -30,7 +47,7 @@ pub fn look(round: &mut Round<'_>) -> Result<(), Broken> {
         }
         Ok(())
     })?;
-    let left = table.of(HOME).filter(|home| !table.has(QUEUE, &home.name));
-    round.wants.extend(left.map(|home| Want::delete(HOME, &home.name, "its queue is gone")));
+    let left = objects.of(HOME).filter(|home| !objects.has(QUEUE, &home.name));
+    round.desired.extend(left.map(|home| Desired::delete(HOME, &home.name, "its queue is gone")));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The survey controller: looks up device addresses in this node's databases, verifies attestations, and proposes the results. It
 //! works offline. A missing or invalid input leaves facts about a device unknown, and never stops the controller.
 
-use super::{Round, Want};
+use super::{Controller, Desired, Reconciling, Round};
 use crate::fleet::spec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,17 +47,27 @@ pub struct Survey {
     last: Option<DeviceId>,
 }
 
+impl Controller for Survey {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![ATTESTATION, HARDWARE_ROOT, NETWORK]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(self.survey_due(round))
+    }
+}
+
 impl Survey {
     pub fn new(folder: Option<PathBuf>) -> Self {
         Self { folder, ..Self::default() }
     }
 
-    pub async fn look(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
+    async fn survey_due(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
         self.find_due(round).await?;
         for _ in 0..SLICE {
             let Some(device) = self.due.pop_first() else { break };
             let found = self.survey(round, &device)?;
-            if found == round.table.fleet.surveys.get(&device).cloned().unwrap_or_default() {
+            if found == round.objects.fleet.surveys.get(&device).cloned().unwrap_or_default() {
                 self.differing.remove(&device);
             } else {
                 self.differing.insert(device, found);
@@ -70,16 +80,16 @@ impl Survey {
             if self.due.contains(device) {
                 continue;
             }
-            round.wants.push(match *found == SurveySpec::default() {
-                true => Want::delete(SURVEY, device.as_str(), "no facts were found about the device").lasting(),
-                false => Want::put(SURVEY, device.as_str(), found, "").lasting(),
+            round.desired.push(match *found == SurveySpec::default() {
+                true => Desired::delete(SURVEY, device.as_str(), "no facts were found about the device").lasting(),
+                false => Desired::put(SURVEY, device.as_str(), found, "").lasting(),
             });
         }
         Ok(())
     }
 
     async fn find_due(&mut self, round: &Round<'_>) -> Result<(), Broken> {
-        let fleet = &round.table.fleet;
+        let fleet = &round.objects.fleet;
         let of_device = round.changed.iter().filter(|id| [DEVICE, ATTESTATION, SURVEY].contains(&id.kind.as_str()));
         self.due.extend(of_device.filter_map(|id| DeviceId::new(&id.name).ok()));
         let mut all = round.changed.iter().any(|id| id.kind == NETWORK || id.kind == HARDWARE_ROOT);
@@ -103,11 +113,11 @@ impl Survey {
 
     fn read_declared(&mut self, round: &Round<'_>) -> Result<(), Broken> {
         (self.networks, self.roots) = Default::default();
-        for id in round.table.of(NETWORK) {
+        for id in round.objects.of(NETWORK) {
             let network = round.replica.read(|view| spec::<NetworkSpec>(view.records, id))?;
             self.networks.extend(network.map(|network| (network.range, (id.name.clone(), network))));
         }
-        for id in round.table.of(HARDWARE_ROOT) {
+        for id in round.objects.of(HARDWARE_ROOT) {
             if let Some(HardwareRootSpec { files, least_tcb, test }) =
                 round.replica.read(|view| spec(view.records, id))?
             {
@@ -127,7 +137,7 @@ impl Survey {
     }
 
     fn survey(&self, round: &Round<'_>, device: &DeviceId) -> Result<SurveySpec, Broken> {
-        let Some(declared) = round.table.fleet.declared.get(device) else { return Ok(SurveySpec::default()) };
+        let Some(declared) = round.objects.fleet.declared.get(device) else { return Ok(SurveySpec::default()) };
         let address = declared.address.as_ref().and_then(|address| address.trim().parse().ok());
         let found = address.map(|address| self.look_up(address)).unwrap_or_default();
         let (hardware, refused) = match self.attest(round, device)?.transpose() {

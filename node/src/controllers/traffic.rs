@@ -2,7 +2,7 @@
 //! cloud's probes, and keeps an endpoint for each replica of a routed service.
 
 use super::probes::{self, Asking, Probes};
-use super::{Controllers, Raised, Round, Want, alerts};
+use super::{Controller, Desired, Raised, Reconciling, Round, alerts};
 use crate::fleet::Reports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,42 +11,55 @@ use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::services::DeviceId;
 use tercet_core::services::measured::DAY_MS;
-use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Subject, TRIES};
+use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Subject, TRIES, Traffic};
 use tercet_core::wire::sha256;
 
-pub fn look(round: &mut Round<'_>, seat: &Controllers, reports: &Reports, probes: &mut Probes) -> Result<(), Broken> {
-    let traffic = &round.table.traffic;
+#[derive(Default)]
+pub struct Failover(Probes);
+
+impl Controller for Failover {
+    fn kinds(&self) -> Vec<&'static str> {
+        Traffic::KINDS.into()
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { watch(round, &mut self.0) })
+    }
+
+    fn forget_observations(&mut self) {
+        self.0 = Probes::default();
+    }
+}
+
+fn watch(round: &mut Round<'_>, probes: &mut Probes) -> Result<(), Broken> {
+    let (traffic, reports) = (&round.objects.traffic, round.reports);
+    round.is_active |= round.objects.watches_clouds();
     follow_services(round, reports);
-    let mut asking = subjects(round, seat, reports, probes)?;
-    asking.retain(|subject, _| round.table.timing(subject).is_some());
+    let mut asking = subjects(round, reports, probes)?;
+    asking.retain(|subject, _| round.objects.timing(subject).is_some());
     let watched: BTreeMap<String, Subject> =
         asking.keys().map(|subject| (subject.to_string(), subject.clone())).collect();
     probes.run(asking);
     for (name, subject) in &watched {
         if let Subject::Cloud(cloud) = subject {
-            seat.federation.note_probe(cloud, probes.took(subject));
+            round.federation.note_probe(cloud, probes.took(subject));
         }
         observe(round, name, subject, probes)?;
     }
     for name in traffic.outages.keys().filter(|name| !watched.contains_key(*name)) {
-        round.wants.push(Want::delete(OUTAGE, name, "it is watched no more"));
+        round.desired.push(Desired::delete(OUTAGE, name, "it is watched no more"));
     }
     Ok(())
 }
 
-fn subjects(
-    round: &Round<'_>,
-    seat: &Controllers,
-    reports: &Reports,
-    probes: &mut Probes,
-) -> Result<BTreeMap<Subject, Asking>, Broken> {
-    let (traffic, fleet) = (&round.table.traffic, &round.table.fleet);
+fn subjects(round: &Round<'_>, reports: &Reports, probes: &mut Probes) -> Result<BTreeMap<Subject, Asking>, Broken> {
+    let (traffic, fleet) = (&round.objects.traffic, &round.objects.fleet);
     // With one other cloud it can say that it is back, since the third may be gone by then.
     let me = round.replica.read(|view| Ok(view.state.me().clone()))?;
     let mut all = BTreeMap::from([(Subject::Cloud(me), probes::known(true))]);
-    for peer in seat.federation.peers() {
+    for peer in round.federation.peers() {
         let via = peer.via.filter(|_| peer.connected);
-        all.insert(Subject::Cloud(peer.cloud), probes::cloud(seat.env.network.clone(), via));
+        all.insert(Subject::Cloud(peer.cloud), probes::cloud(round.env.network.clone(), via));
     }
     for (name, endpoint) in &traffic.endpoints {
         let replica = || {
@@ -61,7 +74,7 @@ fn subjects(
 }
 
 fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes) -> Result<(), Broken> {
-    let traffic = &round.table.traffic;
+    let traffic = &round.objects.traffic;
     let health = traffic.health(subject);
     if health == Health::Down {
         round.alerts.push(match subject {
@@ -73,27 +86,27 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
             }
         });
     }
-    let (Some(probed), Some(timing)) = (probes.probed(subject), round.table.timing(subject)) else { return Ok(()) };
+    let (Some(probed), Some(timing)) = (probes.probed(subject), round.objects.timing(subject)) else { return Ok(()) };
     let returns = match health {
         Health::Returning => alerts::deletions(round, &ObjectId::new(OUTAGE, name), DAY_MS)?,
         _ => 0,
     };
     let (health, after_ms) = health.next(probed, timing, returns);
     let (after, down_after) = (Duration::from_millis(after_ms), Duration::from_millis(timing.down_after_ms));
-    let put = |why: String| Want::put(OUTAGE, name, &OutageSpec { health }, why);
+    let put = |why: String| Desired::put(OUTAGE, name, &OutageSpec { health }, why);
     let want = match health {
-        Health::Up => Want::delete(OUTAGE, name, format!("well for {after:?}")),
+        Health::Up => Desired::delete(OUTAGE, name, format!("well for {after:?}")),
         Health::Busy => put(format!("nearly full for {after:?}")),
         Health::Returning => put(format!("answered for {after:?}")),
         Health::Down => put(format!("no answer for {down_after:?}, to {TRIES} tries or more")),
     };
-    round.wants.push(want.after(after));
+    round.desired.push(want.after(after));
     Ok(())
 }
 
 /// A replica is an endpoint from when it runs until it is placed elsewhere.
 fn follow_services(round: &mut Round<'_>, reports: &Reports) {
-    let (traffic, fleet) = (&round.table.traffic, &round.table.fleet);
+    let (traffic, fleet) = (&round.objects.traffic, &round.objects.fleet);
     let mut wanted = BTreeSet::<String>::new();
     for (host, route) in traffic.routes.iter().filter(|(host, _)| traffic.zone_of(host).is_some()) {
         let Some((service, spec)) = route.service.as_ref().and_then(|it| fleet.services.get_key_value(it)) else {
@@ -115,13 +128,13 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) {
                     probe: None,
                     weight: EndpointSpec::usual_weight(),
                 };
-                round.wants.push(Want::put(ENDPOINT, &name, &endpoint, format!("{service} runs there")));
+                round.desired.push(Desired::put(ENDPOINT, &name, &endpoint, format!("{service} runs there")));
             }
             wanted.insert(name);
         }
     }
     for (name, _) in traffic.endpoints.iter().filter(|(name, it)| it.device.is_some() && !wanted.contains(*name)) {
-        round.wants.push(Want::delete(ENDPOINT, name, "its replica is gone"));
+        round.desired.push(Desired::delete(ENDPOINT, name, "its replica is gone"));
     }
 }
 
