@@ -5,13 +5,15 @@ use crate::raft::Replica;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 use tercet_api::agents::{Ambiguous, reported};
 use tercet_core::agents::{Standing, Status};
 use tercet_core::declared::ObjectId;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
-use tercet_core::services::{DeviceId, Fleet, OWN_GRID, ServiceSpec};
+use tercet_core::services::status::{DeviceStatus, StatusReport};
+use tercet_core::services::{DeviceId, Fleet, OWN_GRID, Phase, ReplicaStatus, ServiceSpec};
 
 const AMBIGUOUS: &str =
     "the device's report does not identify this service; if this persists, upgrade tercet on the device";
@@ -65,6 +67,10 @@ pub struct Reports(BTreeMap<DeviceId, Heard>);
 
 struct Heard {
     status: Status,
+    /// The time since its latest heartbeat.
+    silence: Option<Duration>,
+    /// `None` for an older agent, which sends only `standing`.
+    details: Option<DeviceStatus>,
     standing: Vec<Standing>,
     /// All services on the device. Read only if the report has a key that two of them could share.
     placed: Vec<String>,
@@ -87,13 +93,23 @@ impl Reports {
         for (device, agent) in &fleet.agents {
             let named = agent.split_once('/').and_then(|(tenant, name)| tenant.parse().ok().zip(name.parse().ok()));
             let Some((tenant, agent)) = named else { continue };
-            let (record, now) =
-                replica.read(|view| Ok((view.state.agent(view.records, &tenant, &agent)?, view.now)))?;
+            let (record, report, now) = replica.read(|view| {
+                Ok((
+                    view.state.agent(view.records, &tenant, &agent)?,
+                    StatusReport::of(view.records, device)?,
+                    view.now,
+                ))
+            })?;
             let status = record.as_ref().map_or(Status::Silent, |record| record.status(now));
-            let standing = record.and_then(|record| record.heard).map(|heard| heard.standing).unwrap_or_default();
+            let heard = record.and_then(|record| record.heard);
+            let silence = heard.as_ref().map(|heard| Duration::from_millis(now.0.saturating_sub(heard.at.0)));
+            // An agent sends its status before its first heartbeat, so a later run without one is an older program.
+            let is_current = |report: &StatusReport| heard.as_ref().is_none_or(|heard| heard.boot <= report.boot);
+            let details = report.filter(is_current).map(|report| report.status);
+            let standing = heard.map(|heard| heard.standing).unwrap_or_default();
             let may_be_shared = standing.iter().any(|entry| entry.lease.as_str().matches('-').count() > 1);
             let placed = if may_be_shared { replica.read(|view| placed_on(view.records, device))? } else { Vec::new() };
-            all.insert(device.clone(), Heard { status, standing, placed });
+            all.insert(device.clone(), Heard { status, silence, details, standing, placed });
         }
         Ok(Self(all))
     }
@@ -103,12 +119,35 @@ impl Reports {
         self.0.get(device).map(|heard| heard.status)
     }
 
+    /// The time since this cloud last heard the device's agent; `None` if it never did.
+    pub fn silence(&self, device: &DeviceId) -> Option<Duration> {
+        self.0.get(device)?.silence
+    }
+
+    /// The latest status of a device, even if it has fallen silent since. `None` for an older agent.
+    pub fn device(&self, device: &DeviceId) -> Option<&DeviceStatus> {
+        self.0.get(device)?.details.as_ref()
+    }
+
+    /// The latest status of a replica. `None` for an older agent, or if the device has no such replica.
+    pub fn replica(&self, device: &DeviceId, service: &str) -> Option<&ReplicaStatus> {
+        self.device(device)?.replicas.get(service)
+    }
+
+    /// Why a device cannot run containers, if its agent says so.
+    pub fn cannot_run_containers(&self, device: &DeviceId) -> Option<&str> {
+        self.device(device)?.engine_error.as_deref()
+    }
+
     pub fn state(&self, device: &DeviceId, name: &str, service: &ServiceSpec) -> ReplicaState {
         let heard = match self.0.get(device) {
             Some(heard) if heard.status != Status::Alive => return ReplicaState::Dead,
             Some(heard) if service.image.is_some() => heard,
             _ => return ReplicaState::Unwatched,
         };
+        if let Some(details) = &heard.details {
+            return details.replicas.get(name).map_or(ReplicaState::Starts, ReplicaState::of);
+        }
         match reported(&heard.standing, name, &heard.placed) {
             Err(Ambiguous) => ReplicaState::Fails(AMBIGUOUS.into()),
             Ok(Some(standing)) if standing.ready => ReplicaState::Runs,
@@ -121,6 +160,14 @@ impl Reports {
 }
 
 impl ReplicaState {
+    fn of(status: &ReplicaStatus) -> Self {
+        match status.phase {
+            Phase::Healthy => Self::Runs,
+            Phase::Pulling | Phase::Starting => Self::Starts,
+            _ => Self::Fails(status.error.as_deref().unwrap_or("no reason given").replace(char::is_control, " ")),
+        }
+    }
+
     /// Whether nothing is known against it.
     pub fn counts(&self) -> bool {
         matches!(self, Self::Runs | Self::Unwatched)

@@ -238,6 +238,11 @@ impl Federation {
         upgraded::is_upgraded(&self.shared).await
     }
 
+    /// Whether all nodes of this cloud that answer know these register rules, and so the commands that came with them.
+    pub async fn all_nodes_know(&self, rules: u32) -> bool {
+        upgraded::all_know(&self.shared, rules).await
+    }
+
     /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
     pub async fn knows_rules_of(&self, change: &Content) -> Result<bool, Broken> {
         register::knows_rules_of(&self.shared, change).await

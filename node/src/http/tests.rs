@@ -4,6 +4,7 @@ mod access;
 mod agents;
 mod contents;
 mod declaring;
+mod device_status;
 mod fixture;
 mod leases;
 mod observing;

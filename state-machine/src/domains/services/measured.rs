@@ -4,6 +4,7 @@
 
 use super::declared::MAX_DEVICES;
 use super::device::DeviceId;
+use super::status::StatusReport;
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
@@ -45,6 +46,8 @@ pub enum Command {
     Score { service: String, at: WallMillis, score: u32 },
     /// It is gone, or runs no containers any more.
     Forget { service: String },
+    /// The status of a device's replicas has changed.
+    Status { device: DeviceId, report: StatusReport },
 }
 
 /// Counts are no news. What follows from them is told as alerts.
@@ -139,6 +142,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             forget(&MINUTES, records, service)?;
             forget(&DAYS, records, service)?;
         }
+        Command::Status { device, report } => report.store(records, device)?,
     }
     Ok(())
 }

@@ -42,6 +42,7 @@ mod search;
 mod service;
 mod sieve;
 mod spelling;
+pub mod status;
 mod survey;
 mod tier;
 

@@ -1,0 +1,71 @@
+//! The route on which a device reports the status of its replicas. Only a changed status is written to the Raft log.
+
+use super::objects::{expect_seen, unknown};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use std::sync::Arc;
+use tercet_api::device_status::{DeviceStatusAnswer, DeviceStatusRequest};
+use tercet_api::schemas::Name;
+use tercet_core::command::Command;
+use tercet_core::declared::ObjectId;
+use tercet_core::register;
+use tercet_core::rejection::Code;
+use tercet_core::services::kind::{DEVICE, SERVICE};
+use tercet_core::services::status::{MAX_REPORTED_REPLICAS, SINCE, StatusReport};
+use tercet_core::services::{self, DeviceId};
+
+const MAX_STATUS_BYTES: usize = 256 << 10;
+/// A tenant's name, a slash and a service's name.
+const MAX_SERVICE_BYTES: usize = 129;
+
+pub fn routes() -> Routes {
+    routes![status(Account): [NotFound]]
+}
+
+/// Records the status of a device's replicas. The device sends it to each cloud separately, whenever it changes.
+#[utoipa::path(
+    post, path = "/v1/devices/{name}/status", tag = "devices",
+    params(("name" = Name, Path)),
+    request_body = DeviceStatusRequest,
+    responses((status = 200, body = DeviceStatusAnswer)),
+)]
+pub async fn status(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Params(device): Params<DeviceId>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<DeviceStatusAnswer>, Problem> {
+    let replica = &context.api.replica;
+    let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
+    replica.read(|view| register::object(view.records, &id))?.and_then(|it| it.spec).ok_or_else(|| unknown(&id))?;
+    let DeviceStatusRequest { boot, sequence, mut status, .. } = read_json(&headers, body, MAX_STATUS_BYTES).await?;
+    if status.replicas.len() > MAX_REPORTED_REPLICAS {
+        return Err(Problem::invalid(format!("a status may list at most {MAX_REPORTED_REPLICAS} replicas")));
+    }
+    let is_service =
+        |name: &String| name.len() <= MAX_SERVICE_BYTES && ObjectId::new(SERVICE, name).in_tenant().is_ok();
+    if !status.replicas.keys().all(is_service) {
+        return Err(Problem::invalid("each key of `replicas` must name a service, as TENANT/NAME"));
+    }
+    status.shorten();
+    let report = StatusReport::new(boot, sequence, status);
+    if replica.read(|view| report.is_news(view.records, &device))? {
+        if !context.api.federation.all_nodes_know(SINCE).await {
+            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+        }
+        let command = Command::Services(services::Command::Status { device: device.clone(), report });
+        let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
+        committed.reply?;
+        context.applied_up_to(committed.index).await;
+    }
+    let stored = replica.read(|view| StatusReport::of(view.records, &device))?;
+    Ok(Json(DeviceStatusAnswer::new(stored.map_or(boot, |stored| stored.boot.max(boot)))))
+}

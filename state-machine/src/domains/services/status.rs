@@ -1,0 +1,111 @@
+//! The latest status of each device's replicas, as received by this cloud. A device sends its whole status whenever any part of it
+//! changes, so the latest report replaces the one before, and an idle device writes nothing.
+
+use super::device::DeviceId;
+use super::revision::ReplicaStatus;
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The register rules of the first program that can apply a [`StatusReport`].
+pub const SINCE: u32 = 6;
+/// The most replicas in one report.
+pub const MAX_REPORTED_REPLICAS: usize = 256;
+/// The longest error text. A longer one loses its middle.
+pub const MAX_ERROR_BYTES: usize = 2_048;
+/// The limit for all error texts of one report together.
+const MAX_ALL_ERRORS_BYTES: usize = 64 << 10;
+
+const REPORTS: Table<StatusReport> = Table::new(b'R');
+
+/// The state of a device's container engine and replicas.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct DeviceStatus {
+    /// Why the device cannot run containers.
+    pub engine_error: Option<String>,
+    /// By service, as `TENANT/NAME`. A service stays listed until its container has stopped.
+    pub replicas: BTreeMap<String, ReplicaStatus>,
+}
+
+/// A device's status, with its position among that device's reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StatusReport {
+    /// The `boot` of the agent's heartbeats. A heartbeat with a higher one makes this report obsolete.
+    pub boot: u64,
+    /// Increases with each change of the status.
+    pub sequence: u64,
+    pub status: DeviceStatus,
+}
+
+impl Record for StatusReport {}
+
+impl DeviceStatus {
+    pub fn new(engine_error: Option<String>, replicas: BTreeMap<String, ReplicaStatus>) -> Self {
+        Self { engine_error, replicas }
+    }
+
+    /// Shortens the error texts to their limits.
+    pub fn shorten(&mut self) {
+        let of_replicas = self.replicas.values_mut().flat_map(|replica| {
+            replica.error.iter_mut().chain(replica.prepared.iter_mut().flat_map(|prepared| &mut prepared.error))
+        });
+        let errors: Vec<&mut String> = of_replicas.chain(&mut self.engine_error).collect();
+        let limit = MAX_ERROR_BYTES.min(MAX_ALL_ERRORS_BYTES / errors.len().max(1));
+        for error in errors.into_iter().filter(|error| error.len() > limit) {
+            // An engine's message starts with the operation and ends with the cause.
+            let half = limit.saturating_sub("...".len()) / 2;
+            let head = (0..=half).rfind(|at| error.is_char_boundary(*at)).unwrap_or(0);
+            let tail = (error.len() - half..error.len()).find(|at| error.is_char_boundary(*at)).unwrap_or(error.len());
+            error.replace_range(head..tail, "...");
+        }
+    }
+}
+
+impl StatusReport {
+    pub fn new(boot: u64, sequence: u64, status: DeviceStatus) -> Self {
+        Self { boot, sequence, status }
+    }
+
+    /// The latest report of a device.
+    pub fn of(records: &dyn Records, device: &DeviceId) -> Result<Option<Self>, Broken> {
+        REPORTS.get(records, device.as_str().as_bytes())
+    }
+
+    /// Whether it would replace the stored report.
+    pub fn is_news(&self, records: &dyn Records, device: &DeviceId) -> Result<bool, Broken> {
+        Ok(Self::of(records, device)?.is_none_or(|known| (known.boot, known.sequence) < (self.boot, self.sequence)))
+    }
+
+    pub(super) fn store(&self, records: &mut dyn RecordsMut, device: &DeviceId) -> Result<(), Broken> {
+        if self.is_news(records, device)? {
+            REPORTS.put(records, device.as_str().as_bytes(), self);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shortened(replicas: usize, error: &str) -> Vec<String> {
+        let replica = ReplicaStatus { error: Some(error.into()), ..ReplicaStatus::default() };
+        let mut status =
+            DeviceStatus::new(None, (0..replicas).map(|at| (format!("a/{at}"), replica.clone())).collect());
+        status.shorten();
+        status.replicas.into_values().filter_map(|replica| replica.error).collect()
+    }
+
+    #[test]
+    fn long_errors_keep_their_beginning_and_their_end() {
+        assert_eq!(shortened(1, "manifest unknown"), ["manifest unknown"]);
+        let long = format!("cannot pull {}: denied", "é".repeat(5_000));
+        let one = &shortened(1, &long)[0];
+        assert!(one.len() <= MAX_ERROR_BYTES && one.starts_with("cannot pull é") && one.ends_with("é: denied"));
+        assert!(shortened(MAX_REPORTED_REPLICAS, &long).concat().len() <= MAX_ALL_ERRORS_BYTES);
+    }
+}
