@@ -29,10 +29,8 @@ pub mod http;
 pub mod import;
 pub mod kept;
 pub mod leases;
-pub mod load;
 pub mod objects;
 pub mod picker;
-pub mod plot;
 pub mod program;
 pub mod queues;
 pub mod services;
@@ -41,13 +39,14 @@ pub mod status;
 pub mod tenants;
 pub mod terminal;
 pub mod traffic;
-pub mod usage;
 pub mod verify;
 pub mod watch;
 
 pub use client::Client;
 pub use context::Context;
 pub use error::Error;
+#[cfg(feature = "bench")]
+pub use tercet_bench::{load, plot, usage};
 
 /// A lock whose holder never panics halfway through a change.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use tercet::Client;
 use tercet::client::{Patience, Route};
 use tercet::events::{BatchItem, Draft, ItemResult, MAX_BATCH_BYTES, Payload, Wait};
-use tercet::load::{self, Answered, Load, Measured, Progress};
 use tercet::sign::Signer;
 use tercet::status::ClusterStatus;
-use tercet::usage::Usage;
+use tercet_bench::load::{self, Answered, Load, Measured, Progress};
+use tercet_bench::usage::Usage;
 use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey};
 

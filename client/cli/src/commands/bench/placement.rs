@@ -12,8 +12,8 @@ use std::hint::black_box;
 use std::path::PathBuf;
 use std::time::Instant;
 use tercet::picker::Chance;
-use tercet::plot::{self, Axis};
-use tercet::usage::Usage;
+use tercet_bench::plot::{self, Axis};
+use tercet_bench::usage::Usage;
 use tercet_core::ids::CloudId;
 use tercet_core::services::{Device, DeviceId, Known, RegionTable, Request, STEPS, Standard, Vendor, choose};
 

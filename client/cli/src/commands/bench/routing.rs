@@ -11,7 +11,7 @@ use std::hint::black_box;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tercet::picker::{Chance, Endpoint, Picker, Policy};
-use tercet::plot::{self, Axis};
+use tercet_bench::plot::{self, Axis};
 
 /// Requests a second. The last is nine tenths of what the places can serve while one is slow.
 const RATES: [u32; 5] = [150, 225, 300, 360, 420];
