@@ -3,13 +3,15 @@
 //! Events use this library's types instead of those of `tercet-api`, so that programs can pass on fields that only a later server
 //! version knows (`extra`).
 
-mod together;
+mod batching;
 
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Problem};
 use crate::http::Call;
 use crate::sign::Signer;
 use base64::Engine;
+use batching::Kind;
+pub(crate) use batching::Lanes;
 use bytes::Bytes;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -26,8 +28,6 @@ use tercet_core::content::Content;
 use tercet_core::events::{Level, Marks};
 use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
 use tercet_core::tenants::TenantSignature;
-use together::Kind;
-pub(crate) use together::Lanes;
 use tokio::time::Instant;
 
 /// The longest page of a list.

@@ -12,6 +12,7 @@ macro_rules! tell {
 }
 
 pub mod agent;
+mod batcher;
 pub mod certificates;
 pub mod cgroup;
 pub mod client;

@@ -2,12 +2,12 @@
 //! cloud if one does not answer.
 
 mod publish;
-mod together;
 
 pub use publish::{Accepted, Outgoing, Publishing};
 pub use tercet_api::queues::{Guarantee, Message, NewMessage, QueueStats, Stage};
 pub use tercet_core::queues::{MAX_BATCH, QueueName};
 
+use crate::batcher::{Batcher, Limits};
 use crate::client::{Client, Patience, Route};
 use crate::context::Context;
 use crate::error::{Error, Problem};
@@ -21,7 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::queues::{Messages, Moved, Purge, Queues, Receive, Redrive, Settle, Settled};
 use tercet_core::cloudevents::is_json;
-use together::Together;
+
+const BATCHES: Limits = Limits { items: MAX_BATCH, bytes: usize::MAX, wait: Duration::MAX };
+
+type Batched<Item, Done> = Arc<Batcher<Item, Result<Done, Error>>>;
 
 /// One queue. It is cheap to clone, and what clones publish, receive or acknowledge at the same time goes in one request.
 #[derive(Debug, Clone)]
@@ -37,9 +40,9 @@ struct Opened {
     consuming: Route,
     /// Why it cannot sign is told to who publishes, and to no consumer.
     signer: Result<Signer, Error>,
-    publishing: Together<Outgoing, Accepted>,
-    receiving: Together<usize, Vec<Message>>,
-    acknowledging: Together<String, ()>,
+    publishing: Batched<Outgoing, Accepted>,
+    receiving: Batched<usize, Vec<Message>>,
+    acknowledging: Batched<String, ()>,
 }
 
 impl Client {
@@ -63,7 +66,8 @@ impl Client {
         let QueueStats { guarantee, lease_ms, behind, .. } = self.queue_stats(&Route::Any, &name).await?;
         let consuming = if behind.is_empty() { Route::Any } else { Route::Only(self.preferred().clone()) };
         let (client, lease) = (self.clone(), Duration::from_millis(lease_ms));
-        let (publishing, receiving, acknowledging) = (Together::new(), Together::new(), Together::new());
+        let (publishing, receiving, acknowledging) =
+            (Batcher::new(BATCHES), Batcher::new(BATCHES), Batcher::new(BATCHES));
         Ok(Queue(Arc::new(Opened {
             client,
             name,
@@ -128,7 +132,7 @@ impl Queue {
             let mut messages = queue.receive_for(all, Duration::ZERO, queue.lease()).await?.into_iter();
             Ok(shares.into_iter().map(|share| Ok(messages.by_ref().take(share).collect())).collect())
         };
-        match self.0.receiving.join(max.min(MAX_BATCH), fetch).await? {
+        match self.0.receiving.call(max.min(MAX_BATCH), fetch).await? {
             none if none.is_empty() => self.receive_for(max, wait, self.lease()).await,
             messages => Ok(messages),
         }
@@ -153,7 +157,7 @@ impl Queue {
                 .await?;
             Ok(receipts.iter().map(|receipt| taken(refused.get(receipt))).collect())
         };
-        self.0.acknowledging.join(message.receipt.clone(), send).await
+        self.0.acknowledging.call(message.receipt.clone(), send).await
     }
 
     /// Up to 1,024 at once. It returns the receipts that were refused, each with the reason.

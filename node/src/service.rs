@@ -1,4 +1,5 @@
-//! Readiness notifications for systemd units with `Type=notify`. Without `NOTIFY_SOCKET`, nothing is sent.
+//! Readiness notifications for systemd units with `Type=notify`. Without `NOTIFY_SOCKET`, nothing is sent. The sd-notify crate is not
+//! used, because it cannot reach a socket in the abstract namespace.
 
 use std::ffi::OsStr;
 use std::io;

@@ -58,7 +58,7 @@ impl Queue {
     pub async fn publish(&self, message: &NewMessage) -> Result<Accepted, Error> {
         let queue = self.clone();
         let send = |all: Vec<Outgoing>| async move { queue.publish_all(&all, Publishing::default()).await };
-        self.0.publishing.join(self.prepare(message)?, send).await
+        self.0.publishing.call(self.prepare(message)?, send).await
     }
 
     pub fn prepare(&self, message: &NewMessage) -> Result<Outgoing, Error> {

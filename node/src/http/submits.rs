@@ -1,8 +1,8 @@
-//! Batches submissions into Raft commands. While earlier commands are in flight, submissions queue up, and the next command takes all
-//! that fit. There is no timer, so a single request is never delayed.
+//! Proposes the handlers' commands, and batches single submissions.
 //!
 //! The queue is bounded. When it is full it refuses at once, and it never drops a submission that it has accepted.
 
+use crate::batcher::{self, Limits};
 use crate::raft::{Committed, ProposeError, Replica};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,15 +12,12 @@ use tercet_core::events::{self, MAX_SUBMIT, Receipt, Submission};
 use tercet_core::ids::{Hash, RequestId};
 use tercet_core::rejection::Rejection;
 use tercet_core::time::WallMillis;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 /// The most single submissions that wait to be proposed.
 pub const MAX_QUEUED: usize = 8192;
-/// The most coalesced commands in flight; more would only make them smaller.
-const MAX_IN_FLIGHT: usize = 4;
-/// The most payload bytes of one coalesced command.
-const MAX_COMMAND_BYTES: usize = 4 << 20;
+const BATCHES: Limits = Limits { in_flight: 4, items: MAX_SUBMIT, bytes: 4 << 20 };
 /// The most commands in flight that are not coalesced: batches, decisions, keyed requests.
 pub const MAX_DIRECT: usize = 64;
 /// How long a proposal may take before its outcome is called unknown.
@@ -56,7 +53,8 @@ impl Submits {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         let (latency_us, proposals) = (AtomicU64::new(0), AtomicU64::new(0));
         let proposer = Arc::new(Proposer { replica, wall, latency_us, latest_us: Default::default(), proposals });
-        tokio::spawn(coalesce(queued, proposer.clone()));
+        let (shared, bytes) = (proposer.clone(), |queued: &Queued| queued.submission.content.payload.len());
+        tokio::spawn(batcher::run(queued, BATCHES, bytes, move |items| propose_together(shared.clone(), items)));
         Self { proposer, queue, direct: Semaphore::new(MAX_DIRECT) }
     }
 
@@ -131,47 +129,10 @@ impl Proposer {
     }
 }
 
-/// Turns the queue into commands until the last handler is gone.
-async fn coalesce(mut queued: mpsc::Receiver<Queued>, proposer: Arc<Proposer>) {
-    let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-    let mut held_over: Option<Queued> = None;
-    loop {
-        let Ok(permit) = in_flight.clone().acquire_owned().await else { return };
-        let first = match held_over.take() {
-            Some(first) => first,
-            None => match queued.recv().await {
-                Some(first) => first,
-                None => return,
-            },
-        };
-        // Lets handlers that are ready now put in their submissions before this command is made.
-        tokio::task::yield_now().await;
-        let (items, over) = gather(first, &mut queued);
-        held_over = over;
-        tokio::spawn(propose_together(proposer.clone(), items, permit));
-    }
-}
-
-/// Everything that is queued now, up to the limits of one command; the second value did not fit.
-fn gather(first: Queued, queued: &mut mpsc::Receiver<Queued>) -> (Vec<Queued>, Option<Queued>) {
-    let mut bytes = first.submission.content.payload.len();
-    let mut items = vec![first];
-    while items.len() < MAX_SUBMIT {
-        let Ok(next) = queued.try_recv() else { break };
-        bytes += next.submission.content.payload.len();
-        if bytes > MAX_COMMAND_BYTES {
-            return (items, Some(next));
-        }
-        items.push(next);
-    }
-    (items, None)
-}
-
-async fn propose_together(proposer: Arc<Proposer>, items: Vec<Queued>, permit: OwnedSemaphorePermit) {
+async fn propose_together(proposer: Arc<Proposer>, items: Vec<Queued>) {
     let (submissions, answers): (Vec<_>, Vec<_>) = items.into_iter().map(|q| (q.submission, q.answer)).unzip();
     let command = submit_command(proposer.wall.now(), submissions);
     let outcome = proposer.propose(None, command).await;
-    drop(permit);
     match outcome {
         Ok(Committed { reply, .. }) => {
             let receipts = receipts(reply, answers.len());

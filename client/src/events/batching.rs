@@ -2,6 +2,7 @@
 //! signature. There is no timer, so a single event is never delayed. Each event keeps its own result, timeout and retries.
 
 use super::{BatchItem, Draft, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Receipt, Wait, submit_call, waiting};
+use crate::batcher::{Batcher, Limits};
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Outcome};
 use crate::lock;
@@ -9,18 +10,13 @@ use crate::sign::Signer;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::events::Level;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::task::yield_now;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-/// So many requests of one kind may be under way until what comes waits for one of them. More would only make each smaller.
-const MAX_UNDER_WAY: usize = 4;
-/// How long it waits at most: requests that take longer may have met a node that hangs.
-const HELD_UP: Duration = Duration::from_millis(250);
 /// How long the events of one request wait for their level together. One that takes longer waits on by itself.
 const WAIT_TOGETHER: Duration = Duration::from_secs(2);
-/// Bytes of the events in one request; half of what the server takes leaves room for the wrapping.
-const MAX_BYTES: usize = MAX_BATCH_BYTES / 2;
+/// Half of the bytes that the server takes leaves room for the wrapping. Requests that take longer than the wait may have met a node
+/// that hangs.
+const LIMITS: Limits = Limits { items: MAX_BATCH_EVENTS, bytes: MAX_BATCH_BYTES / 2, wait: Duration::from_millis(250) };
 
 /// What submissions that go together have in common.
 #[derive(Debug, Clone)]
@@ -37,22 +33,8 @@ pub(crate) struct Lanes(Mutex<Vec<Arc<Lane>>>);
 #[derive(Debug)]
 struct Lane {
     kind: Kind,
-    turns: Arc<Semaphore>,
-    queue: Mutex<Queue>,
-}
-
-#[derive(Debug, Default)]
-struct Queue {
-    waiting: Vec<Waiting>,
-    /// Whether a task waits for a turn to send them.
-    is_served: bool,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    since: Instant,
-    item: BatchItem,
-    tell: oneshot::Sender<Told>,
+    /// Each event with the time at which it was queued.
+    batcher: Arc<Batcher<(Instant, BatchItem), Told>>,
 }
 
 /// What a shared request brought for one submission.
@@ -73,8 +55,7 @@ impl Lanes {
         if let Some(lane) = lanes.iter().find(|lane| lane.kind.is_same(kind)) {
             return lane.clone();
         }
-        let turns = Arc::new(Semaphore::new(MAX_UNDER_WAY));
-        let lane = Arc::new(Lane { kind: kind.clone(), turns, queue: Mutex::default() });
+        let lane = Arc::new(Lane { kind: kind.clone(), batcher: Batcher::new(LIMITS) });
         lanes.push(lane.clone());
         lane
     }
@@ -96,11 +77,13 @@ impl Client {
     pub(super) async fn submit_with_others(&self, kind: Kind, draft: &Draft) -> Result<Receipt, Error> {
         let begun = Instant::now();
         let lane = self.lanes().of(&kind);
-        if let Ok(_turn) = lane.turns.try_acquire() {
+        if let Some(_slot) = lane.batcher.try_slot() {
             return self.submit_alone(&kind, draft, self.patience()).await;
         }
         let content = draft.content(kind.signer.tenant())?.hash();
-        let told = lane.join(self, BatchItem { json: draft.json(None), content });
+        let item = BatchItem { json: draft.json(None), content };
+        let (bytes, client, shared) = (item.json.get().len(), self.clone(), lane.clone());
+        let told = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
         // Without an answer the task that sent it is gone, as when a runtime ends.
         match told.await.unwrap_or(Told::Alone { unknown: true }) {
             Told::Answer(Ok(receipt)) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await),
@@ -139,67 +122,20 @@ impl Client {
     }
 }
 
-impl Lane {
-    fn join(self: &Arc<Self>, client: &Client, item: BatchItem) -> oneshot::Receiver<Told> {
-        let (tell, told) = oneshot::channel();
-        let mut queue = lock(&self.queue);
-        queue.waiting.push(Waiting { since: Instant::now(), item, tell });
-        if !std::mem::replace(&mut queue.is_served, true) {
-            // Whoever submits may give up at any time, and the others must not be left alone.
-            tokio::spawn(self.clone().serve(client.clone()));
-        }
-        told
-    }
-
-    /// Sends all that waits.
-    async fn serve(self: Arc<Self>, client: Client) {
-        let mut has_more = true;
-        while has_more {
-            let turn = timeout(HELD_UP, self.turns.clone().acquire_owned()).await;
-            // Whoever is about to submit comes along.
-            yield_now().await;
-            let waiting;
-            (waiting, has_more) = self.take();
-            tokio::spawn(exchange(client.clone(), self.clone(), waiting, turn.ok().and_then(Result::ok)));
-        }
-    }
-
-    /// What fits into one request, and whether there is more.
-    fn take(&self) -> (Vec<Waiting>, bool) {
-        let mut queue = lock(&self.queue);
-        let mut bytes = 0;
-        let fits = |waiting: &&Waiting| {
-            bytes += waiting.item.json.get().len();
-            bytes <= MAX_BYTES
-        };
-        let count = queue.waiting.iter().take(MAX_BATCH_EVENTS).take_while(fits).count().max(1);
-        let rest = queue.waiting.split_off(count);
-        queue.is_served = !rest.is_empty();
-        (std::mem::replace(&mut queue.waiting, rest), queue.is_served)
-    }
-}
-
 /// One request for all of these.
-async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<Waiting>, turn: Option<OwnedSemaphorePermit>) {
+async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchItem)>) -> Vec<Told> {
     let Kind { route, signer, wait } = &lane.kind;
     let wait = wait.map(|(wait, limit)| (wait, limit.min(WAIT_TOGETHER)));
-    let waited = waiting.first().map_or(Duration::ZERO, |first| first.since.elapsed());
-    let (items, tell): (Vec<BatchItem>, Vec<_>) = waiting.into_iter().map(|one| (one.item, one.tell)).unzip();
+    let waited = waiting.first().map_or(Duration::ZERO, |(since, _)| since.elapsed());
+    let items: Vec<BatchItem> = waiting.into_iter().map(|(_, item)| item).collect();
     let sent = client.submit_batch(route, signer, &items, wait, client.patience().after(waited)).await;
-    let told: Vec<Told> = match sent {
+    match sent {
         Ok(results) => results.into_iter().map(Told::from).collect(),
         // Their time is over as well.
         Err(error) if error.is_retryable() => items.iter().map(|_| Told::Answer(Err(error.clone()))).collect(),
         // It may be about one of them.
         Err(error) => items.iter().map(|_| Told::Alone { unknown: error.outcome() == Outcome::Unknown }).collect(),
-    };
-    for (tell, told) in tell.into_iter().zip(told) {
-        // Whoever gave up needs no answer.
-        let _ = tell.send(told);
     }
-    // Whoever submits the next event on this answer goes with the others, and not first.
-    yield_now().await;
-    drop(turn);
 }
 
 impl From<super::ItemResult> for Told {
