@@ -53,3 +53,9 @@ impl From<Option<Box<Vote>>> for Reply {
         vote.map_or(Self::Done, Self::LeaseVote)
     }
 }
+
+impl From<Vec<Result<Done, Rejection>>> for Reply {
+    fn from(results: Vec<Result<Done, Rejection>>) -> Self {
+        Self::Queued(results)
+    }
+}

@@ -1,8 +1,9 @@
 //! The wiring of the state machine: which part applies each command, which facts it emits, in which lane a command waits for Raft, and
 //! which kinds of objects exist. A new domain or kind is registered here.
 
-use crate::base::declared::{Declared, Edit, Kept, Needs, ObjectId, Objects, Others};
+use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objects, Others};
 use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Answer;
 use crate::command::Reply;
 use crate::domains::scope::{Facts, Scope};
@@ -10,7 +11,8 @@ use crate::domains::*;
 use crate::finality::ledger::{self, Tx};
 use crate::finality::{epochs, events, evidence, mirrors};
 use crate::queues;
-use crate::register::{self, Effect, Kinds, Limit};
+use crate::register::{self, Effect, Kinds, Limit, Stateful};
+use crate::state::State;
 use serde::{Deserialize, Serialize};
 
 /// Queues of commands that wait for Raft. Each has room of its own, so that none holds up another.
@@ -27,7 +29,7 @@ pub enum Lane {
 macro_rules! domains {
     (
         $first:ident: $first_module:ident, $first_command:ty, $first_lane:ident;
-        $($domain:ident: $module:ident, $command:ty, $lane:ident;)*
+        $($domain:ident: $module:ident, $command:ty, $lane:ident $(, $state:ty)?;)*
     ) => {
         /// One variant a part. Raft's log knows them by their number: new ones come last.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,14 +53,14 @@ macro_rules! domains {
                 }
             }
 
-            pub(crate) fn execute(&self, tx: &mut Tx<'_>, facts: &mut Vec<Fact>) -> Answer<Reply> {
+            pub(crate) fn execute(&self, domains: &mut Domains, tx: &mut Tx<'_>, facts: &mut Vec<Fact>) -> Answer<Reply> {
                 match self {
                     Self::Events(command) => events::apply(tx, command).map(Reply::from),
                     Self::Mirrors(command) => mirrors::apply(tx, command).map(Reply::from),
                     Self::Evidence(command) => evidence::apply(tx, command).map(Reply::from),
                     Self::Epochs(command) => epochs::apply(tx, command).map(Reply::from),
                     Self::$first(command) => $first_module::apply(scope(tx, facts), command).map(Reply::from),
-                    $(Self::$domain(command) => $module::apply(scope(tx, facts), command).map(Reply::from),)*
+                    $(Self::$domain(command) => apply!(domains, tx, facts, command, $module $(, $state)?).map(Reply::from),)*
                 }
             }
         }
@@ -83,7 +85,51 @@ macro_rules! domains {
             }
         }
 
+        /// The in-memory state of each [`Stateful`] domain.
+        #[derive(Clone, Default)]
+        pub(crate) struct Domains {
+            $($(pub $module: $state,)?)*
+        }
+
+        impl Domains {
+            pub fn load(records: &dyn Records) -> Result<Self, Broken> {
+                Ok(Self { $($($module: <$state as Stateful>::load(records)?,)?)* })
+            }
+
+            pub fn object_changed(&mut self, tx: &mut Tx<'_>, facts: &mut Vec<Fact>, id: &ObjectId) -> Result<(), Broken> {
+                $($(<$state as Stateful>::object_changed(&mut self.$module, tx, facts, id)?;)?)*
+                Ok(())
+            }
+
+            pub fn after_finality(&mut self, tx: &mut Tx<'_>, facts: &mut Vec<Fact>) -> Result<(), Broken> {
+                $($(<$state as Stateful>::after_finality(&mut self.$module, tx, facts)?;)?)*
+                Ok(())
+            }
+
+            pub fn flushed_rows(&self) -> impl Iterator<Item = Row> {
+                [$($(<$state as Stateful>::flushed_row(&self.$module),)?)*].into_iter().flatten()
+            }
+        }
+
+        impl State {
+            $($(
+                /// The in-memory state of this domain.
+                pub fn $module(&self) -> &$state {
+                    &self.domains.$module
+                }
+            )?)*
+        }
+
         told!($first($first_module::Fact), $($domain($module::Fact),)*);
+    };
+}
+
+macro_rules! apply {
+    ($domains:ident, $tx:ident, $facts:ident, $command:ident, $module:ident) => {
+        $module::apply(scope($tx, $facts), $command)
+    };
+    ($domains:ident, $tx:ident, $facts:ident, $command:ident, $module:ident, $state:ty) => {
+        <$state as Stateful>::apply(&mut $domains.$module, $tx, $facts, $command)
     };
 }
 
@@ -97,33 +143,42 @@ macro_rules! told {
     };
 }
 
-// In the order in which Raft's log numbers them: new ones come last.
+// In the order in which Raft's log numbers them: new ones come last. Each line has the variant, the module, its command, its lane and,
+// for a `Stateful` domain, its state.
 domains! {
     Tenants: tenants, tenants::Command, Clients;
     Leases: leases, Box<leases::Command>, Leases;
     Agents: agents, Box<agents::Command>, Leases;
-    Register: register, register::Command, Clouds;
+    Register: register, register::Command, Clouds, register::Register;
     Services: services, services::Command, Clients;
-    Queues: queues, Box<queues::Command>, Clients;
+    Queues: queues, Box<queues::Command>, Clients, queues::Queues;
 }
 
 macro_rules! kinds {
-    ({ $($domain:ident: $kept:ty;)* } { $($other:ty;)* }) => {
+    ({ $($domain:ident: $materialized:ty;)* } { $($other:ty;)* }) => {
         /// What people declare, beside what the register has of its own.
         pub(crate) struct Declarable;
 
         impl Kinds for Declarable {
             fn since(&self, kind: &str) -> Option<u32> {
                 match kind {
-                    $(<$kept>::KIND => Some(<$kept>::SINCE),)*
+                    $(<$materialized>::KIND => Some(<$materialized>::SINCE),)*
                     $(<$other>::KIND => Some(<$other>::SINCE),)*
                     _ => None,
                 }
             }
 
+            fn parsed_since(&self, id: &ObjectId, spec: &[u8]) -> u32 {
+                match id.kind.as_str() {
+                    $(<$materialized>::KIND => <$materialized>::since(spec).max(<$materialized>::SINCE),)*
+                    $(<$other>::KIND => <$other>::since(spec).max(<$other>::SINCE),)*
+                    _ => 0,
+                }
+            }
+
             fn needs(&self, id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
                 match id.kind.as_str() {
-                    $(<$kept>::KIND => needs::<$kept>(id, spec),)*
+                    $(<$materialized>::KIND => needs::<$materialized>(id, spec),)*
                     $(<$other>::KIND => needs::<$other>(id, spec),)*
                     other => Err(format!("{other:?} is not a kind of object; check the spelling")),
                 }
@@ -131,14 +186,14 @@ macro_rules! kinds {
 
             fn is_unsigned(&self, id: &ObjectId, spec: &[u8]) -> bool {
                 match id.kind.as_str() {
-                    $(<$kept>::KIND => read::<$kept>(spec).is_ok_and(|spec| spec.is_unsigned()),)*
+                    $(<$materialized>::KIND => read::<$materialized>(spec).is_ok_and(|spec| spec.is_unsigned()),)*
                     _ => false,
                 }
             }
 
             fn may_become(&self, id: &ObjectId, before: &[u8], new: Option<&[u8]>) -> Result<(), String> {
                 match id.kind.as_str() {
-                    $(<$kept>::KIND => read::<$kept>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
+                    $(<$materialized>::KIND => read::<$materialized>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
                     $(<$other>::KIND => read::<$other>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
                     _ => Ok(()),
                 }
@@ -157,7 +212,7 @@ macro_rules! kinds {
 
             fn validate(&self, kind: &str, edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
                 match kind {
-                    $(<$kept>::KIND => validate::<$kept>(edits, objects),)*
+                    $(<$materialized>::KIND => validate::<$materialized>(edits, objects),)*
                     $(<$other>::KIND => validate::<$other>(edits, objects),)*
                     _ => Ok(()),
                 }
@@ -165,7 +220,7 @@ macro_rules! kinds {
 
             fn check_delegated(&self, id: &ObjectId, before: Option<&[u8]>, after: Option<&[u8]>) -> Result<(), String> {
                 match id.kind.as_str() {
-                    $(<$kept>::KIND => check_delegated::<$kept>(before, after),)*
+                    $(<$materialized>::KIND => check_delegated::<$materialized>(before, after),)*
                     $(<$other>::KIND => check_delegated::<$other>(before, after),)*
                     _ => Ok(()),
                 }
@@ -177,17 +232,17 @@ macro_rules! kinds {
         }
 
         impl Declarable {
-            const ORDER: &[&str] = &[$(<$kept>::KIND),*];
+            const ORDER: &[&str] = &[$(<$materialized>::KIND),*];
 
             /// The command that brings an object into force, if its domain has to know of it.
             pub fn command(effect: &Effect) -> Option<Command> {
                 match (effect.id.kind.as_str(), &effect.spec) {
                     $(
-                        (<$kept>::KIND, Some(spec)) => {
-                            let spec = read::<$kept>(spec).expect("it was checked");
+                        (<$materialized>::KIND, Some(spec)) => {
+                            let spec = read::<$materialized>(spec).expect("it was checked");
                             Some(Command::$domain(spec.put_by(&effect.id, &effect.secrets, &effect.by)))
                         }
-                        (<$kept>::KIND, None) => <$kept>::remove(&effect.id).map(Command::$domain),
+                        (<$materialized>::KIND, None) => <$materialized>::remove(&effect.id).map(Command::$domain),
                     )*
                     _ => None,
                 }
@@ -197,7 +252,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    // Those that a domain has to know of. What others rest on comes first.
+    // Materialized kinds, which a domain copies into its own tables. Dependencies come first.
     {
         Tenants: tenants::TenantSpec;
         Leases: leases::RoleSpec;

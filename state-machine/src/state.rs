@@ -1,5 +1,4 @@
-//! The state machine: the only place where commands change state. Each part applies its own commands. This module then runs the effects
-//! on other parts, updates event levels and caches the reply for retries, always in the same order.
+//! The state machine: the only place where commands change state. [`State::apply`] runs the same phases for every entry, in the same order.
 
 use crate::base::content::Content;
 use crate::base::genesis::Genesis;
@@ -14,11 +13,10 @@ use crate::domains::agents::{self, AgentRecord};
 use crate::domains::leases::{self, Ballot, Change, Claim, Election, Lease, Look};
 use crate::domains::scope::Rights;
 use crate::domains::tenants;
-use crate::finality::ledger::{self, Hot, Ledger, Tx};
+use crate::finality::ledger::{self, InMemory, Ledger, Tx};
 use crate::finality::{epochs, events, evidence};
-use crate::parts::{Declarable, Fact};
-use crate::queues::Queues;
-use crate::register::{self, Effect, Register};
+use crate::parts::{Declarable, Domains, Fact};
+use crate::register::{self, Effect, Round};
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -34,9 +32,9 @@ pub const MAX_REMEMBERED_EVENTS: usize = 8;
 type Replies = VecDeque<(RequestId, Result<Reply, Rejection>)>;
 
 /// What is written whole with each flush.
-const HOT: Table<(Hot, Replies)> = Table::new(b'h');
+const IN_MEMORY: Table<(InMemory, Replies)> = Table::new(b'h');
 
-impl Record for (Hot, Replies) {}
+impl Record for (InMemory, Replies) {}
 
 /// What applying one entry brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,8 +49,7 @@ pub struct Applied {
 pub struct State {
     ledger: Ledger,
     replies: Replies,
-    register: Register,
-    queues: Queues,
+    pub(crate) domains: Domains,
 }
 
 impl Deref for State {
@@ -69,68 +66,51 @@ impl State {
         let mut ledger = Ledger::new(genesis, me, region);
         let own = register::own_tenants(&ledger.fed).map(|tenant| (tenant.id.clone(), Arc::new(tenant)));
         ledger.tenants.extend(own);
-        Self { ledger, replies: VecDeque::new(), register: Register::default(), queues: Queues::default() }
+        Self { ledger, replies: VecDeque::new(), domains: Domains::default() }
     }
 
-    /// The state as flushed: hot rows are read from the records. Empty records give `new`.
+    /// The state as flushed: the in-memory part is read from the records. Empty records give `new`.
     pub fn load(genesis: Genesis, me: CloudId, region: String, records: &dyn Records) -> Result<Self, Broken> {
         let mut state = Self::new(genesis, me, region);
-        if let Some((hot, replies)) = HOT.get(records, &[])? {
-            state.ledger.restore(hot);
+        if let Some((memory, replies)) = IN_MEMORY.get(records, &[])? {
+            state.ledger.restore(memory);
             state.replies = replies;
         }
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
-        state.register = Register::load(records)?;
-        state.queues = Queues::load(records)?;
+        state.domains = Domains::load(records)?;
         // Until the next change, this is the note for whatever index a leader asks for.
         state.ledger.remember_note(0);
         Ok(state)
     }
 
-    /// The hot rows, to be written in the same flush as the overlay and the last applied log id.
+    /// The rows of the in-memory state, to be written in the same flush as the overlay and the last applied log id.
     pub fn hot_rows(&self) -> Vec<Row> {
-        [HOT.row(&[], &(&self.ledger.hot, &self.replies))].into_iter().chain(self.register.row()).collect()
+        [IN_MEMORY.row(&[], &(&self.ledger.memory, &self.replies))]
+            .into_iter()
+            .chain(self.domains.flushed_rows())
+            .collect()
     }
 
     /// Applies one committed entry. The same entries in the same order give the same state, facts
     /// and answers on every replica.
     pub fn apply(&mut self, index: u64, entry: &Entry, records: &mut dyn RecordsMut) -> Result<Applied, Broken> {
-        if entry.at < self.ledger.hot.now {
+        if entry.at < self.ledger.memory.now {
             return Err(Broken(format!("entry {index} is stamped before the entry before it")));
         }
-        self.ledger.hot.now = entry.at;
+        self.ledger.memory.now = entry.at;
         if let Some(reply) = entry.request_id.and_then(|id| self.remembered(id)) {
             return Ok(Applied { reply, facts: Vec::new() });
         }
         let before = self.ledger.note_signature();
-        let (mut tx, mut facts) = (Tx::new(&mut self.ledger, records), Vec::new());
-        let reply = reply(match &entry.command {
-            Command::Queues(command) => self.queues.take((&mut tx, &mut facts), command).map(Reply::Queued),
-            command => command.execute(&mut tx, &mut facts),
-        })?;
-        for fact in &facts {
-            follow(&mut tx, fact)?;
-        }
-        if let Command::Register(command) = &entry.command {
-            self.register.take(&mut tx, command)?;
-        }
-        epochs::finish_recovery(&mut tx)?;
-        let mut effects = self.register.settle(&mut tx, &Declarable, wall_time(&entry.command), &mut facts)?;
-        Declarable::sort(&mut effects);
-        for effect in effects {
-            declare(&mut tx, &effect, &mut facts)?;
-            self.queues.declare(tx.records, &effect.id)?;
-        }
-        tx.write_changed();
-        self.queues.settle((&mut tx, &mut facts))?;
-        facts.extend(tx.facts.into_iter().map(Fact::Ledger));
-        if let Some((id, reply)) = entry.request_id.zip(to_remember(&reply)) {
-            if self.replies.len() == MAX_REPLIES {
-                self.replies.pop_front();
-            }
-            self.replies.push_back((id, Ok(reply)));
-        }
+        let tx = Tx::new(&mut self.ledger, records);
+        let mut phases = Phases { tx, domains: &mut self.domains, facts: Vec::new() };
+        let reply = phases.execute(&entry.command)?;
+        epochs::finish_recovery(&mut phases.tx)?;
+        let changed = phases.settle(wall_time(&entry.command))?;
+        phases.objects_changed(changed)?;
+        let mut facts = phases.after_finality()?;
+        self.remember(entry.request_id, &reply);
         if self.ledger.note_signature() != before {
             self.ledger.remember_note(index);
             facts.push(Fact::Ledger(ledger::Fact::NoteDue));
@@ -138,28 +118,28 @@ impl State {
         Ok(Applied { reply, facts })
     }
 
-    /// The list of changes that all clouds execute alike.
-    pub fn register(&self) -> &Register {
-        &self.register
-    }
-
     /// Whether this cloud has to [learn](register::Command::Learn) newer rules before it takes a change.
     pub fn is_unlearnt(&self, records: &dyn Records, change: &Content) -> Result<bool, Broken> {
         Ok(self.unlearnt_rules(records, change)?.is_some())
     }
 
-    /// The rules that this cloud must learn before it accepts a change, if any.
+    /// The rules that this cloud must learn before it accepts a change or a motion, if any.
     pub fn unlearnt_rules(&self, records: &dyn Records, change: &Content) -> Result<Option<u32>, Broken> {
         register::unlearnt(records, &Declarable, change)
-    }
-
-    pub fn queues(&self) -> &Queues {
-        &self.queues
     }
 
     /// The latest requests that were done, the oldest first.
     pub fn request_ids(&self) -> impl Iterator<Item = &RequestId> {
         self.replies.iter().map(|(id, _)| id)
+    }
+
+    fn remember(&mut self, id: Option<RequestId>, reply: &Result<Reply, Rejection>) {
+        if let Some((id, reply)) = id.zip(to_remember(reply)) {
+            if self.replies.len() == MAX_REPLIES {
+                self.replies.pop_front();
+            }
+            self.replies.push_back((id, Ok(reply)));
+        }
     }
 
     fn remembered(&self, id: RequestId) -> Option<Result<Reply, Rejection>> {
@@ -168,15 +148,72 @@ impl State {
     }
 }
 
-/// Brings an object of the register into force. What was put on this cloud alone may contradict it, and stays.
-fn declare(tx: &mut Tx<'_>, effect: &Effect, facts: &mut Vec<Fact>) -> Result<(), Broken> {
-    let Some(command) = Declarable::command(effect) else { return Ok(()) };
-    let from = facts.len();
-    if let Err(refused) = reply(command.execute(tx, facts))? {
-        let (kind, name, why) = (effect.id.kind.clone(), effect.id.name.clone(), refused.to_string());
-        facts.push(Fact::Register(register::Fact::ObjectNotHere { kind, name, why }));
+/// One entry while it is being applied.
+struct Phases<'a> {
+    tx: Tx<'a>,
+    domains: &'a mut Domains,
+    facts: Vec<Fact>,
+}
+
+impl Phases<'_> {
+    /// Lets the command's domain apply it, then runs the effects of its facts on other parts.
+    fn execute(&mut self, command: &Command) -> Result<Result<Reply, Rejection>, Broken> {
+        let from = self.facts.len();
+        let reply = reply(command.execute(self.domains, &mut self.tx, &mut self.facts))?;
+        self.facts[from..].iter().try_for_each(|fact| follow(&mut self.tx, fact))?;
+        Ok(reply)
     }
-    facts[from..].iter().try_for_each(|fact| follow(tx, fact))
+
+    /// Settles event levels and advances the register, in turns until neither changes. Returns the objects that changed.
+    fn settle(&mut self, wall: Option<WallMillis>) -> Result<Vec<Effect>, Broken> {
+        let tx = &mut self.tx;
+        let mut register = Round::begin(&mut self.domains.register, tx, &Declarable)?;
+        if register.is_idle() && !settle_levels(tx, &mut register)? {
+            return Ok(Vec::new());
+        }
+        if let Some(at) = wall {
+            register.write_link(tx, at)?;
+        }
+        loop {
+            register.vote(tx)?;
+            let has_motion = settle_levels(tx, &mut register)?;
+            if !register.execute(tx, &mut self.facts)? && !has_motion {
+                return register.finish(tx, &mut self.facts);
+            }
+        }
+    }
+
+    /// Tells the domains of each changed object. If data that was put on this cloud alone contradicts one, that data stays.
+    fn objects_changed(&mut self, mut changed: Vec<Effect>) -> Result<(), Broken> {
+        Declarable::sort(&mut changed);
+        for effect in changed {
+            if let Some(command) = Declarable::command(&effect) {
+                let from = self.facts.len();
+                if let Err(refused) = reply(command.execute(self.domains, &mut self.tx, &mut self.facts))? {
+                    let (kind, name, why) = (effect.id.kind.clone(), effect.id.name.clone(), refused.to_string());
+                    self.facts.push(Fact::Register(register::Fact::ObjectNotHere { kind, name, why }));
+                }
+                self.facts[from..].iter().try_for_each(|fact| follow(&mut self.tx, fact))?;
+            }
+            self.domains.object_changed(&mut self.tx, &mut self.facts, &effect.id)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the changed events, lets the domains react to their levels, and returns all facts.
+    fn after_finality(mut self) -> Result<Vec<Fact>, Broken> {
+        self.tx.write_changed();
+        self.domains.after_finality(&mut self.tx, &mut self.facts)?;
+        self.facts.extend(self.tx.facts.into_iter().map(Fact::Ledger));
+        Ok(self.facts)
+    }
+}
+
+/// Recomputes the levels of the events that got votes or audits. Returns whether a motion became FINAL.
+fn settle_levels(tx: &mut Tx<'_>, register: &mut Round<'_>) -> Result<bool, Broken> {
+    let from = tx.facts.len();
+    tx.settle()?;
+    register.take_motions(tx, &tx.facts[from..])
 }
 
 /// By the wall clock of the node that proposed it.

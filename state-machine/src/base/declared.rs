@@ -86,7 +86,7 @@ pub struct Declarer {
 }
 
 /// The other objects, as they stand where a change is executed.
-pub(crate) type Others<'a> = &'a dyn Fn(&ObjectId) -> Result<Option<Vec<u8>>, Broken>;
+pub(crate) type Others<'a> = &'a dyn Objects;
 
 /// One object of a change, before and after it. `None` where it does not exist.
 pub(crate) struct Edit<'a, T> {
@@ -102,6 +102,14 @@ pub(crate) trait Objects {
 
     /// The specs of all objects of a kind, by name. It scans the kind, so call it once for a change.
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Broken>;
+
+    /// The rules under which the change is executed. A check that came with later rules must not run.
+    #[allow(dead_code)]
+    fn rules(&self) -> u32;
+
+    /// The time of the change's link. It is the same on every cloud, and never goes backwards.
+    #[allow(dead_code)]
+    fn time(&self) -> WallMillis;
 }
 
 /// A kind of objects.
@@ -147,8 +155,8 @@ pub(crate) trait Declared: DeserializeOwned {
     }
 }
 
-/// A kind of which a domain keeps something of its own.
-pub(crate) trait Kept: Declared {
+/// A kind whose objects a domain copies into its own tables, by a command.
+pub(crate) trait Materialized: Declared {
     type Command;
 
     /// Puts an object into force that was checked, with the secrets that it names.

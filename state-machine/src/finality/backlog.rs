@@ -29,13 +29,13 @@ pub(crate) struct Backlog {
 impl Ledger {
     /// Whether an empty [`Ingest`](crate::finality::mirrors::Command::Ingest) would do some of what is left.
     pub fn has_backlog(&self) -> bool {
-        self.hot.backlog != Backlog::default() || self.lists_more_missing()
+        self.memory.backlog != Backlog::default() || self.lists_more_missing()
     }
 }
 
 /// Does the next page of everything.
 pub(crate) fn go_on(tx: &mut Tx<'_>) -> Result<(), Broken> {
-    let left = std::mem::take(&mut tx.ledger.hot.backlog);
+    let left = std::mem::take(&mut tx.ledger.memory.backlog);
     let mut room = PAGE as u64;
     for (at, run) in left.leaves {
         mirrors::touch(tx, &at, run, &mut room)?;

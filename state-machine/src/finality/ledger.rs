@@ -34,9 +34,9 @@ pub struct Ledger {
     pub(crate) fed: FedId,
     pub(crate) me: CloudId,
     pub(crate) region: String,
-    pub(crate) hot: Hot,
+    pub(crate) memory: InMemory,
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The epochs of `hot.openings`, in that order: what records name an epoch by.
+    /// The epochs of `memory.openings`, in that order: what records name an epoch by.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
     /// Records of events that are not SEALED, as the store holds them: each changes several times within a second, and
     /// need not be decoded every time.
@@ -47,7 +47,7 @@ pub struct Ledger {
 
 /// What is written whole with each flush. Its size does not depend on the number of events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Hot {
+pub(crate) struct InMemory {
     pub now: Millis,
     pub logical_clock: u64,
     pub next_seq: u64,
@@ -158,16 +158,16 @@ impl Ledger {
     /// Before any entry.
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
-        let (hot, tenants, notes) = (Hot::default(), BTreeMap::new(), VecDeque::new());
+        let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
         let (epochs, recent) = (Vec::new(), ByTag::default());
-        Self { genesis, fed, me, region, hot, tenants, epochs, recent, notes }
+        Self { genesis, fed, me, region, memory, tenants, epochs, recent, notes }
     }
 
     /// Takes over what was stored.
-    pub(crate) fn restore(&mut self, hot: Hot) {
-        self.hot = hot;
+    pub(crate) fn restore(&mut self, memory: InMemory) {
+        self.memory = memory;
         let name = |opening: &Opening| (opening.cloud.clone(), opening.id(&self.fed));
-        self.epochs = self.hot.openings.iter().map(name).collect();
+        self.epochs = self.memory.openings.iter().map(name).collect();
     }
 
     /// This cloud among the others, for whoever judges by it.
@@ -177,17 +177,17 @@ impl Ledger {
             fed: &self.fed,
             genesis: &self.genesis,
             may_vote: self.may_vote(),
-            openings: &self.hot.openings,
+            openings: &self.memory.openings,
             epochs: &self.epochs,
-            current: &self.hot.current,
+            current: &self.memory.current,
         }
     }
 
     /// What a note depends on, cheap to compare: sizes only, since logs and audits only grow.
     pub(crate) fn note_signature(&self) -> (u64, u64, usize) {
         let own = self.own_log().map_or(0, Log::size);
-        let audits = self.hot.logs.values().filter_map(|log| log.audits.get(&self.me)).map(|(size, _)| size).sum();
-        (own, audits, self.hot.closings.len())
+        let audits = self.memory.logs.values().filter_map(|log| log.audits.get(&self.me)).map(|(size, _)| size).sum();
+        (own, audits, self.memory.closings.len())
     }
 
     pub(crate) fn remember_note(&mut self, index: u64) {
@@ -229,8 +229,8 @@ impl Ledger {
 
     /// The log of a cloud's current epoch.
     pub(crate) fn log(&self, cloud: &CloudId) -> Option<&Log> {
-        let epoch = self.hot.current.get(cloud)?;
-        self.hot.logs.get(&(cloud.clone(), *epoch))
+        let epoch = self.memory.current.get(cloud)?;
+        self.memory.logs.get(&(cloud.clone(), *epoch))
     }
 
     /// How many leaves this cloud's own log has.
@@ -240,15 +240,15 @@ impl Ledger {
 
     /// Whether this cloud may answer keys: its epoch is open and it is not waiting for closings.
     pub fn may_vote(&self) -> bool {
-        self.hot.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
+        self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
     }
 
     /// What this cloud's nodes would sign now; `None` before its epoch is open.
     pub fn note_body(&self) -> Option<NoteBody> {
-        let epoch = *self.hot.current.get(&self.me)?;
+        let epoch = *self.memory.current.get(&self.me)?;
         let log = self.own_log()?;
         let mut audits: Vec<Audit> = Vec::new();
-        for ((cloud, epoch), log) in &self.hot.logs {
+        for ((cloud, epoch), log) in &self.memory.logs {
             if let Some(&(size, root)) = log.audits.get(&self.me).filter(|_| *cloud != self.me) {
                 audits.push(Audit { cloud: cloud.clone(), epoch: *epoch, size, root });
             }
@@ -258,7 +258,7 @@ impl Ledger {
             size: log.size(),
             root: log.frontier.root(),
             audits,
-            closings: self.hot.closings.clone(),
+            closings: self.memory.closings.clone(),
         })
     }
 
@@ -279,7 +279,7 @@ impl<'a> Tx<'a> {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
         touched.dedup();
-        let flagged = self.ledger.genesis.set(&self.ledger.hot.flagged);
+        let flagged = self.ledger.genesis.set(&self.ledger.memory.flagged);
         for tag in touched {
             let Some((mut record, changed)) = self.take_record(&tag)? else { continue };
             let heard = self.hear_branches(&mut record);
@@ -292,9 +292,9 @@ impl<'a> Tx<'a> {
             let before = record.level;
             (record.level, record.marks, record.settled) = (judged.level, judged.marks, judged.settled);
             if let Some((tenant, key)) = &record.key {
-                let hot = &mut self.ledger.hot;
-                hot.counts.moved(before, record.level);
-                let pending = hot.pending.entry(tenant.clone()).or_default();
+                let memory = &mut self.ledger.memory;
+                memory.counts.moved(before, record.level);
+                let pending = memory.pending.entry(tenant.clone()).or_default();
                 match (before == Level::Pending, record.level == Level::Pending) {
                     (true, false) => *pending = pending.saturating_sub(1),
                     (false, true) => *pending += 1,
@@ -340,7 +340,7 @@ impl<'a> Tx<'a> {
         let mut news = false;
         for vote in &mut record.votes {
             let Some(branch) = &mut vote.branch else { continue };
-            let Some(log) = self.ledger.hot.logs.get(&(vote.cloud.clone(), vote.epoch)) else { continue };
+            let Some(log) = self.ledger.memory.logs.get(&(vote.cloud.clone(), vote.epoch)) else { continue };
             for (by, _) in log.claims.iter().filter(|(_, head)| **head == (branch.size, branch.root)) {
                 news |= branch.audited_by.insert(by.clone());
             }
@@ -352,8 +352,8 @@ impl<'a> Tx<'a> {
     /// cloud audited a branch that is not mirrored here, no vote is known under the head that it
     /// audited, and the event is not SEALED, or the honest clouds' own votes differ.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
-        let hot = &mut self.ledger.hot;
-        if hot.frozen.is_empty() {
+        let memory = &mut self.ledger.memory;
+        if memory.frozen.is_empty() {
             return;
         }
         let known = |at: &(CloudId, EpochId), by: &CloudId| {
@@ -361,15 +361,15 @@ impl<'a> Tx<'a> {
             votes.any(|vote| vote.branch.as_ref().is_some_and(|branch| branch.audited_by.contains(by)))
         };
         let unheard = |at| {
-            let mut by = hot.logs.get(at).into_iter().flat_map(|log| log.claims.keys());
-            by.any(|by| !hot.flagged.contains(by) && !known(at, by))
+            let mut by = memory.logs.get(at).into_iter().flat_map(|log| log.claims.keys());
+            by.any(|by| !memory.flagged.contains(by) && !known(at, by))
         };
-        let honest: Vec<_> = record.votes.iter().filter(|vote| !hot.flagged.contains(&vote.cloud)).collect();
+        let honest: Vec<_> = record.votes.iter().filter(|vote| !memory.flagged.contains(&vote.cloud)).collect();
         let differ = honest.windows(2).any(|pair| !pair[0].says_the_same(pair[1]));
-        if !(level < Level::Sealed || differ) || !hot.frozen.iter().any(unheard) {
-            hot.testimony.remove(&record.tag);
-        } else if hot.testimony.len() < MAX_TESTIMONY {
-            hot.testimony.insert(record.tag);
+        if !(level < Level::Sealed || differ) || !memory.frozen.iter().any(unheard) {
+            memory.testimony.remove(&record.tag);
+        } else if memory.testimony.len() < MAX_TESTIMONY {
+            memory.testimony.insert(record.tag);
         }
     }
 

@@ -55,34 +55,34 @@ impl Ledger {
 
     /// The latest logged time.
     pub fn now(&self) -> Millis {
-        self.hot.now
+        self.memory.now
     }
 
     /// Every epoch known, own and others'.
     pub fn openings(&self) -> Vec<Opening> {
-        self.hot.openings.clone()
+        self.memory.openings.clone()
     }
 
     /// The current epoch of a cloud.
     pub fn opening(&self, cloud: &CloudId) -> Option<&Opening> {
-        let epoch = self.hot.current.get(cloud)?;
+        let epoch = self.memory.current.get(cloud)?;
         self.opening_of(epoch)
     }
 
     /// Any epoch known, by its id.
     pub fn opening_of(&self, epoch: &EpochId) -> Option<&Opening> {
         let at = self.epochs.iter().position(|(_, known)| known == epoch)?;
-        self.hot.openings.get(at)
+        self.memory.openings.get(at)
     }
 
     /// Whether this cloud waits for the others to close its lost epoch.
     pub fn is_recovering(&self) -> bool {
-        self.hot.recovery.is_some()
+        self.memory.recovery.is_some()
     }
 
     /// The own log, or the mirror of another cloud's.
     pub fn head(&self, cloud: &CloudId) -> Option<Head> {
-        let epoch = *self.hot.current.get(cloud)?;
+        let epoch = *self.memory.current.get(cloud)?;
         let log = self.log(cloud)?;
         Some(Head { cloud: cloud.clone(), epoch, size: log.size(), root: log.frontier.root() })
     }
@@ -98,22 +98,22 @@ impl Ledger {
     }
 
     pub fn is_flagged(&self, cloud: &CloudId) -> bool {
-        self.hot.flagged.contains(cloud)
+        self.memory.flagged.contains(cloud)
     }
 
     pub fn has_evidence(&self, id: &Hash) -> bool {
-        self.hot.evidence.contains(id)
+        self.memory.evidence.contains(id)
     }
 
     /// Ids of the evidence held, oldest first.
     pub fn evidence_ids(&self) -> &[Hash] {
-        &self.hot.evidence
+        &self.memory.evidence
     }
 
     /// Evidence held, oldest first.
     pub fn evidence(&self, records: &dyn Records) -> Result<Vec<Evidence>, Broken> {
         let mut held = Vec::new();
-        for id in &self.hot.evidence {
+        for id in &self.memory.evidence {
             held.extend(EVIDENCE.get(records, &id.0)?);
         }
         Ok(held)
@@ -131,9 +131,10 @@ impl Ledger {
     /// Events by level. What the clouds write for themselves may be passed over, and then it stays PENDING and nobody waits for it.
     pub fn counts(&self) -> Counts {
         let is_own = |tenant: &TenantId| self.tenants.get(tenant).is_some_and(|tenant| tenant.is_written_by_clouds());
-        let own: u64 = self.hot.pending.iter().filter(|(tenant, _)| is_own(tenant)).map(|(_, pending)| pending).sum();
-        let Counts { events, pending, .. } = self.hot.counts;
-        Counts { events: events.saturating_sub(own), pending: pending.saturating_sub(own), ..self.hot.counts }
+        let own: u64 =
+            self.memory.pending.iter().filter(|(tenant, _)| is_own(tenant)).map(|(_, pending)| pending).sum();
+        let Counts { events, pending, .. } = self.memory.counts;
+        Counts { events: events.saturating_sub(own), pending: pending.saturating_sub(own), ..self.memory.counts }
     }
 
     /// The tag of a key; `None` if the tenant is unknown here.
@@ -213,7 +214,7 @@ impl Ledger {
         after: u64,
         limit: usize,
     ) -> Option<Vec<(u64, EventRecord)>> {
-        let Counts { pending, quarantined, r#final, sealed, .. } = self.hot.counts;
+        let Counts { pending, quarantined, r#final, sealed, .. } = self.memory.counts;
         let all = match level {
             Level::Pending => pending,
             Level::Quarantined => quarantined,
@@ -237,7 +238,7 @@ impl Ledger {
         if let Some(branch) = &vote.branch {
             return self.genesis.set(&branch.audited_by);
         }
-        let log = self.hot.logs.get(&(vote.cloud.clone(), vote.epoch));
+        let log = self.memory.logs.get(&(vote.cloud.clone(), vote.epoch));
         let audits = log.into_iter().flat_map(|log| &log.audits);
         self.genesis.set(audits.filter(|(_, (size, _))| *size > vote.index).map(|(by, _)| by))
     }

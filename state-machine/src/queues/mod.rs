@@ -30,10 +30,14 @@ pub use read::{Shown, Stats};
 pub use request::{Done, Receipt, Request, Settlement, lease_within_limits};
 pub use store::Queues;
 
+use crate::base::declared::ObjectId;
 use crate::base::ids::{CloudId, TenantId};
+use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::time::{DAY_MS, Millis, WallMillis};
-use crate::domains::scope::Scope;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::Tx;
+use crate::register::Stateful;
 use serde::{Deserialize, Serialize};
 
 /// The most messages or receipts of one request, and the most bytes of its messages.
@@ -87,9 +91,26 @@ impl Fact {
     }
 }
 
-/// What a command asks for needs more than a scope: see [`Queues::take`].
-pub(crate) fn apply(_: Scope<'_, Fact>, _: &Command) -> Answer {
-    Ok(())
+impl Stateful for Queues {
+    type Command = Command;
+    type Fact = Fact;
+    type Reply = Vec<Result<Done, Rejection>>;
+
+    fn load(records: &dyn Records) -> Result<Self, Broken> {
+        Self::rebuild(records)
+    }
+
+    fn apply(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, command: &Command) -> Answer<Self::Reply> {
+        self.take((tx, facts), command)
+    }
+
+    fn object_changed(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
+        self.declare(tx.records, id)
+    }
+
+    fn after_finality(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<(), Broken> {
+        self.settle((tx, facts))
+    }
 }
 
 fn refusal(code: Code, detail: impl Into<String>) -> Rejection {

@@ -39,7 +39,7 @@ pub struct Queues {
 type Applying<'a, 't> = (&'a mut Tx<'t>, &'a mut dyn Facts<Fact>);
 
 impl Queues {
-    pub(crate) fn load(records: &dyn Records) -> Result<Self, Broken> {
+    pub(super) fn rebuild(records: &dyn Records) -> Result<Self, Broken> {
         let (journal, clock) = (JOURNAL.get(records, &[])?.unwrap_or_default(), CLOCK.get(records, &[])?);
         let mut queues = Self { journal, clock, ..Self::default() };
         for (id, _) in objects(records, Some(QUEUE), None, usize::MAX)? {

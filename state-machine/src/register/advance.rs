@@ -56,7 +56,7 @@ impl Register {
         facts: &mut dyn Facts<Fact>,
         changed: &mut Changed,
     ) -> Result<bool, Broken> {
-        let convicted = tx.ledger.genesis.set(&tx.ledger.hot.flagged);
+        let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
         let (best, seen) = order::in_force(&tx.ledger.genesis, &self.known(tx)?, convicted);
         let before = (self.head(), self.sealed);
         self.index.is_behind = false;
@@ -124,7 +124,7 @@ impl Register {
                 self.index.is_behind = true;
                 return Ok(());
             };
-            if !self.may_execute(tx, &link)? {
+            if !self.may_execute(tx, kinds, &link)? {
                 return Ok(());
             }
             done += link.changes.len();
@@ -134,7 +134,7 @@ impl Register {
     }
 
     /// Whether this program can execute a link. If it would come to something else than the others, it stops here.
-    fn may_execute(&mut self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
+    fn may_execute(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds, link: &Link) -> Result<bool, Broken> {
         self.index.stopped = match self.agrees(link) {
             _ if link.rules > RULES => {
                 Some(format!("link {} needs rules {}, this program knows {RULES}: upgrade it", link.height, link.rules))
@@ -145,7 +145,9 @@ impl Register {
             )),
             _ => None,
         };
-        Ok(self.index.stopped.is_none() && link.rules <= rules::learnt(tx.records)? && self.is_whole(tx, link, true)?)
+        Ok(self.index.stopped.is_none()
+            && link.rules <= rules::learnt(tx.records)?
+            && self.is_whole(tx, kinds, link, true)?)
     }
 
     fn execute(

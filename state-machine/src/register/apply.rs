@@ -1,18 +1,18 @@
-//! The register's step after each command: it records new changes and links, votes on valid links, and executes those that are in force.
+//! The register's state and commands, and how it records new changes and links and votes on valid links. `round.rs` has their order.
 
-use super::advance::effect;
 use super::change::{self, Change};
 use super::link::{self, Link, Place, Results};
 use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
 use super::order::{self, Known};
 use super::{
-    CHANGES, Changed, Command, Effect, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, motion,
-    rules,
+    CHANGES, Command, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE,
+    motion, rules,
 };
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EventKey, Hash, Tag, TenantId};
 use crate::base::records::{Broken, ByTag, Records, Row};
+use crate::base::rejection::Answer;
 use crate::base::table::{Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use crate::base::transparency::Verdict;
@@ -45,7 +45,7 @@ pub struct Register {
     /// When a link was last heard of.
     pub(super) moved: Millis,
     /// When to look again though nothing comes.
-    due: Option<Millis>,
+    pub(super) due: Option<Millis>,
     around: Around,
     #[serde(skip)]
     pub(super) index: Index,
@@ -85,23 +85,44 @@ pub(super) struct Index {
     /// Up to which number tags are there, by the renewals that the numbers begin with.
     listening: BTreeMap<u64, u64>,
     /// Whether anything may follow.
-    news: bool,
+    pub news: bool,
+    /// Whether the current command raised the rules, so that waiting changes may name more secrets.
+    pub knows_more_kinds: bool,
     /// Whether there is more to execute than one command should.
     pub is_behind: bool,
     /// Why nothing more is executed here.
     pub stopped: Option<String>,
 }
 
-impl Register {
-    pub(crate) fn load(records: &dyn Records) -> Result<Self, Broken> {
+impl Stateful for Register {
+    type Command = Command;
+    type Fact = Fact;
+    type Reply = ();
+
+    fn load(records: &dyn Records) -> Result<Self, Broken> {
         Ok(REGISTER_ROW.get(records, &[])?.unwrap_or_default())
     }
 
-    /// To be written with each flush.
-    pub(crate) fn row(&self) -> Option<Row> {
-        (!self.is_unused()).then(|| REGISTER_ROW.row(&[], self))
+    fn apply(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, command: &Command) -> Answer {
+        match command {
+            Command::Go { .. } => {}
+            Command::Learn { rules } => {
+                self.index.news = true;
+                self.index.knows_more_kinds = *rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
+                rules::learn(tx.records, *rules)?;
+            }
+            Command::Move { at, wishes } => motion::make(tx, *at, wishes)?,
+            Command::Answer { at, wishes } => motion::answer(tx, *at, wishes)?,
+        }
+        Ok(())
     }
 
+    fn flushed_row(&self) -> Option<Row> {
+        (!self.is_unused()).then(|| REGISTER_ROW.row(&[], self))
+    }
+}
+
+impl Register {
     fn is_unused(&self) -> bool {
         self.waiting.is_empty() && self.moved == Millis(0)
     }
@@ -141,68 +162,6 @@ impl Register {
         self.index.stopped.as_deref()
     }
 
-    /// Does what a command of the register asks for.
-    pub(crate) fn take(&mut self, tx: &mut Tx<'_>, command: &Command) -> Result<(), Broken> {
-        match command {
-            Command::Go { .. } => Ok(()),
-            Command::Learn { rules } => {
-                self.index.news = true;
-                rules::learn(tx.records, *rules)
-            }
-            Command::Move { at, wishes } => motion::make(tx, *at, wishes),
-            Command::Answer { at, wishes } => motion::answer(tx, *at, wishes),
-        }
-    }
-
-    /// Everything that follows from a command: levels, votes on links, and the objects that these bring into force.
-    pub(crate) fn settle(
-        &mut self,
-        tx: &mut Tx<'_>,
-        kinds: &dyn Kinds,
-        wall: Option<WallMillis>,
-        facts: &mut dyn Facts<Fact>,
-    ) -> Result<Vec<Effect>, Broken> {
-        let (mut read, mut changed) = (0, Changed::new());
-        self.notice(tx, kinds, &mut read)?;
-        self.look_around(tx);
-        if !self.index.news && !self.settle_levels(tx)? {
-            return Ok(Vec::new());
-        }
-        if let Some(at) = wall {
-            self.write(tx, kinds, at)?;
-        }
-        loop {
-            self.notice(tx, kinds, &mut read)?;
-            while self.vote(tx)? {}
-            let carried = self.settle_levels(tx)?;
-            if !self.go_on(tx, kinds, facts, &mut changed)? && !carried {
-                break;
-            }
-        }
-        self.index.news = false;
-        let known = self.known(tx)?;
-        let turn = self.turn(tx, &known)?.map(|turn| turn.from);
-        let behind = (self.index.is_behind || self.has_to_learn(tx.records)?).then_some(tx.ledger.now());
-        self.due = [turn, self.held_back(tx)?, behind].into_iter().flatten().min();
-        changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
-    }
-
-    /// Lets levels follow from votes. Whether a motion was carried by that.
-    fn settle_levels(&mut self, tx: &mut Tx<'_>) -> Result<bool, Broken> {
-        let (from, waiting) = (tx.facts.len(), self.waiting.len());
-        tx.settle()?;
-        for fact in &tx.facts[from..] {
-            if let ledger::Fact::LevelChanged { tenant, key, .. } = fact
-                && key.source() == MOTIONS
-                && tenant.as_str() == LINKS
-                && let Ok(id) = key.id().parse()
-            {
-                self.take_motion(tx, id)?;
-            }
-        }
-        Ok(self.waiting.len() > waiting)
-    }
-
     /// A motion that is carried waits for a link.
     pub(super) fn take_motion(&mut self, tx: &Tx<'_>, id: Hash) -> Result<(), Broken> {
         if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() {
@@ -216,13 +175,13 @@ impl Register {
     }
 
     /// Looks for anything else that may let something follow.
-    fn look_around(&mut self, tx: &Tx<'_>) {
+    pub(super) fn look_around(&mut self, tx: &Tx<'_>) {
         if self.is_unused() {
             return;
         }
         let around = Around {
             may_vote: tx.ledger.may_vote(),
-            convicted: tx.ledger.hot.flagged.len(),
+            convicted: tx.ledger.memory.flagged.len(),
             floor: tx.ledger.cloud().renewals_floor(),
         };
         let is_due = self.due.is_some_and(|due| due <= tx.ledger.now());
@@ -231,7 +190,7 @@ impl Register {
     }
 
     /// Reads what was accepted, and looks whose votes are new.
-    fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Broken> {
+    pub(super) fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Broken> {
         while let Some(fact) = tx.facts.get(*read) {
             *read += 1;
             let ledger::Fact::EventAccepted { tenant, key, content_hash, .. } = fact else { continue };
@@ -280,11 +239,7 @@ impl Register {
     pub(super) fn take_change(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, key: &EventKey) -> Result<(), Broken> {
         let Some((content, _)) = content(tx, SYSTEM, key, None)? else { return Ok(()) };
         let (Ok(change), Ok(hash)) = (Change::read(&content), key.id().parse::<Hash>()) else { return Ok(()) };
-        let needs = change.operations.iter().filter_map(|operation| {
-            let spec = operation.spec.as_ref()?;
-            kinds.needs(&operation.id(), spec.get().as_bytes()).ok()
-        });
-        let secrets = needs.flat_map(|needs| needs.secrets).collect();
+        let secrets = rules::secrets_of(kinds, &change, rules::learnt(tx.records)?);
         let waiting = Waiting { since: tx.ledger.now(), bytes: content.payload.len() as u32, secrets };
         self.waiting.insert(hash, waiting);
         self.index.news = true;
@@ -331,7 +286,7 @@ impl Register {
     /// What is known of each link from the head on, the lowest number first.
     pub(super) fn known(&self, tx: &Tx<'_>) -> Result<Vec<Known>, Broken> {
         let Some(tenant) = tx.ledger.tenants.get(&own(LINKS)).cloned() else { return Ok(Vec::new()) };
-        let convicted = tx.ledger.genesis.set(&tx.ledger.hot.flagged);
+        let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
         let me = tx.ledger.genesis.position(&tx.ledger.me);
         let mut all = Vec::new();
         for (number, tag) in self.index.heard.range(self.first()..) {
@@ -359,7 +314,7 @@ impl Register {
     }
 
     /// Writes the next link if it is this cloud's turn.
-    fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
+    pub(super) fn write(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, at: WallMillis) -> Result<(), Broken> {
         let known = self.known(tx)?;
         let Some(turn) = self.turn(tx, &known)?.filter(|turn| turn.from <= tx.ledger.now()) else { return Ok(()) };
         let content = self.next_link(tx, kinds, &turn, at)?.content(turn.number);
@@ -367,9 +322,9 @@ impl Register {
     }
 
     /// Votes for the lowest link that fits, if there is one.
-    fn vote(&mut self, tx: &mut Tx<'_>) -> Result<bool, Broken> {
+    pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
         for (place, written) in self.votable(tx)? {
-            if self.fits(tx, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
+            if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
                 return events::confirm(tx, &own(LINKS), &link::key(place.number), &place.link);
             }
         }
@@ -389,7 +344,7 @@ impl Register {
     }
 
     /// Whether everything that a link names is here, and it says what is known here. What is missing may come.
-    fn fits(&self, tx: &Tx<'_>, place: &Place, written: &Written) -> Result<bool, Broken> {
+    fn fits(&self, tx: &Tx<'_>, kinds: &dyn Kinds, place: &Place, written: &Written) -> Result<bool, Broken> {
         let link = &written.link;
         let (height, time, before) = match link.parent == Place::default() {
             true => (0, WallMillis(0), 0),
@@ -407,7 +362,7 @@ impl Register {
             && is_near
             && link.sealed <= self.sealed
             && self.agrees(link) == Some(true)
-            && self.is_whole(tx, link, false)?)
+            && self.is_whole(tx, kinds, link, false)?)
     }
 
     /// Whether the results that a link names are those had here; `None` while this cloud is not so far.
@@ -420,7 +375,13 @@ impl Register {
     }
 
     /// Whether all its changes are here, with what they name. In a link that `is_in_force` an honest cloud has seen each motion carried.
-    pub(super) fn is_whole(&self, tx: &Tx<'_>, link: &Link, is_in_force: bool) -> Result<bool, Broken> {
+    pub(super) fn is_whole(
+        &self,
+        tx: &Tx<'_>,
+        kinds: &dyn Kinds,
+        link: &Link,
+        is_in_force: bool,
+    ) -> Result<bool, Broken> {
         for change in &link.changes {
             let Some(waiting) = self.waiting.get(change) else {
                 if OUTCOMES.get(tx.records, &change.0)?.is_some()
@@ -430,7 +391,10 @@ impl Register {
                 }
                 return Ok(false);
             };
-            if !has_secrets(tx, waiting)? {
+            // Under the link's older rules the change may name fewer secrets, and older programs do not wait for the others.
+            if !has_secrets(tx, &waiting.secrets)?
+                && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
+            {
                 return Ok(false);
             }
         }
@@ -451,7 +415,7 @@ impl Register {
     }
 
     /// When a vote that is held back is given after all.
-    fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
+    pub(super) fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         let mut until = None;
         for (_, written) in self.votable(tx)? {
             until = until.into_iter().chain(self.waits_until(tx, &written)?).min();
@@ -460,9 +424,16 @@ impl Register {
     }
 }
 
-/// Whether this cloud holds every secret that a change names.
-pub(super) fn has_secrets(tx: &Tx<'_>, waiting: &Waiting) -> Result<bool, Broken> {
-    for secret in &waiting.secrets {
+/// The secrets that a change names under these rules. A motion names none.
+pub(super) fn named_secrets(tx: &Tx<'_>, kinds: &dyn Kinds, change: &Hash, rules: u32) -> Result<Vec<Hash>, Broken> {
+    let found = content(tx, SYSTEM, &change::key(CHANGES, change), None)?;
+    let change = found.and_then(|(content, _)| Change::read(&content).ok());
+    Ok(change.map_or_else(Vec::new, |change| rules::secrets_of(kinds, &change, rules)))
+}
+
+/// Whether this cloud holds all of these secrets.
+pub(super) fn has_secrets(tx: &Tx<'_>, secrets: &[Hash]) -> Result<bool, Broken> {
+    for secret in secrets {
         if content(tx, SYSTEM, &change::key(SECRETS, secret), None)?.is_none() {
             return Ok(false);
         }

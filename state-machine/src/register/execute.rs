@@ -13,6 +13,7 @@ use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::time::WallMillis;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -62,6 +63,8 @@ impl Staged {
 struct After<'a> {
     records: &'a dyn Records,
     staged: &'a BTreeMap<ObjectId, Staged>,
+    rules: u32,
+    time: WallMillis,
 }
 
 impl Objects for After<'_> {
@@ -80,6 +83,14 @@ impl Objects for After<'_> {
             crate::base::declared::set(&mut all, id.name.clone(), staged.object.spec.clone());
         }
         Ok(all)
+    }
+
+    fn rules(&self) -> u32 {
+        self.rules
+    }
+
+    fn time(&self) -> WallMillis {
+        self.time
     }
 }
 
@@ -105,10 +116,10 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
     for (id, new) in &staged {
         check_references(records, id, new, &staged, &author, at.kinds)?;
     }
-    let after = After { records: &*records, staged: &staged };
+    let after = After { records: &*records, staged: &staged, rules: at.rules, time: at.link.time };
     for (id, new) in &staged {
         if let Some(spec) = &new.object.spec {
-            at.kinds.follows(id, spec, &|id| after.get(id))?;
+            at.kinds.follows(id, spec, &after)?;
         }
     }
     if at.rules >= VALIDATED_SINCE {
@@ -136,7 +147,7 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
     let spec = operation.spec.as_ref().map(|spec| spec.get().as_bytes().to_vec());
     let earlier = last_spec(records, &id, before.as_ref())?;
     if at.rules >= VALIDATED_SINCE {
-        author.authorize(records, &Edit { id: &id, before: earlier.as_deref(), after: spec.as_deref() }, at.kinds)?;
+        author.authorize(records, &Edit { id: &id, before: earlier.as_deref(), after: spec.as_deref() }, at)?;
     }
     if before.as_ref().map(|before| before.hash(&id)) != operation.replaces && !mutant!(LastWriterWins) {
         return refuse(Code::ChangeConflict, conflict(&id, before.as_ref()));

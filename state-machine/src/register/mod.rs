@@ -26,7 +26,9 @@ pub mod order;
 mod read;
 mod rights;
 pub mod roots;
+mod round;
 mod rules;
+mod stateful;
 mod turn;
 
 pub use apply::Register;
@@ -35,7 +37,9 @@ pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, why, written,
 };
 pub use rights::delegates;
+pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;
+pub(crate) use stateful::Stateful;
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Edit, Needs, ObjectId, Objects, Others};
@@ -43,7 +47,6 @@ use crate::base::ids::{FedId, Hash, TenantId};
 use crate::base::rejection::Answer;
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
-use crate::domains::scope::Scope;
 use crate::domains::tenants::{Confirm, Tenant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -125,6 +128,9 @@ pub(crate) trait Kinds {
     /// Since which version of the rules there are such objects.
     fn since(&self, kind: &str) -> Option<u32>;
 
+    /// The first rules whose programs can parse this spec.
+    fn parsed_since(&self, id: &ObjectId, spec: &[u8]) -> u32;
+
     /// What an object rests on; the error says what is wrong with it.
     fn needs(&self, id: &ObjectId, spec: &[u8]) -> Result<Needs, String>;
 
@@ -157,11 +163,6 @@ pub(crate) struct Effect {
 
 /// Objects that changed, each with what the author of its latest change said.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
-
-/// What a command asks for needs more than a scope: see [`Register::take`] and [`Register::settle`].
-pub(crate) fn apply(_: Scope<'_, Fact>, _: &Command) -> Answer {
-    Ok(())
-}
 
 /// The register's tenants. They are there from the beginning, so a renewed cloud can read the list. What salts their leaves can be
 /// computed from the federation's id: whoever holds a leaf may test a guess at a change, but not at a secret, which is random.

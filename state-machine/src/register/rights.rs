@@ -5,10 +5,10 @@
 
 use super::accounts::{self, ACCOUNT, Account, AccountId, Right};
 use super::change::Change;
-use super::execute::{Context, needs, read, refuse};
+use super::execute::{Context, read, refuse};
 use super::objects::{OBJECTS, key};
 use super::roots::reach_quorum;
-use super::{Kinds, motion, needing};
+use super::{motion, needing, rules};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{FedId, TenantId};
@@ -64,7 +64,7 @@ impl Author {
     }
 
     /// The checks of rules 5 for an author who is no cluster administrator. `edit.before` is the last spec, even of a deleted object.
-    pub fn authorize(&self, records: &dyn Records, edit: &Edit<'_, &[u8]>, kinds: &dyn Kinds) -> Answer {
+    pub fn authorize(&self, records: &dyn Records, edit: &Edit<'_, &[u8]>, at: &Context<'_>) -> Answer {
         if self.administrates || self.is_clouds || mutant!(RightsNotChecked) {
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Author {
             || [DEVICE, ATTESTATION].contains(&id.kind.as_str())
                 && self.is_delegate(records, &ObjectId::new(ENROLMENT, &id.name))?;
         let judged = edit.after.or(edit.before.filter(|_| is_in_scope));
-        if let Some(needs) = judged.and_then(|spec| needs(kinds, id, spec).ok()) {
+        if let Some(needs) = judged.and_then(|spec| rules::needs_under(at.kinds, id, spec, at.rules)) {
             if needs.writers == Writers::AdministratorsOrClouds {
                 return self.forbid(id, ADMINISTRATOR);
             }
@@ -82,7 +82,10 @@ impl Author {
         if !is_in_scope {
             return self.forbid(id, &holder_of(Right::TenantAdmin, tenant_of(id).as_ref()));
         }
-        if let Err(what) = kinds.check_delegated(id, edit.before, edit.after) {
+        let is_known = |spec: &&[u8]| rules::can_parse(at.kinds, id, spec, at.rules);
+        if edit.before.iter().chain(&edit.after).all(is_known)
+            && let Err(what) = at.kinds.check_delegated(id, edit.before, edit.after)
+        {
             return refuse(Code::Forbidden, format!("{id}: only {ADMINISTRATOR} may {what}; ask one to apply this"));
         }
         // A device runs the services of all tenants, and its agent's secret speaks for it. Only devices need agents.

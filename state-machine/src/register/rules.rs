@@ -2,14 +2,17 @@
 //!
 //! A newer program replays old Raft entries and must produce the same links and votes, or its cloud would fork its own log. So the
 //! version never depends on the running program: a cloud adopts newer rules only when a `Learn` entry in its Raft log says so.
-//! A link names the lowest version that its changes need, but at least 5 once its writer has learnt 5, because those rules add checks.
+//! From rules 5 on, a link names the version that its writer has learnt, because each one adds checks. Before that it names the lowest
+//! version that its changes need. Under older rules, a later kind or field must look as it does to an older program ([`needs_under`]).
 //! A cloud still votes for links of older rules until a newer link precedes them, so clouds that are not upgraded can go on writing.
 
 use super::apply::{Register, content};
 use super::change::{self, Change};
+use super::motion::Motion;
 use super::objects::LINKS;
-use super::{CHANGES, Kinds, MAX_JUMP, RULES, SYSTEM, VALIDATED_SINCE, credentials, limits, motion};
+use super::{CHANGES, Kinds, MAX_JUMP, RULES, SYSTEM, VALIDATED_SINCE, credentials, execute, limits, motion};
 use crate::base::content::Content;
+use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::table::{Record, Table};
@@ -61,15 +64,39 @@ pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32)
     Ok(named)
 }
 
+/// The rules under which a link that names `named` would be executed next.
+pub(super) fn of_link(records: &dyn Records, named: u32) -> Result<u32, Broken> {
+    Ok(LEARNT.get(records, EXECUTED)?.map_or(named, |executed| named.max(executed.0)))
+}
+
+/// Whether the programs that execute these rules can parse a spec. Programs up to rules 5 parsed all that they knew under any rules.
+pub(super) fn can_parse(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> bool {
+    rules >= RULES || kinds.parsed_since(id, spec) <= rules.max(VALIDATED_SINCE)
+}
+
+/// The dependencies of an object as the programs that execute these rules see them; `None` if they take the spec for invalid.
+pub(super) fn needs_under(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> Option<Needs> {
+    let needs = execute::needs(kinds, id, spec).ok()?;
+    (needs.since.max(kinds.since(&id.kind).unwrap_or(0)) <= rules.max(VALIDATED_SINCE)).then_some(needs)
+}
+
+/// The secrets that a change names under these rules.
+pub(super) fn secrets_of(kinds: &dyn Kinds, change: &Change, rules: u32) -> Vec<Hash> {
+    let needs = change
+        .operations
+        .iter()
+        .filter_map(|operation| needs_under(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes(), rules));
+    needs.flat_map(|needs| needs.secrets).collect()
+}
+
 /// The rules of a link with these changes, behind one that has `parent`.
 pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Hash]) -> Result<u32, Broken> {
     let known = learnt(tx.records)?;
-    let least = if known >= VALIDATED_SINCE { VALIDATED_SINCE } else { LEAST };
-    let mut rules = parent.clamp(least, known);
+    if known >= VALIDATED_SINCE {
+        return Ok(known);
+    }
+    let mut rules = parent.clamp(LEAST, known);
     for hash in changes {
-        if rules == RULES {
-            break;
-        }
         let Some((content, _)) = content(tx, SYSTEM, &change::key(CHANGES, hash), None)? else {
             rules = rules.max(motion::SINCE);
             continue;
@@ -79,22 +106,26 @@ pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Has
     Ok(rules)
 }
 
-/// What each operation needs.
+/// The rules that each operation of a change needs.
 fn of_change(kinds: &dyn Kinds, content: &Content) -> impl Iterator<Item = u32> {
     let operations = serde_json::from_slice::<Change>(&content.payload).into_iter().flat_map(|it| it.operations);
-    operations.filter_map(|operation| {
-        let needs = kinds.needs(&operation.id(), operation.spec.as_ref()?.get().as_bytes()).ok()?;
-        Some(needs.since.max(kinds.since(&operation.kind).unwrap_or(0)))
-    })
+    operations.filter_map(|operation| of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes()))
 }
 
-/// The rules that this cloud must learn before it accepts a change, if any.
+fn of_spec(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Option<u32> {
+    Some(kinds.needs(id, spec).ok()?.since.max(kinds.since(&id.kind).unwrap_or(0)))
+}
+
+/// The rules that this cloud must learn before it accepts a change or a motion, if any.
 pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<Option<u32>, Broken> {
     let known = learnt(records)?.max(UNASKED);
     if known >= RULES {
         return Ok(None);
     }
-    Ok(of_change(kinds, change).max().filter(|needed| *needed > known))
+    let moved = Motion::read(change).and_then(|Motion { operation, .. }| {
+        of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes())
+    });
+    Ok(of_change(kinds, change).chain(moved).max().filter(|needed| *needed > known))
 }
 
 impl Register {

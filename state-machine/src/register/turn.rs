@@ -60,7 +60,7 @@ impl Register {
             return Ok(None);
         }
         // The other clouds may not know the rules of this cloud's unanswered link. They get the next turn, with rules that they know.
-        if in_a_row > 0 && self.is_first_with_validation(tx, tip)? {
+        if in_a_row > 0 && self.raises_rules(tx, tip)? {
             rank = genesis.voters.len() as u64;
         }
         let from = match above.is_empty() {
@@ -76,10 +76,11 @@ impl Register {
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
     }
 
-    /// Whether this cloud's next link would be the first one of rules 5 or later.
-    fn is_first_with_validation(&self, tx: &Tx<'_>, tip: Place) -> Result<bool, Broken> {
+    /// Whether this cloud's next link would name higher rules than its parent, whatever its changes need.
+    fn raises_rules(&self, tx: &Tx<'_>, tip: Place) -> Result<bool, Broken> {
         let before = LINKS.get(tx.records, &key_of_link(&tip))?.map_or(0, |written| written.link.rules);
-        Ok(before < VALIDATED_SINCE && rules::learnt(tx.records)? >= VALIDATED_SINCE)
+        let learnt = rules::learnt(tx.records)?;
+        Ok(learnt >= VALIDATED_SINCE && before < learnt)
     }
 
     /// The waiting changes that belong in a link. No cloud votes for a link whose secrets it lacks, so from rules 5 on a change that
@@ -88,7 +89,7 @@ impl Register {
         let lists_all = rules::learnt(tx.records)? < VALIDATED_SINCE;
         let mut listable = Vec::with_capacity(self.waiting.len());
         for (change, waiting) in &self.waiting {
-            if lists_all || has_secrets(tx, waiting)? {
+            if lists_all || has_secrets(tx, &waiting.secrets)? {
                 listable.push((change, waiting));
             }
         }

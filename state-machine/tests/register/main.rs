@@ -10,6 +10,7 @@ mod limits;
 mod measured;
 mod motions;
 mod queues;
+mod replay;
 mod rights;
 mod traffic;
 mod upgrade;

@@ -3,13 +3,13 @@
 use super::cluster::{Cluster, learn};
 use super::*;
 
-fn rules(register: &Register, at: &str) -> u32 {
+pub fn rules(register: &Register, at: &str) -> u32 {
     let (cloud, state) = &register.clouds.clouds[at];
     state.register().last_link(&cloud.records).unwrap().unwrap().rules
 }
 
 /// Makes a change at the first cloud while no cloud learns anything. Returns the milliseconds until it is in force there.
-fn change(register: &mut Register, clouds: &[&str], name: &str) -> u64 {
+pub fn change(register: &mut Register, clouds: &[&str], name: &str) -> u64 {
     let change = register.put(clouds[0], "ann", "account", name, json!({}));
     for waited in (0..20_000).step_by(100) {
         register.clouds.exchange(clouds);
@@ -30,7 +30,7 @@ fn change(register: &mut Register, clouds: &[&str], name: &str) -> u64 {
 fn links_name_rules_5_only_after_the_raft_log_says_so() {
     let mut cluster = Cluster::before_upgrade();
     assert_eq!(rules(&cluster.0, "aws"), 2, "a replayed log writes the links that it wrote");
-    cluster.upgrade();
+    NAMES.iter().for_each(|at| learn(&mut cluster.0, at, 5));
     assert_eq!(change(&mut cluster.0, &NAMES, "a"), 0);
     assert_eq!(NAMES.map(|at| rules(&cluster.0, at)), [5; 3]);
 }

@@ -1,7 +1,7 @@
 //! The `agent` kind: an agent declared once for all clouds.
 
 use super::{Agent, AgentSecret, Command, DEFAULT_STALE_MS};
-use crate::base::declared::{Declared, Kept, Needs, ObjectId};
+use crate::base::declared::{Declared, Materialized, Needs, ObjectId};
 use crate::base::ids::{Hash, HolderId};
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ impl Declared for AgentSpec {
     }
 }
 
-impl Kept for AgentSpec {
+impl Materialized for AgentSpec {
     type Command = Box<Command>;
 
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command {

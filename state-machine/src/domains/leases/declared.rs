@@ -1,7 +1,7 @@
 //! Roles as declared objects. The preferred holder and the frozen flag are runtime settings, and are not declared.
 
 use super::{Asked, Command, MAX_DURATION_MS, MIN_DURATION_MS, Scope};
-use crate::base::declared::{Declared, Declarer, Kept, Needs, ObjectId};
+use crate::base::declared::{Declared, Declarer, Materialized, Needs, ObjectId};
 use crate::base::ids::{LeaseId, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ impl Declared for RoleSpec {
     }
 }
 
-impl Kept for RoleSpec {
+impl Materialized for RoleSpec {
     type Command = Box<Command>;
 
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command {

@@ -236,7 +236,7 @@ fn find<T: Declared + DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> An
 }
 
 fn look<T: Declared>(others: Others<'_>, id: &ObjectId) -> Answer<Option<T>> {
-    Ok(others(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
+    Ok(others.get(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
 pub(super) fn refuse<T>(code: Code, detail: String) -> Answer<T> {

@@ -2,7 +2,7 @@
 
 use super::{Command, Confirm, MAX_KEYS, Tenant};
 use crate::base::content::TenantSecret;
-use crate::base::declared::{Declared, Kept, Needs, ObjectId};
+use crate::base::declared::{Declared, Materialized, Needs, ObjectId};
 use crate::base::ids::{Hash, TenantId};
 use crate::base::signature::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl Declared for TenantSpec {
     }
 }
 
-impl Kept for TenantSpec {
+impl Materialized for TenantSpec {
     type Command = Command;
 
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Command {

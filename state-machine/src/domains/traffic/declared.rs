@@ -207,7 +207,7 @@ pub(super) fn zones_around(host: &str) -> impl Iterator<Item = &str> {
 
 fn zone_of<'a>(id: &ObjectId, host: &'a str, others: Others<'_>) -> Answer<&'a str> {
     for zone in zones_around(host) {
-        if others(&ObjectId::new(ZONE, zone))?.is_some() {
+        if others.get(&ObjectId::new(ZONE, zone))?.is_some() {
             return Ok(zone);
         }
     }

@@ -97,7 +97,7 @@ impl Ledger {
         let Some(record) = self.record(records, &tag)?.filter(|record| record.level >= Level::Final) else {
             return Ok(false);
         };
-        let is_current = |vote: &&RecordedVote| self.hot.current.get(&vote.cloud) == Some(&vote.epoch);
+        let is_current = |vote: &&RecordedVote| self.memory.current.get(&vote.cloud) == Some(&vote.epoch);
         let voters: BTreeSet<&CloudId> = confirmations(&record).filter(is_current).map(|vote| &vote.cloud).collect();
         let weight: u64 = voters.into_iter().map(|cloud| self.genesis.weight(cloud)).sum();
         Ok(weight < u64::from(self.genesis.quorum))
@@ -113,7 +113,7 @@ impl Ledger {
     ) -> Vec<SignedNote> {
         let latest = self.genesis.clouds().filter(|cloud| **cloud != self.me).filter_map(|cloud| self.note(cloud));
         let mut notes: Vec<SignedNote> = std::iter::once(own).chain(latest).cloned().collect();
-        let logs = votes.filter_map(|vote| self.hot.logs.get(&(vote.cloud.clone(), vote.epoch)));
+        let logs = votes.filter_map(|vote| self.memory.logs.get(&(vote.cloud.clone(), vote.epoch)));
         let held = logs.flat_map(|log| log.note.iter().chain(log.strays.iter().rev()));
         for note in held.chain(shown.iter().map(|statement| &statement.note)) {
             if !notes.iter().any(|known| known.body == note.body) {
@@ -133,7 +133,7 @@ impl Ledger {
             let audits = body.audits.iter().filter(|audit| (&audit.cloud, audit.epoch) == (&vote.cloud, vote.epoch));
             sizes.extend(audits.map(|audit| audit.size));
         }
-        let held = self.hot.logs.get(&(vote.cloud.clone(), vote.epoch)).map_or(0, Log::size);
+        let held = self.memory.logs.get(&(vote.cloud.clone(), vote.epoch)).map_or(0, Log::size);
         let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &vote.epoch };
         let mut proofs = Vec::new();
         for size in sizes.into_iter().filter(|size| *size > vote.index && *size <= held) {

@@ -19,7 +19,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
         return Err(Rejection::BadEpoch(format!("it is an epoch of cloud {}, not of this one", opening.cloud)).into());
     }
     let id = opening.id(&tx.ledger.fed);
-    let current = tx.ledger.hot.current.get(&opening.cloud).copied();
+    let current = tx.ledger.memory.current.get(&opening.cloud).copied();
     if current == Some(id) {
         return Ok(());
     }
@@ -32,9 +32,10 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     if opening.number == 0 || mutant!(RejoinsWithoutClosings) {
         open(tx, opening, id, None)?;
     } else {
-        tx.ledger.hot.recovery = Some(Recovery { opening: opening.clone(), closings: BTreeMap::new() });
+        tx.ledger.memory.recovery = Some(Recovery { opening: opening.clone(), closings: BTreeMap::new() });
         // The others may have closed the old epoch before this cloud knew that it needs their word.
-        let heard = tx.ledger.hot.logs.iter().filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
+        let heard =
+            tx.ledger.memory.logs.iter().filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
         for (cloud, note) in heard.collect::<Vec<_>>() {
             recovery::take_closings(tx, &cloud, &note.body.closings);
         }
@@ -44,12 +45,12 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
 
 /// The highest number of all other epochs that are known of its cloud.
 pub(super) fn latest_beside(ledger: &Ledger, opening: &Opening) -> Option<u32> {
-    let others = ledger.hot.openings.iter().filter(|known| known.cloud == opening.cloud && *known != opening);
+    let others = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud && *known != opening);
     others.map(|known| known.number).max()
 }
 
 fn begin(tx: &mut Tx<'_>, opening: &Opening, id: EpochId) {
-    tx.ledger.hot.current.insert(opening.cloud.clone(), id);
+    tx.ledger.memory.current.insert(opening.cloud.clone(), id);
     learn(tx, opening, id);
 }
 
@@ -58,9 +59,9 @@ fn learn(tx: &mut Tx<'_>, opening: &Opening, id: EpochId) {
     if tx.ledger.opening_of(&id).is_some() {
         return;
     }
-    tx.ledger.hot.openings.push(opening.clone());
+    tx.ledger.memory.openings.push(opening.clone());
     tx.ledger.epochs.push((cloud.clone(), id));
-    tx.ledger.hot.logs.insert((cloud.clone(), id), Log::default());
+    tx.ledger.memory.logs.insert((cloud.clone(), id), Log::default());
     tx.facts.push(Fact::EpochIntroduced { cloud, epoch: id });
 }
 
@@ -77,7 +78,7 @@ pub(super) fn open(
         config_hash: Hash(tx.ledger.fed.0),
         predecessor,
     });
-    let log = tx.ledger.hot.logs.get_mut(&(opening.cloud.clone(), id)).expect("begin made it");
+    let log = tx.ledger.memory.logs.get_mut(&(opening.cloud.clone(), id)).expect("begin made it");
     logs::append(tx.records, &opening.cloud, &id, &mut log.frontier, &leaf).map(|_| ())
 }
 
@@ -91,13 +92,13 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     }
     let current = tx.ledger.opening(&cloud).map(|known| known.number);
     let is_own = cloud == tx.ledger.me;
-    if is_own && tx.ledger.hot.recovery.is_none() && current.is_some() {
+    if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
         return Err(Rejection::BadEpoch("only this cloud can open its own epochs".into()).into());
     }
     // One that its list of epochs lacks keeps a renewed cloud silent, so it is learned also beside another of that number.
     let is_lacking = is_own && current.is_none_or(|current| opening.number >= current);
     let same_number = |known: &Opening| known.cloud == cloud && known.number == opening.number;
-    if !is_lacking && tx.ledger.hot.openings.iter().any(same_number) {
+    if !is_lacking && tx.ledger.memory.openings.iter().any(same_number) {
         let why = format!(
             "a different epoch number {} of cloud {cloud} is already known; its root key signed two",
             opening.number
@@ -115,11 +116,11 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         let why = format!("it is epoch number {} of cloud {cloud}, but number {next} must come first", opening.number);
         return Err(Rejection::BadEpoch(why).into());
     }
-    if let Some(old) = tx.ledger.hot.current.get(&cloud).copied() {
-        let log = tx.ledger.hot.logs.get_mut(&(cloud.clone(), old)).expect("every current epoch has a log");
+    if let Some(old) = tx.ledger.memory.current.get(&cloud).copied() {
+        let log = tx.ledger.memory.logs.get_mut(&(cloud.clone(), old)).expect("every current epoch has a log");
         log.closed = true;
         let (size, root) = (log.size(), log.frontier.root());
-        tx.ledger.hot.closings.push(Closing { cloud: cloud.clone(), epoch: old, size, root });
+        tx.ledger.memory.closings.push(Closing { cloud: cloud.clone(), epoch: old, size, root });
         tx.facts.push(Fact::EpochClosed { cloud: cloud.clone(), epoch: old });
     }
     begin(tx, opening, id);
@@ -144,11 +145,12 @@ pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, 
 /// the epochs between.
 fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>) -> bool {
     let Some(head) = predecessor else { return opening.number == 0 };
-    let earlier = ledger.hot.openings.iter().filter(|known| known.cloud == opening.cloud);
+    let earlier = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud);
     let earlier: Vec<_> = earlier.filter(|known| known.number < opening.number).collect();
     let Some(of) = earlier.iter().find(|known| known.id(&ledger.fed) == head.epoch) else { return false };
     let since = earlier.iter().filter(|known| known.number >= of.number).map(|known| known.id(&ledger.fed));
-    let mut closed = since.flat_map(|epoch| ledger.hot.closings.iter().filter(move |closing| closing.epoch == epoch));
+    let mut closed =
+        since.flat_map(|epoch| ledger.memory.closings.iter().filter(move |closing| closing.epoch == epoch));
     closed.all(|closing| match closing.size {
         0 => true,
         size => closing.epoch == head.epoch && (size < head.size || (size, closing.root) == (head.size, head.root)),
@@ -171,7 +173,7 @@ pub(crate) fn adopted(
     epoch: &EpochId,
 ) -> Result<Option<Predecessor>, Broken> {
     let Some(closed) = ledger.opening_of(epoch) else { return Ok(None) };
-    for later in ledger.hot.openings.iter().filter(|later| later.cloud == *cloud && later.number > closed.number) {
+    for later in ledger.memory.openings.iter().filter(|later| later.cloud == *cloud && later.number > closed.number) {
         let head = predecessor(records, cloud, &later.id(&ledger.fed))?;
         if let Some(head) = head.filter(|head| head.epoch == *epoch) {
             return Ok(Some(head));
@@ -189,10 +191,10 @@ pub(crate) fn stands(
     index: u64,
 ) -> Result<Option<bool>, Broken> {
     let Some(of) = ledger.opening_of(epoch) else { return Ok(None) };
-    if ledger.hot.current.get(cloud) == Some(epoch) {
+    if ledger.memory.current.get(cloud) == Some(epoch) {
         return Ok(Some(true));
     }
-    for later in ledger.hot.openings.iter().filter(|later| later.cloud == *cloud && later.number > of.number) {
+    for later in ledger.memory.openings.iter().filter(|later| later.cloud == *cloud && later.number > of.number) {
         let Some(head) = predecessor(records, cloud, &later.id(&ledger.fed))? else { continue };
         if head.epoch == *epoch {
             return Ok(Some(index < head.size));

@@ -36,7 +36,7 @@ enum Past {
 /// may promise less than it did before: the larger promise counts.
 pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing]) {
     let me = tx.ledger.me.clone();
-    let Some(recovery) = &mut tx.ledger.hot.recovery else { return };
+    let Some(recovery) = &mut tx.ledger.memory.recovery else { return };
     for closing in closings.iter().filter(|closing| closing.cloud == me) {
         let of = (by.clone(), closing.epoch);
         // A liar may name epochs that never were.
@@ -53,13 +53,13 @@ pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing])
 
 /// Opens the new epoch once every other voter has closed the one before and the own past is whole.
 pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
-    let Some(recovery) = tx.ledger.hot.recovery.clone() else { return Ok(()) };
+    let Some(recovery) = tx.ledger.memory.recovery.clone() else { return Ok(()) };
     let Past::Whole(heads) = past(tx.ledger, tx.records, &recovery)? else { return Ok(()) };
     for head in &heads {
-        let log = tx.ledger.hot.logs.get_mut(&(tx.ledger.me.clone(), head.epoch));
+        let log = tx.ledger.memory.logs.get_mut(&(tx.ledger.me.clone(), head.epoch));
         log.expect("the past is whole").closed = true;
     }
-    tx.ledger.hot.recovery = None;
+    tx.ledger.memory.recovery = None;
     let opening = &recovery.opening;
     let last = heads.iter().find(|head| head.size > 0).or(heads.first()).copied();
     open(tx, opening, opening.id(&tx.ledger.fed), last)?;
@@ -72,7 +72,7 @@ pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
 impl Ledger {
     /// The own epoch that this cloud asks the others for, while it recovers.
     pub fn lost_epoch(&self, records: &dyn Records) -> Result<Option<EpochId>, Broken> {
-        let Some(recovery) = &self.hot.recovery else { return Ok(None) };
+        let Some(recovery) = &self.memory.recovery else { return Ok(None) };
         Ok(match past(self, records, recovery)? {
             Past::Lacks(epoch) => Some(epoch),
             Past::Unclear | Past::Whole(_) => None,
@@ -82,7 +82,7 @@ impl Ledger {
 
 fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<Past, Broken> {
     let me = &ledger.me;
-    let notes = ledger.hot.logs.values().filter_map(|log| log.note.as_ref());
+    let notes = ledger.memory.logs.values().filter_map(|log| log.note.as_ref());
     let mut audited = notes.flat_map(|note| &note.body.audits).filter(|audit| audit.cloud == *me);
     if audited.any(|audit| !ledger.epochs.iter().any(|(_, known)| *known == audit.epoch)) {
         return Ok(Past::Unclear);
@@ -95,14 +95,14 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     let mut named: Option<Predecessor> = None;
     for number in (0..recovery.opening.number).rev() {
         let numbered = |opening: &&Opening| opening.cloud == *me && opening.number == number;
-        let Some(opening) = ledger.hot.openings.iter().find(numbered) else { return Ok(Past::Unclear) };
+        let Some(opening) = ledger.memory.openings.iter().find(numbered) else { return Ok(Past::Unclear) };
         let epoch = opening.id(&ledger.fed);
         let promised: Vec<&Closing> = recovery.closings.values().filter(|closing| closing.epoch == epoch).collect();
         let newest = number + 1 == recovery.opening.number;
         if newest && !all_closed(ledger, recovery, &epoch) {
             return Ok(Past::Lacks(epoch));
         }
-        let log = ledger.hot.logs.get(&(me.clone(), epoch));
+        let log = ledger.memory.logs.get(&(me.clone(), epoch));
         let held = log.map_or(0, Log::size);
         let lost = is_lost_beyond(ledger, &epoch, held);
         let longest = promised.iter().filter(|it| it.size <= held || !lost).max_by_key(|closing| closing.size);

@@ -52,7 +52,7 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
     let content_hash = content.hash();
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key);
     let known = if mutant!(DedupOff) { None } else { tx.take_record(&tag)? };
-    let pending = tx.ledger.hot.pending.get(&tenant.id).copied().unwrap_or(0);
+    let pending = tx.ledger.memory.pending.get(&tenant.id).copied().unwrap_or(0);
     let answer = match &known {
         Some((record, _)) if !record.contents.is_empty() => match record.place_of(&content_hash) {
             Some(at) => Some(Ok(known_receipt(tx, &tenant, record, at)?)),
@@ -119,7 +119,7 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
             return Ok(());
         }
     }
-    let clock = &mut tx.ledger.hot.logical_clock;
+    let clock = &mut tx.ledger.memory.logical_clock;
     *clock = (*clock).max(remote.envelope.logical_clock);
     let body = (&remote.content, &remote.envelope, packed.bytes().to_vec());
     accept(tx, &tenant, tag, known, content_hash, body, tenant.confirm == Confirm::Auto)?;
@@ -148,7 +148,7 @@ pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -
     }
     let (content_hash, tag) = (content.hash(), tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key));
     let held = tx.record(&tag)?.map_or_else(Vec::new, |record| record.contents);
-    let pending = tx.ledger.hot.pending.get(&tenant.id).copied().unwrap_or(0);
+    let pending = tx.ledger.memory.pending.get(&tenant.id).copied().unwrap_or(0);
     if held.contains(&content_hash) {
         confirm(tx, &tenant.id, &content.key, &content_hash).map(drop)
     } else if held.len() >= MAX_CONTENTS || pending >= tenant.max_pending {
@@ -175,10 +175,10 @@ pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, conten
 
 fn new_envelope(tx: &mut Tx<'_>, created_at: WallMillis) -> Envelope {
     // A lying cloud can push it to its end, where it stays: it informs, and decides nothing.
-    tx.ledger.hot.logical_clock = (tx.ledger.hot.logical_clock + 1).min(MAX_LOGICAL_CLOCK);
+    tx.ledger.memory.logical_clock = (tx.ledger.memory.logical_clock + 1).min(MAX_LOGICAL_CLOCK);
     Envelope {
         origin_cloud: tx.ledger.me.clone(),
-        logical_clock: tx.ledger.hot.logical_clock,
+        logical_clock: tx.ledger.memory.logical_clock,
         region: tx.ledger.region.clone(),
         created_at,
     }
@@ -198,15 +198,15 @@ fn accept(
     record.contents.push(content_hash);
     let is_first = record.key.is_none();
     if is_first {
-        let hot = &mut tx.ledger.hot;
-        hot.next_seq += 1;
-        hot.counts.added(record.level);
+        let memory = &mut tx.ledger.memory;
+        memory.next_seq += 1;
+        memory.counts.added(record.level);
         if record.level == Level::Pending {
-            *hot.pending.entry(tenant.id.clone()).or_default() += 1;
+            *memory.pending.entry(tenant.id.clone()).or_default() += 1;
         }
         record.key = Some((tenant.id.clone(), content.key.clone()));
-        record.seq = Some(hot.next_seq);
-        logs::list(tx.records, &tenant.id, hot.next_seq, &tag)?;
+        record.seq = Some(memory.next_seq);
+        logs::list(tx.records, &tenant.id, memory.next_seq, &tag)?;
     }
     let seq = record.seq.expect("it was listed with its first body");
     tx.records.put(keys::body(seq, record.contents.len() - 1), packed);
@@ -234,7 +234,7 @@ fn accept(
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
     if !tx.lacks_body(&mut record) {
-        tx.ledger.hot.missing.remove(&tag);
+        tx.ledger.memory.missing.remove(&tag);
     }
     let level = record.level_of(&content_hash, &tenant.secret);
     tx.put_record(record);
@@ -277,8 +277,8 @@ fn vote(
 
 fn append_own(tx: &mut Tx<'_>, leaf: &Leaf) -> Result<(EpochId, u64), Broken> {
     let me = tx.ledger.me.clone();
-    let epoch = tx.ledger.hot.current[&me];
-    let log = tx.ledger.hot.logs.get_mut(&(me.clone(), epoch)).expect("may_vote saw the own log");
+    let epoch = tx.ledger.memory.current[&me];
+    let log = tx.ledger.memory.logs.get_mut(&(me.clone(), epoch)).expect("may_vote saw the own log");
     Ok((epoch, logs::append(tx.records, &me, &epoch, &mut log.frontier, leaf)?))
 }
 
@@ -291,7 +291,7 @@ impl Ledger {
         tenant: &TenantId,
         key: &EventKey,
     ) -> Result<Option<Rejection>, Broken> {
-        let pending = self.hot.pending.get(tenant).copied().unwrap_or(0);
+        let pending = self.memory.pending.get(tenant).copied().unwrap_or(0);
         let Some(tenant) = self.tenants.get(tenant).filter(|tenant| pending >= tenant.max_pending) else {
             return Ok(None);
         };
@@ -376,7 +376,7 @@ pub(crate) fn answer_again(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(),
     let ends: BTreeMap<EpochId, u64> = heads.iter().map(|head| (head.epoch, head.size)).collect();
     let is_void = |vote: &RecordedVote| vote.cloud == me && ends.get(&vote.epoch).is_some_and(|end| vote.index >= *end);
     for closed in heads.iter().rev() {
-        let end = tx.ledger.hot.logs.get(&(me.clone(), closed.epoch)).map_or(0, Log::size);
+        let end = tx.ledger.memory.logs.get(&(me.clone(), closed.epoch)).map_or(0, Log::size);
         for void in closed.size..end {
             let leaf = StoredNodes { records: tx.records, cloud: &me, epoch: &closed.epoch }.leaf(void)?;
             let leaf = leaf.ok_or_else(|| Broken(format!("log {me}/{} lacks leaf {void}", closed.epoch)))?;
@@ -404,7 +404,7 @@ pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broke
         return Ok(());
     }
     let (events, rest) = backlog::page(tx, tenants)?;
-    tx.ledger.hot.backlog.held = rest;
+    tx.ledger.memory.backlog.held = rest;
     for mut record in events {
         if record.level != Level::Sealed {
             tx.touched.push(record.tag);

@@ -22,10 +22,12 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
         Command::Accuse(evidence) => evidence,
         Command::Testify(statement) => return testify(tx, statement),
     };
-    if tx.ledger.hot.evidence.contains(&evidence.id()) {
+    if tx.ledger.memory.evidence.contains(&evidence.id()) {
         return Ok(());
     }
-    evidence.verify(&tx.ledger.genesis, &tx.ledger.hot.openings).map_err(|e| Rejection::BadEvidence(e.to_string()))?;
+    evidence
+        .verify(&tx.ledger.genesis, &tx.ledger.memory.openings)
+        .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     if let Some(why) = void(tx, evidence)? {
         return Err(Rejection::BadEvidence(why.into()).into());
     }
@@ -61,13 +63,15 @@ fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken
 /// one more proof; if not, the vote counts for whoever audited that branch.
 fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     let origin = &statement.note.body.origin;
-    if !tx.ledger.hot.frozen.contains(&(origin.cloud.clone(), origin.epoch)) {
+    if !tx.ledger.memory.frozen.contains(&(origin.cloud.clone(), origin.epoch)) {
         return Err(Rejection::BadEvidence(
             "testimony is accepted only about an epoch in which its cloud was proven to lie".into(),
         )
         .into());
     }
-    statement.verify(&tx.ledger.genesis, &tx.ledger.hot.openings).map_err(|e| Rejection::BadEvidence(e.to_string()))?;
+    statement
+        .verify(&tx.ledger.genesis, &tx.ledger.memory.openings)
+        .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     let Leaf::Vote(vote) = &statement.leaf else { return Ok(()) };
     let record = tx.record(&vote.tag)?;
     // Only what the mirror here holds can be proven from here.
@@ -85,18 +89,18 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
 /// Takes a proof that is known to hold.
 pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken> {
     let id = evidence.id();
-    let frozen = |epoch| tx.ledger.hot.frozen.contains(&(evidence.cloud.clone(), epoch));
-    let spare = evidence.epochs().into_iter().all(frozen) && tx.ledger.hot.evidence.len() >= MAX_EVIDENCE;
-    if tx.ledger.hot.evidence.contains(&id) || spare {
+    let frozen = |epoch| tx.ledger.memory.frozen.contains(&(evidence.cloud.clone(), epoch));
+    let spare = evidence.epochs().into_iter().all(frozen) && tx.ledger.memory.evidence.len() >= MAX_EVIDENCE;
+    if tx.ledger.memory.evidence.contains(&id) || spare {
         return Ok(());
     }
     EVIDENCE.put(tx.records, &id.0, &evidence);
-    tx.ledger.hot.evidence.push(id);
+    tx.ledger.memory.evidence.push(id);
     tx.facts.push(Fact::Convicted { cloud: evidence.cloud.clone(), evidence: id });
-    let mut news = tx.ledger.hot.flagged.insert(evidence.cloud.clone());
+    let mut news = tx.ledger.memory.flagged.insert(evidence.cloud.clone());
     for epoch in evidence.epochs() {
         let at = (evidence.cloud.clone(), epoch);
-        if tx.ledger.hot.frozen.insert(at.clone()) {
+        if tx.ledger.memory.frozen.insert(at.clone()) {
             news = true;
             take_strays(tx, &at)?;
         }
@@ -123,7 +127,7 @@ pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote])
 
 /// Looks again at every event whose level may rest on what this lying cloud says, here or elsewhere.
 pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Broken> {
-    let logs: Vec<_> = tx.ledger.hot.logs.iter().map(|(at, log)| (at.clone(), log.size())).collect();
+    let logs: Vec<_> = tx.ledger.memory.logs.iter().map(|(at, log)| (at.clone(), log.size())).collect();
     let mut room = PAGE as u64;
     for (at, size) in logs.into_iter().filter(|(at, _)| at.0 == *liar) {
         touch(tx, &at, (0, size), &mut room)?;
@@ -134,7 +138,7 @@ pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Bro
 
 pub(crate) fn touch_below_final(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broken> {
     let (events, rest) = backlog::page(tx, tenants)?;
-    tx.ledger.hot.backlog.unsettled.extend(rest);
+    tx.ledger.memory.backlog.unsettled.extend(rest);
     tx.touched.extend(events.iter().filter(|record| record.level < Level::Final).map(|record| record.tag));
     Ok(())
 }
@@ -146,7 +150,7 @@ fn take_branch_vote(tx: &mut Tx<'_>, statement: &Statement) -> Result<(), Broken
     let body = &statement.note.body;
     let (cloud, epoch) = (&body.origin.cloud, &body.origin.epoch);
     let nodes = StoredNodes { records: tx.records, cloud, epoch };
-    let log = tx.ledger.hot.logs.get(&(cloud.clone(), *epoch));
+    let log = tx.ledger.memory.logs.get(&(cloud.clone(), *epoch));
     if let Some(log) = log.filter(|log| body.size <= log.size())
         && nodes.root(&log.frontier, body.size)? == body.root
     {

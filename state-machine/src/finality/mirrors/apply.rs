@@ -48,8 +48,8 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     if origin.cloud != chunk.cloud || origin.epoch != chunk.epoch || origin.fed != tx.ledger.fed {
         return Ok(ChunkOutcome::WrongEpoch);
     }
-    let recovering = tx.ledger.hot.recovery.is_some();
-    let Some(log) = tx.ledger.hot.logs.get(&at) else { return Ok(ChunkOutcome::WrongEpoch) };
+    let recovering = tx.ledger.memory.recovery.is_some();
+    let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(ChunkOutcome::WrongEpoch) };
     let closed = log.closed && !mutant!(EpochIgnored);
     let shut = closed && !crate::finality::epochs::admits(tx, &chunk.note.body)?;
     if shut || (chunk.cloud == tx.ledger.me && !recovering) {
@@ -66,7 +66,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
             return Ok(ChunkOutcome::Mismatch);
         }
     }
-    let log = &tx.ledger.hot.logs[&at];
+    let log = &tx.ledger.memory.logs[&at];
     let skip = usize::try_from(have - chunk.first_index).unwrap_or(usize::MAX);
     let fresh = chunk.leaves.get(skip..).unwrap_or(&[]);
     let end = have + fresh.len() as u64;
@@ -80,7 +80,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     }
     let newer =
         log.note.as_ref().is_none_or(|known| chunk.note.body != known.body && chunk.note.body.grew_from(&known.body));
-    let news = !fresh.is_empty() || (newer && !tx.ledger.hot.frozen.contains(&at));
+    let news = !fresh.is_empty() || (newer && !tx.ledger.memory.frozen.contains(&at));
     if news {
         take_leaves(tx, &at, fresh, run)?;
         if matches!(fresh.first(), Some(Leaf::Open(_))) {
@@ -90,7 +90,7 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
             take_note(tx, &at, &chunk.note)?;
         }
         check_claims(tx, &at)?;
-        let log = &tx.ledger.hot.logs[&at];
+        let log = &tx.ledger.memory.logs[&at];
         let (size, audited) = (log.size(), log.audited(&tx.ledger.me));
         tx.facts.push(Fact::MirrorAdvanced { cloud: chunk.cloud.clone(), size, audited });
     }
@@ -118,7 +118,7 @@ fn openings_fit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), have: u64, fre
 }
 
 fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Run) -> Result<(), Broken> {
-    let log = tx.ledger.hot.logs.get_mut(at).expect("the caller found it");
+    let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let first = log.size();
     log.frontier = run.store(tx.records, &at.0, &at.1)?;
     for (leaf, index) in fresh.iter().zip(first..) {
@@ -156,7 +156,7 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let contradicted = earlier.iter().filter(|vote| !vote.says_the_same(&found) && !mutant!(DoubleVoteNotLookedFor));
     let waits_for = contradicted.map(|vote| if covered(vote) { found.epoch } else { vote.epoch });
     for epoch in waits_for.collect::<Vec<_>>() {
-        tx.ledger.hot.suspected.entry((found.cloud.clone(), epoch, found.epoch)).or_insert(tag);
+        tx.ledger.memory.suspected.entry((found.cloud.clone(), epoch, found.epoch)).or_insert(tag);
     }
     let (at, index) = ((found.cloud.clone(), found.epoch), found.index);
     record.add_vote(found);
@@ -171,12 +171,12 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
 /// The mirror reached this note: audit it unless the cloud lied, and take over what it says of
 /// others.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
-    let log = tx.ledger.hot.logs.get_mut(at).expect("the caller found it");
+    let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
     prove_double_votes(tx, at)?;
-    if tx.ledger.hot.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
+    if tx.ledger.memory.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
         // The note kept stays the one that was audited, so that proofs to others are about it.
-        tx.ledger.hot.logs.get_mut(at).expect("the caller found it").note = audited;
+        tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
         return keep_misfit(tx, note);
     }
     let me = tx.ledger.me.clone();
@@ -188,21 +188,21 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
 /// others, and once the fork is proven that counts, at every honest cloud alike.
 pub(crate) fn keep_misfit(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
     let at = (note.body.origin.cloud.clone(), note.body.origin.epoch);
-    let Some(log) = tx.ledger.hot.logs.get(&at) else { return Ok(()) };
+    let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
-    let (fits, frozen) = (log.fits(&nodes, note)?, tx.ledger.hot.frozen.contains(&at));
+    let (fits, frozen) = (log.fits(&nodes, note)?, tx.ledger.memory.frozen.contains(&at));
     if fits && !frozen {
         return Ok(());
     }
     let alike =
         log.strays.iter().map(|kept| Ok(log.fits(&nodes, kept)? == fits)).collect::<Result<Vec<_>, Broken>>()?;
-    tx.ledger.hot.logs.get_mut(&at).expect("just read").keep_stray(note, &alike);
+    tx.ledger.memory.logs.get_mut(&at).expect("just read").keep_stray(note, &alike);
     if frozen { take_audits(tx, &at.0, note) } else { Ok(()) }
 }
 
 /// After a conviction: what the kept notes of that epoch say of other logs counts now.
 pub(crate) fn take_strays(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
-    let strays = tx.ledger.hot.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
+    let strays = tx.ledger.memory.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
     strays.iter().try_for_each(|note| take_audits(tx, &at.0, note))
 }
 
@@ -213,7 +213,7 @@ fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), B
         if is_void(tx, &about, audit.size)? {
             continue;
         }
-        let Some(log) = tx.ledger.hot.logs.get_mut(&about).filter(|_| audit.cloud != *by) else { continue };
+        let Some(log) = tx.ledger.memory.logs.get_mut(&about).filter(|_| audit.cloud != *by) else { continue };
         let said = log.claims.get(by).map_or(0, |(size, _)| *size).max(log.audited(by));
         if said < audit.size {
             let first = log.claims.insert(by.clone(), (audit.size, audit.root)).is_none();
@@ -228,18 +228,18 @@ fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), B
 /// Two clouds that lost their state leave out what only they knew of each other. That one had audited it says nothing any
 /// more, and must not hide what it audits now.
 fn is_void(tx: &Tx<'_>, at: &(CloudId, EpochId), size: u64) -> Result<bool, Broken> {
-    let may_be = tx.ledger.hot.logs.get(at).is_some_and(|log| log.closed && size > log.size());
+    let may_be = tx.ledger.memory.logs.get(at).is_some_and(|log| log.closed && size > log.size());
     Ok(may_be
         && crate::finality::epochs::adopted(tx.ledger, tx.records, &at.0, &at.1)?.is_some_and(|head| size > head.size))
 }
 
 /// Once it is known what the next epoch of a cloud goes on from.
 pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), Broken> {
-    let logs = tx.ledger.hot.logs.iter().filter(|(at, _)| at.0 == *cloud);
+    let logs = tx.ledger.memory.logs.iter().filter(|(at, _)| at.0 == *cloud);
     let claims = logs.flat_map(|(at, log)| log.claims.iter().map(|(by, (size, _))| (at.clone(), by.clone(), *size)));
     for (at, by, size) in claims.collect::<Vec<_>>() {
         if is_void(tx, &at, size)? {
-            tx.ledger.hot.logs.get_mut(&at).expect("just read").claims.remove(&by);
+            tx.ledger.memory.logs.get_mut(&at).expect("just read").claims.remove(&by);
             if let Some(note) = tx.ledger.note(&by).cloned() {
                 take_audits(tx, &by, &note)?;
             }
@@ -251,24 +251,24 @@ pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), B
 /// Another cloud audited a branch of a convicted cloud's log that is not mirrored here, or more of
 /// one. What was told to it there may count for every event that is not settled without.
 fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first: bool) -> Result<(), Broken> {
-    if !tx.ledger.hot.frozen.contains(at) {
+    if !tx.ledger.memory.frozen.contains(at) {
         return Ok(());
     }
-    if first && tx.ledger.hot.logs[at].claims.contains_key(by) {
+    if first && tx.ledger.memory.logs[at].claims.contains_key(by) {
         evidence::touch_unsettled(tx, &at.0)?;
     }
-    tx.touched.extend(&tx.ledger.hot.testimony);
+    tx.touched.extend(&tx.ledger.memory.testimony);
     Ok(())
 }
 
 impl Tx<'_> {
     /// Lists a tag without a body, or else the leaf that named it.
     fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
-        let hot = &mut self.ledger.hot;
-        if hot.missing.len() < MAX_MISSING {
-            hot.missing.insert(tag);
-        } else if !hot.missing.contains(&tag) {
-            hot.unlisted.entry(at.clone()).or_insert(index);
+        let memory = &mut self.ledger.memory;
+        if memory.missing.len() < MAX_MISSING {
+            memory.missing.insert(tag);
+        } else if !memory.missing.contains(&tag) {
+            memory.unlisted.entry(at.clone()).or_insert(index);
         }
     }
 }
@@ -276,13 +276,13 @@ impl Tx<'_> {
 impl Ledger {
     /// Whether the next [`Command::Ingest`] would list more of the events whose bodies are missing.
     pub(crate) fn lists_more_missing(&self) -> bool {
-        !self.hot.unlisted.is_empty() && self.hot.missing.len() + MAX_CHUNK_LEAVES <= MAX_MISSING
+        !self.memory.unlisted.is_empty() && self.memory.missing.len() + MAX_CHUNK_LEAVES <= MAX_MISSING
     }
 }
 
 /// Looks again at leaves whose events found no room among the missing ones: a chunk of them each time, once there is room.
 fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
-    let next = tx.ledger.hot.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
+    let next = tx.ledger.memory.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
     let Some((at, from)) = next.filter(|_| tx.ledger.lists_more_missing()) else { return Ok(()) };
     let size = tx.ledger.log_size(&at.0, &at.1).unwrap_or(0);
     let to = size.min(from + MAX_CHUNK_LEAVES as u64);
@@ -297,13 +297,13 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
             None => false,
         };
         if !has_body {
-            tx.ledger.hot.missing.insert(tag);
+            tx.ledger.memory.missing.insert(tag);
         }
     }
     if to < size {
-        tx.ledger.hot.unlisted.insert(at, to);
+        tx.ledger.memory.unlisted.insert(at, to);
     } else {
-        tx.ledger.hot.unlisted.remove(&at);
+        tx.ledger.memory.unlisted.remove(&at);
     }
     Ok(())
 }
@@ -311,7 +311,7 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
 /// Confirms what others said they audited of a log, as far as the leaves here reach. A claim that
 /// contradicts the leaves stays: it is a dispute, and somebody lied.
 fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
-    let log = &tx.ledger.hot.logs[at];
+    let log = &tx.ledger.memory.logs[at];
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
     let mut confirmed = Vec::new();
     for (by, (size, root)) in log.claims.iter().filter(|(_, (size, _))| *size <= log.size()) {
@@ -320,7 +320,7 @@ fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> 
         }
     }
     for (by, head) in confirmed {
-        tx.ledger.hot.logs.get_mut(at).expect("just read").claims.remove(&by);
+        tx.ledger.memory.logs.get_mut(at).expect("just read").claims.remove(&by);
         advance(tx, at, &by, head)?;
     }
     Ok(())
@@ -328,7 +328,7 @@ fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> 
 
 /// Moves an audit register forward. Every event whose leaf it now covers is looked at again.
 fn advance(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, Hash)) -> Result<(), Broken> {
-    let log = tx.ledger.hot.logs.get_mut(at).expect("the caller found it");
+    let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let before = log.audited(by);
     if before >= head.0 {
         return Ok(());
@@ -347,7 +347,7 @@ pub(crate) fn touch(
     let to = end.min(from + *room);
     *room -= to - from;
     if to < end {
-        let left = tx.ledger.hot.backlog.leaves.entry(at.clone()).or_insert((to, end));
+        let left = tx.ledger.memory.backlog.leaves.entry(at.clone()).or_insert((to, end));
         *left = (left.0.min(to), left.1.max(end));
     }
     let leaves = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 }.leaves(from, to)?;
@@ -360,7 +360,8 @@ pub(crate) fn touch(
 
 /// Turns suspicions into evidence where the mirror now stands exactly at a note that covers what was lacking.
 fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> Result<(), Broken> {
-    let waited = tx.ledger.hot.suspected.iter().filter(|(of, _)| of.0 == *cloud && (of.1 == *epoch || of.2 == *epoch));
+    let waited =
+        tx.ledger.memory.suspected.iter().filter(|(of, _)| of.0 == *cloud && (of.1 == *epoch || of.2 == *epoch));
     for (of, tag) in waited.map(|(of, tag)| (of.clone(), *tag)).collect::<Vec<_>>() {
         let Some(record) = tx.record(&tag)? else { continue };
         let mut proven: Vec<(&RecordedVote, Statement)> = Vec::new();
@@ -373,7 +374,7 @@ fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> R
             second.epoch == of.2 && (first.epoch == of.1 || of.1 == of.2) && !first.says_the_same(second)
         });
         let Some(((_, first), (_, second))) = lie else { continue };
-        tx.ledger.hot.suspected.remove(&of);
+        tx.ledger.memory.suspected.remove(&of);
         evidence::convict(tx, Evidence::double_vote(first.clone(), second.clone()))?;
     }
     Ok(())

@@ -33,7 +33,7 @@ impl Ledger {
         note: &SignedNote,
     ) -> Result<Option<LogChunk>, Broken> {
         let (epoch, size) = (note.body.origin.epoch, note.body.size);
-        let log = self.hot.logs.get(&(cloud.clone(), epoch)).filter(|log| log.size() >= size && from <= size);
+        let log = self.memory.logs.get(&(cloud.clone(), epoch)).filter(|log| log.size() >= size && from <= size);
         if note.body.origin.cloud != *cloud || log.is_none() {
             return Ok(None);
         }
@@ -67,12 +67,12 @@ impl Ledger {
     /// Every epoch of every cloud whose log is held here, with its size and whether it is closed.
     pub fn logs(&self) -> Vec<(CloudId, EpochId, u64, bool)> {
         let row = |((cloud, epoch), log): (&(CloudId, EpochId), &Log)| (cloud.clone(), *epoch, log.size(), log.closed);
-        self.hot.logs.iter().map(row).collect()
+        self.memory.logs.iter().map(row).collect()
     }
 
     /// A closed epoch of another cloud of which a later epoch adopted more than is held here.
     pub fn unfinished_past(&self, records: &dyn Records, cloud: &CloudId) -> Result<Option<EpochId>, Broken> {
-        let past = self.hot.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
+        let past = self.memory.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
         for ((_, epoch), log) in past.filter(|_| *cloud != self.me) {
             let adopted = crate::finality::epochs::adopted(self, records, cloud, epoch)?;
             if adopted.is_some_and(|head| head.size > log.size()) {
@@ -84,13 +84,13 @@ impl Ledger {
 
     /// The latest note that the mirror of one epoch's log has reached.
     pub fn note_in(&self, cloud: &CloudId, epoch: &EpochId) -> Option<&SignedNote> {
-        self.hot.logs.get(&(cloud.clone(), *epoch))?.note.as_ref()
+        self.memory.logs.get(&(cloud.clone(), *epoch))?.note.as_ref()
     }
 
     /// Notes of a convicted cloud: the one that the mirror held here reached, and those that do not fit
     /// it. Another honest cloud takes them as chunks without leaves.
     pub fn stray_notes(&self) -> Vec<LogChunk> {
-        let convicted = self.hot.logs.iter().filter(|(at, _)| self.hot.frozen.contains(at));
+        let convicted = self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at));
         let chunk = |(cloud, epoch): &(CloudId, EpochId), note: &SignedNote| LogChunk {
             cloud: cloud.clone(),
             epoch: *epoch,
@@ -106,7 +106,7 @@ impl Ledger {
     /// Events of a forked cloud on which honest clouds may disagree until they show each other what
     /// it told each of them, at most `limit`.
     pub fn wanted_testimony(&self, limit: usize) -> Vec<Tag> {
-        self.hot.testimony.iter().take(limit).copied().collect()
+        self.memory.testimony.iter().take(limit).copied().collect()
     }
 
     /// What lying clouds answered for these tags in the epochs that they lied in, as mirrored here, with proofs.
@@ -114,7 +114,7 @@ impl Ledger {
         let mut statements = Vec::new();
         for tag in tags {
             let Some(record) = self.record(records, tag)? else { continue };
-            let lied = |vote: &&RecordedVote| self.hot.frozen.contains(&(vote.cloud.clone(), vote.epoch));
+            let lied = |vote: &&RecordedVote| self.memory.frozen.contains(&(vote.cloud.clone(), vote.epoch));
             for vote in record.votes.iter().filter(|vote| vote.branch.is_none()).filter(lied) {
                 statements.extend(self.statement(records, vote)?);
             }
@@ -129,7 +129,7 @@ impl Ledger {
         let record = self.record(records, tag)?;
         for vote in record.iter().flat_map(|record| &record.votes).filter(|vote| vote.branch.is_none()) {
             let at = (vote.cloud.clone(), vote.epoch);
-            let Some(log) = self.hot.logs.get(&at).filter(|_| self.hot.frozen.contains(&at)) else { continue };
+            let Some(log) = self.memory.logs.get(&at).filter(|_| self.memory.frozen.contains(&at)) else { continue };
             let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &vote.epoch };
             for note in log.strays.iter().filter(|note| note.body.size > vote.index) {
                 if log.fits(&nodes, note)? {
@@ -143,12 +143,12 @@ impl Ledger {
 
     /// How many leaves of one epoch's log are held here; `None` if that epoch is unknown.
     pub fn log_size(&self, cloud: &CloudId, epoch: &EpochId) -> Option<u64> {
-        self.hot.logs.get(&(cloud.clone(), *epoch)).map(Log::size)
+        self.memory.logs.get(&(cloud.clone(), *epoch)).map(Log::size)
     }
 
     /// Tags that clouds voted on and whose bodies are not here, at most `limit`.
     pub fn missing_bodies(&self, limit: usize) -> Vec<Tag> {
-        self.hot.missing.iter().take(limit).copied().collect()
+        self.memory.missing.iter().take(limit).copied().collect()
     }
 
     /// The bodies of these tags, as far as held.
@@ -168,7 +168,7 @@ impl Ledger {
     /// Audits said by others that contradict this cloud's mirrors: somebody lied.
     pub fn disputes(&self) -> Vec<Dispute> {
         let mut disputes = Vec::new();
-        for ((cloud, epoch), log) in &self.hot.logs {
+        for ((cloud, epoch), log) in &self.memory.logs {
             for (by, &(size, root)) in log.claims.iter().filter(|(_, (size, _))| *size <= log.size()) {
                 disputes.push(Dispute { cloud: cloud.clone(), epoch: *epoch, by: by.clone(), size, root });
             }
@@ -208,7 +208,7 @@ impl Ledger {
     }
 
     fn current_log(&self, cloud: &CloudId) -> Option<(EpochId, &Log)> {
-        Some((*self.hot.current.get(cloud)?, self.log(cloud)?))
+        Some((*self.memory.current.get(cloud)?, self.log(cloud)?))
     }
 }
 

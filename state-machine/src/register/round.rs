@@ -1,0 +1,82 @@
+//! The register's work after each command, in steps. `State::apply` settles event levels between them, because a vote changes levels,
+//! and a motion that becomes FINAL gives the register more to do.
+
+use super::advance::effect;
+use super::apply::{Register, named_secrets};
+use super::{Changed, Effect, Fact, Kinds, LINKS, MOTIONS, rules};
+use crate::base::records::Broken;
+use crate::base::time::WallMillis;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::{self, Tx};
+
+pub(crate) struct Round<'a> {
+    register: &'a mut Register,
+    kinds: &'a dyn Kinds,
+    /// How many of the ledger's facts were searched for accepted events.
+    noticed: usize,
+    changed: Changed,
+}
+
+impl<'a> Round<'a> {
+    /// Records the changes, links and votes that the command brought.
+    pub fn begin(register: &'a mut Register, tx: &mut Tx<'_>, kinds: &'a dyn Kinds) -> Result<Self, Broken> {
+        if std::mem::take(&mut register.index.knows_more_kinds) {
+            let learnt = rules::learnt(tx.records)?;
+            for (change, waiting) in &mut register.waiting {
+                waiting.secrets = named_secrets(tx, kinds, change, learnt)?;
+            }
+        }
+        let mut noticed = 0;
+        register.notice(tx, kinds, &mut noticed)?;
+        register.look_around(tx);
+        Ok(Self { register, kinds, noticed, changed: Changed::new() })
+    }
+
+    /// Whether the command did not concern the register.
+    pub fn is_idle(&self) -> bool {
+        !self.register.index.news
+    }
+
+    /// Writes the next link if it is this cloud's turn.
+    pub fn write_link(&mut self, tx: &mut Tx<'_>, at: WallMillis) -> Result<(), Broken> {
+        self.register.write(tx, self.kinds, at)
+    }
+
+    /// Votes for every link that fits.
+    pub fn vote(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
+        self.register.notice(tx, self.kinds, &mut self.noticed)?;
+        while self.register.vote(tx, self.kinds)? {}
+        Ok(())
+    }
+
+    /// Queues the motions that became FINAL according to these facts. Returns whether there was one.
+    pub fn take_motions(&mut self, tx: &Tx<'_>, settled: &[ledger::Fact]) -> Result<bool, Broken> {
+        let waiting = self.register.waiting.len();
+        for fact in settled {
+            if let ledger::Fact::LevelChanged { tenant, key, .. } = fact
+                && key.source() == MOTIONS
+                && tenant.as_str() == LINKS
+                && let Ok(id) = key.id().parse()
+            {
+                self.register.take_motion(tx, id)?;
+            }
+        }
+        Ok(self.register.waiting.len() > waiting)
+    }
+
+    /// Executes the links that are in force. Returns whether the register advanced, since more links may fit then.
+    pub fn execute(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<bool, Broken> {
+        self.register.go_on(tx, self.kinds, facts, &mut self.changed)
+    }
+
+    /// Schedules the next `Go` command, and returns the objects that changed.
+    pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
+        let Self { register, kinds, changed, .. } = self;
+        register.index.news = false;
+        let known = register.known(tx)?;
+        let turn = register.turn(tx, &known)?.map(|turn| turn.from);
+        let behind = (register.index.is_behind || register.has_to_learn(tx.records)?).then_some(tx.ledger.now());
+        register.due = [turn, register.held_back(tx)?, behind].into_iter().flatten().min();
+        changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
+    }
+}

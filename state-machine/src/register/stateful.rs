@@ -1,0 +1,43 @@
+//! The interface of a domain that needs events or the register, or that keeps an index in memory. Such a domain is a layer above the
+//! register, as queues are. `parts.rs` lists these domains, and `State::apply` calls them in that order.
+
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records, Row};
+use crate::base::rejection::Answer;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::Tx;
+
+/// A domain's state in memory. It must be a function of the records, so that a restarted replica behaves like the others.
+pub(crate) trait Stateful: Clone + Default {
+    type Command;
+    type Fact;
+    /// `Reply` implements `From` for it.
+    type Reply;
+
+    /// Rebuilds the state after a restart or a Raft snapshot. Empty records give the default.
+    fn load(records: &dyn Records) -> Result<Self, Broken>;
+
+    /// Applies one of the domain's commands. It checks everything before it changes anything.
+    fn apply(
+        &mut self,
+        tx: &mut Tx<'_>,
+        facts: &mut dyn Facts<Self::Fact>,
+        command: &Self::Command,
+    ) -> Answer<Self::Reply>;
+
+    /// Runs for each object of any kind that the entry created, changed, deleted or rolled back. The records hold its new version.
+    fn object_changed(&mut self, _: &mut Tx<'_>, _: &mut dyn Facts<Self::Fact>, _: &ObjectId) -> Result<(), Broken> {
+        Ok(())
+    }
+
+    /// Runs last for every entry, so it must be cheap. `tx.facts` lists the accepted events and the changed levels. It only reads
+    /// events: one that it wrote would get no level.
+    fn after_finality(&mut self, _: &mut Tx<'_>, _: &mut dyn Facts<Self::Fact>) -> Result<(), Broken> {
+        Ok(())
+    }
+
+    /// A row to write with each flush, for state that changes too often to be written by every command.
+    fn flushed_row(&self) -> Option<Row> {
+        None
+    }
+}
