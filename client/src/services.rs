@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::alerts::{Alert, Alerts};
-use tercet_api::devices::DeviceView;
+use tercet_api::devices::{DeviceDetails, DeviceView};
 use tercet_api::services::{Compliance, ProvisionRequest, Provisioned, Service, Services, Tiers};
 use tercet_core::services::{DeviceId, Tier};
 
@@ -37,6 +37,11 @@ impl Client {
     }
 
     pub async fn device(&self, route: &Route, device: &DeviceId) -> Result<DeviceView, Error> {
+        self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
+    }
+
+    /// Like [`Client::device`], with the revisions that the device should run.
+    pub async fn device_details(&self, route: &Route, device: &DeviceId) -> Result<DeviceDetails, Error> {
         self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use tercet_core::agents::Status;
 use tercet_core::ids::Hash;
 use tercet_core::services::measured::Minute;
-use tercet_core::services::{Device, Reason, ServiceSpec};
+use tercet_core::services::{Assignment, Device, Reason, ServiceSpec};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
@@ -30,6 +30,26 @@ pub struct DeviceView {
     pub challenge: Hash,
     /// The height of the register (the replicated configuration log) that this response reflects.
     pub height: u64,
+}
+
+/// A device, with the exact revision of each service that it should run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct DeviceDetails {
+    #[serde(flatten)]
+    pub view: DeviceView,
+    /// By service: the revision to run, and the one to fetch for a rollout. It lists the same services as `services`. An older node
+    /// leaves it out.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub assignments: BTreeMap<String, Assignment>,
+}
+
+impl DeviceDetails {
+    pub fn new(view: DeviceView, assignments: BTreeMap<String, Assignment>) -> Self {
+        Self { view, assignments }
+    }
 }
 
 /// The complete counts of these minutes from one run of a device's agent. It is safe to resend them.

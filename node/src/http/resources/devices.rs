@@ -1,6 +1,7 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
 use super::objects::{expect_seen, height, unknown};
+use crate::assignments::assignments;
 use crate::fleet::{Reports, around_device};
 use crate::http::Context;
 use crate::http::error::Problem;
@@ -13,7 +14,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tercet_api::devices::{CountsAnswer, CountsRequest, DeviceView};
+use tercet_api::devices::{CountsAnswer, CountsRequest, DeviceDetails, DeviceView};
 use tercet_api::schemas::Name;
 use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::command::Command;
@@ -37,28 +38,29 @@ pub fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/devices/{name}", tag = "devices",
     params(("name" = Name, Path)),
-    responses((status = 200, body = DeviceView)),
+    responses((status = 200, body = DeviceDetails)),
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Params(name): Params<DeviceId>,
-) -> Result<Json<DeviceView>, Problem> {
+) -> Result<Json<DeviceDetails>, Problem> {
     let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, name.as_str()))?;
-    let (fleet, attestation, height) = context.api.replica.read(|view| {
+    let (fleet, assignments, attestation, height) = context.api.replica.read(|view| {
         let attestation = register::object(view.records, &ObjectId::new(ATTESTATION, name.as_str()))?;
-        Ok((around_device(view.records, &name)?, attestation, height(&view)))
+        Ok((around_device(view.records, &name)?, assignments(view.records, &name)?, attestation, height(&view)))
     })?;
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
-    Ok(Json(DeviceView {
+    let view = DeviceView {
         reasons: fleet.reasons(&device),
         test_root: fleet.has_test_root(&name),
         status: Reports::of(&context.api.replica, &fleet)?.status(&name),
         challenge: challenge(&context.fed, &name, attestation.map(|latest| latest.change)),
-        services: fleet.services,
+        services: assignments.iter().map(|(service, it)| (service.clone(), it.run.definition.spec())).collect(),
         device,
         height,
-    }))
+    };
+    Ok(Json(DeviceDetails::new(view, assignments)))
 }
 
 /// Records a device's probe counts for its services. The device sends them to each cloud separately.
