@@ -154,6 +154,7 @@ planted! {
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
     GoesOnFromAny, Core, "state-machine/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
     NumbersNotAscending, Core, "state-machine/src/register/order.rs", "a cloud votes for a lower number after a higher one";
+    SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

@@ -4,15 +4,17 @@
 //!
 //! A process accesses the disk through a [`Mount`], which a crash invalidates.
 
+mod engine;
+
 use super::trace::Trace;
 use crate::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tercet_core::records::{Broken, MemoryRecords, Records, Row};
+use tercet_core::records::MemoryRecords;
+use tercetd::storage::PIECE_BYTES;
 use tercetd::storage::wal::{Done, Log, LogState, Position, Record, SavedVote, before_newest, take_bytes};
-use tercetd::storage::{Engine, RowRef};
 use tokio::sync::watch;
 
 /// What is wrong with a disk.
@@ -44,6 +46,8 @@ struct Inner {
     unsynced: VecDeque<Step>,
     state: MemoryRecords,
     losses: Losses,
+    piece_bytes: usize,
+    deleted_in_snapshots: u64,
 }
 
 /// What trouble and crashes cost so far, as proof that they bit.
@@ -125,6 +129,8 @@ impl Disk {
             unsynced: VecDeque::new(),
             state: MemoryRecords::default(),
             losses: Losses::default(),
+            piece_bytes: PIECE_BYTES,
+            deleted_in_snapshots: 0,
         })))
     }
 
@@ -442,41 +448,6 @@ impl Log for Mount {
 
     fn durable(&self) -> watch::Receiver<u64> {
         self.durable.next.subscribe()
-    }
-
-    fn blocks(&self) -> bool {
-        false
-    }
-}
-
-impl Engine for Mount {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        self.disk.lock().state.get(key)
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        self.disk.lock().state.scan(from, to, limit)
-    }
-
-    fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        let mut inner = self.held().map_err(|error| Broken(error.to_string()))?;
-        let trouble = inner.trouble();
-        if trouble.full || trouble.sync_fails {
-            inner.losses.refused_writes += u64::from(trouble.full);
-            inner.losses.failed_syncs += u64::from(!trouble.full);
-            return Err(Broken("the disk of the applied state fails".into()));
-        }
-        inner.state.0.extend(rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())));
-        Ok(())
-    }
-
-    fn clear(&self) -> Result<(), Broken> {
-        self.held().map_err(|error| Broken(error.to_string()))?.state.0.clear();
-        Ok(())
-    }
-
-    fn size_bytes(&self) -> u64 {
-        self.disk.lock().state.0.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 
     fn blocks(&self) -> bool {

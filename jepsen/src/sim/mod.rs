@@ -3,6 +3,7 @@
 //! to event, and the seed determines the whole run.
 
 pub mod cluster;
+pub mod deletions;
 pub mod disk;
 mod entropy;
 pub mod lane;

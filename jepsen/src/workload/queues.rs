@@ -27,7 +27,7 @@ use tercet_core::register::change::secret_content;
 use tokio::time::{Instant, sleep};
 
 const NAME: &str = "queues";
-const JOBS: &str = "post/jobs";
+pub(crate) const JOBS: &str = "post/jobs";
 const NEWS: &str = "post/news";
 const ORDERS: &str = "post/orders";
 const BY_HAND: &str = "desk/orders";
@@ -36,7 +36,7 @@ const QUEUES: [(&str, &str, usize); 4] =
     [(JOBS, "at-least-once", 64), (NEWS, "broadcast", 8), (ORDERS, "global-quorum", 4), (BY_HAND, "global-quorum", 1)];
 /// It makes clouds return, and homes with them, within seconds.
 const ZONE: &str = "queues.example";
-const ACKNOWLEDGE: &str = "messages:acknowledge";
+pub(crate) const ACKNOWLEDGE: &str = "messages:acknowledge";
 const PAUSE: Duration = Duration::from_secs(2);
 const MOVE_PAUSE: Duration = Duration::from_secs(15);
 /// When nothing was delivered for so long after healing, what is owed is published again: if it is new then, it was lost.
@@ -254,12 +254,12 @@ fn place(queue: &str, at: &str) -> Option<String> {
     (queue == NEWS).then(|| at.to_owned())
 }
 
-fn post(queue: &str, end: &str, body: &impl Serialize) -> Call {
+pub(crate) fn post(queue: &str, end: &str, body: &impl Serialize) -> Call {
     let (tenant, name) = queue.split_once('/').expect("it is named with its tenant");
     Call::new(Method::POST, &["v1", "queues", tenant, name, end]).json(body)
 }
 
-async fn ask<T: DeserializeOwned>(world: &World, at: &str, call: Call) -> Option<T> {
+pub(crate) async fn ask<T: DeserializeOwned>(world: &World, at: &str, call: Call) -> Option<T> {
     let answer = world.port.call(at, call).await.ok()?;
     Some(serde_json::from_value(answer).expect("nodes answer with the types of the API"))
 }
@@ -296,7 +296,7 @@ async fn operator(world: Arc<World>) {
 }
 
 /// With homes from the cloud of this number on, liars among them. Whether that is in force.
-async fn declare(world: &World, at: &str, turn: usize) -> bool {
+pub(crate) async fn declare(world: &World, at: &str, turn: usize) -> bool {
     let Some(listed) = Listed::at(world, at).await else { return false };
     if listed.spec("account", ACCOUNT).is_none() {
         listed.make(vec![listed.put("account", ACCOUNT, &json!({ "keys": [key().public()] }))], &[]).await;

@@ -1,7 +1,8 @@
 //! Starts a replica. What is on disk determines what must happen before it joins its Raft group:
 //!
 //! - State and log are present: it starts.
-//! - The state is lost and the log does not go back far enough: it fetches a snapshot first.
+//! - The state is lost and the log does not go back far enough: it fetches a snapshot first. In a group of one, the
+//!   checkpoint has already restored it (`checkpoint.rs`).
 //! - The log is empty. Either the group is new, or the disk was lost along with the node's votes and acknowledged
 //!   entries. The node cannot tell which, so it asks *all* other members. If none has an entry beyond the first,
 //!   nothing was ever committed: the group is new, and its first member initialises it (always with the same first
@@ -47,7 +48,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(1);
 
 /// How to recover from a damaged log. It discards data, so it must never be the advice for an I/O error.
-const DAMAGED_LOG: &str = "In a cloud of several nodes, move this node's raft and state directories away, and it fetches \
+pub const DAMAGED_LOG: &str = "In a cloud of several nodes, move this node's raft and state directories away, and it fetches \
                            both from the others. A cloud of one node has no other copy: restore its raft directory from \
                            a backup, or, without one, run `tercetd renew` to recover what the other clouds hold";
 const IO_ERROR: &str = "Leave the log in place, fix the disk or the permissions, and start the node again";
@@ -81,7 +82,7 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         max_append_entries: Some(APPEND_ENTRIES),
         api_channel_size: Some(QUEUE),
         notification_channel_size: Some(QUEUE),
-        // A group of one has nobody to fetch a lost state from: its log stays whole.
+        // A group of one purges only behind a checkpoint.
         snapshot_policy: if alone {
             SnapshotPolicy::Never
         } else {
@@ -133,8 +134,9 @@ pub fn plan(store: &Store, log: &dyn Log, alone: bool) -> anyhow::Result<Plan> {
     if alone && needs_state.is_some() {
         bail!("the applied state is lost, and the Raft log does not go back far enough to rebuild it. {DAMAGED_LOG}");
     }
-    if alone && empty_log && applied.is_some() {
-        bail!("the Raft log is missing, although there is applied state. {DAMAGED_LOG}");
+    let has_checkpoint = store.sessions.spool_dir.as_deref().is_some_and(super::checkpoint::exists);
+    if alone && empty_log && (applied.is_some() || has_checkpoint) {
+        bail!("the Raft log is missing, although there is applied state or a checkpoint. {DAMAGED_LOG}");
     }
     Ok(Plan { needs_state, empty_log, reverted: state.mark == Some(ASKS) })
 }

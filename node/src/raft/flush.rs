@@ -8,7 +8,7 @@ use super::apply::Store;
 use super::machine::Rows;
 use crate::storage::refs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tercet_core::mutant;
 use tercet_core::records::{Broken, Row};
@@ -26,6 +26,8 @@ const MAX_UNFLUSHED_BYTES: usize = 128 << 20;
 pub struct FlushControl {
     /// The index after the last entry whose effect is in the engine.
     pub flushed: watch::Sender<u64>,
+    /// Counts the bytes of changed records that were flushed. It wraps around.
+    pub flushed_bytes: AtomicUsize,
     /// Since when something waits, and how many bytes.
     pending: watch::Sender<Option<(Instant, usize)>>,
     forced: AtomicBool,
@@ -38,6 +40,7 @@ impl FlushControl {
     pub fn new(flushed: u64) -> Self {
         Self {
             flushed: watch::Sender::new(flushed),
+            flushed_bytes: AtomicUsize::new(0),
             pending: watch::Sender::new(None),
             forced: AtomicBool::new(false),
             wake: Notify::new(),
@@ -136,6 +139,7 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
             store.flush.flushed.send_replace(flushed);
             return Ok(());
         }
+        store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
         // None of their keys is among the records: engines may order two values of one generation as they like.
@@ -160,7 +164,7 @@ async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>) -> Result<
     let work = move |store: &Store| {
         let mut rows = refs(&more);
         rows.extend(frozen.sorted());
-        store.engine.write(&rows)?;
+        store.engine.commit(&rows)?;
         store.sessions.note(&rows);
         Ok(())
     };

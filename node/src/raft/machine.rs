@@ -1,5 +1,6 @@
 //! The applied state of one replica: the core state, the records changed since the last flush, and the storage engine.
-//! Reads check the active changes, then the frozen ones, then the engine.
+//! Reads check the active changes, then the frozen ones, then the engine. A deleted row is a tombstone (an empty value) among
+//! the changes, until a flush deletes it in the engine.
 //!
 //! Nothing here is the only copy: everything that is not flushed is still in the Raft log.
 
@@ -19,6 +20,8 @@ use tokio::time::Instant;
 /// First byte of the node's own keys. The state machine's records come before it.
 pub const NODE_PREFIX: u8 = 0xff;
 const APPLIED_KEY: &[u8] = b"\xffapplied";
+/// A scan that meets tombstones reads on in pages that double up to this many rows.
+const MAX_PAGE_ROWS: usize = 4096;
 
 /// What an engine says about the state it holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,11 @@ impl Stored {
     pub fn read(engine: &dyn Engine) -> Result<Option<Self>, Broken> {
         let Some(bytes) = engine.get(APPLIED_KEY)? else { return Ok(None) };
         Ok(Some(codec::decode(&bytes)?))
+    }
+
+    /// A complete state at the position of a snapshot.
+    pub fn of(meta: &SnapshotMeta) -> Self {
+        Self { complete: true, applied: meta.last_log_id, membership: meta.last_membership.clone(), installed: None }
     }
 
     /// What it is a snapshot of.
@@ -136,31 +144,42 @@ impl Overlay {
     pub fn thaw(&mut self) -> Arc<Rows> {
         std::mem::take(&mut self.frozen)
     }
-}
 
-impl Records for Overlay {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
-        match self.active.get(key).or_else(|| self.frozen.get(key)) {
-            Some(value) => Ok(Some(value.clone())),
-            None if is_event(key) && self.known.is_new(key) => Ok(None),
-            None => self.engine.get(key),
-        }
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
-        if from >= to || limit == 0 {
-            return Ok(Vec::new());
-        }
+    fn scan_with_tombstones(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
         let stored = self.engine.scan(from, to, limit)?;
         let (frozen, active) = (self.frozen.range(from, to, limit), self.active.range(from, to, limit));
         if frozen.is_empty() && active.is_empty() {
             return Ok(stored);
         }
-        // Rows are never removed, so the first `limit` of the union are among the first of each.
+        // Tombstones count as rows here, so the first `limit` of the union are among the first of each.
         let mut merged: BTreeMap<_, _> = stored.into_iter().collect();
         merged.extend(frozen);
         merged.extend(active);
         Ok(merged.into_iter().take(limit).collect())
+    }
+}
+
+impl Records for Overlay {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+        let found = match self.active.get(key).or_else(|| self.frozen.get(key)) {
+            Some(value) => Some(value.clone()),
+            None if is_event(key) && self.known.is_new(key) => None,
+            None => self.engine.get(key)?,
+        };
+        Ok(found.filter(|value| !value.is_empty()))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
+        let (mut found, mut from, mut page) = (Vec::new(), from.to_vec(), limit);
+        while found.len() < limit && from.as_slice() < to {
+            let rows = self.scan_with_tombstones(&from, to, page)?;
+            let next = rows.last().filter(|_| rows.len() == page).map(|(last, _)| [last.as_slice(), &[0]].concat());
+            let room = limit - found.len();
+            found.extend(rows.into_iter().filter(|(_, value)| !value.is_empty()).take(room));
+            let Some(next) = next else { break };
+            (from, page) = (next, page.saturating_mul(2).min(MAX_PAGE_ROWS));
+        }
+        Ok(found)
     }
 }
 
@@ -252,6 +271,39 @@ mod tests {
     fn an_overlay_reads_like_one_store_at_every_stage_of_a_flush() {
         for stored_keys_are_read in [false, true] {
             reads_like_one_store(stored_keys_are_read);
+        }
+    }
+
+    #[test]
+    fn deleted_rows_are_absent_at_every_stage_of_a_flush() {
+        let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
+        // An older program stored tombstones.
+        engine.write(&refs(&Vec::from_iter((0..40).map(|key| (vec![key], Vec::new()))))).unwrap();
+        let (mut overlay, mut model) = (Overlay::new(engine.clone()), MemoryRecords::default());
+        let (mut random, mut frozen) = (fastrand::Rng::with_seed(1), None);
+        for step in 0..2000 {
+            let (from, to, limit) = (vec![random.u8(..40)], [random.u8(..41)], random.usize(..9));
+            match random.u8(..10) {
+                0 => assert_eq!(overlay.delete_range(&from, &to, limit), model.delete_range(&from, &to, limit)),
+                1 | 2 => {
+                    overlay.delete(from.clone());
+                    model.delete(from.clone());
+                }
+                3 if frozen.is_none() => frozen = Some(overlay.freeze()),
+                4 => {
+                    frozen.iter().for_each(|rows| engine.commit(&rows.sorted()).unwrap());
+                    if random.bool() && frozen.take().is_some() {
+                        overlay.thaw();
+                    }
+                }
+                _ => {
+                    overlay.append(from.clone(), &[step as u8]).unwrap();
+                    model.append(from.clone(), &[step as u8]).unwrap();
+                }
+            }
+            assert_eq!(overlay.get(&from), model.get(&from));
+            assert_eq!(overlay.scan(&from, &to, limit), model.scan(&from, &to, limit));
+            assert_eq!(overlay.scan(&[], &[99], usize::MAX), model.scan(&[], &[99], usize::MAX));
         }
     }
 

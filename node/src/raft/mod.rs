@@ -6,6 +6,7 @@
 
 mod apply;
 mod boot;
+mod checkpoint;
 mod flush;
 #[cfg(feature = "mutants")]
 mod foresee;
@@ -17,6 +18,7 @@ mod machine;
 mod network;
 mod packed;
 mod propose;
+mod reclaim;
 mod retention;
 mod reverted;
 mod runtime;
@@ -138,9 +140,6 @@ impl Agreed {
     }
 }
 
-/// How often idle snapshot readers and a long log are looked for.
-const SWEEP: Duration = Duration::from_secs(1);
-
 /// How long a last flush may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -232,6 +231,9 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
+            if let Some(dir) = sessions.spool_dir.as_deref().filter(|_| alone) {
+                checkpoint::restore_if_needed(dir, &*engine, &*log)?;
+            }
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);
             let store =
                 store.map_err(|broken| anyhow!("the applied state cannot be read: {}", engine.condemn(&broken.0)))?;
@@ -268,7 +270,9 @@ impl Replica {
         let mut tasks = JoinSet::new();
         tasks.spawn(flush::run(shared.store.clone()));
         tasks.spawn(known::fill(shared.store.clone()));
-        tasks.spawn(sweep(shared.clone()));
+        tasks.spawn(sessions::sweep(shared.store.clone()));
+        tasks.spawn(retention::run(shared.clone()));
+        tasks.spawn(reclaim::run(shared.store.clone(), shared.alerts.clone()));
         // Only a replica that has to ask others first starts in the background: they may have to
         // ask this one, which it can answer once its methods are registered.
         if !alone && !plan.needs_others() && shared.store.log.state().mark.is_none() {
@@ -516,15 +520,5 @@ fn ended(shared: &Shared, raft: &Raft) {
             Ok(()) => "its task has exited".to_owned(),
         };
         shared.store.fail(format!("Raft stopped: {why}"));
-    }
-}
-
-async fn sweep(shared: Arc<Shared>) {
-    let mut every = tokio::time::interval(SWEEP);
-    loop {
-        every.tick().await;
-        shared.store.sessions.sweep();
-        // A fatal error is told by Raft's metrics.
-        let _ = retention::purge(&shared).await;
     }
 }

@@ -1,12 +1,37 @@
 //! Raft log retention. openraft's own purging is disabled: it counts entries, although one entry may hold thousands of
 //! events, and it does not know which members are about to need them.
+//!
+//! The log is purged by size and by age, because entries hold payloads. A group of one purges only up to its checkpoint
+//! (`checkpoint.rs`). A node whose log is empty has no timer for this.
 
 use super::Shared;
-use super::flush::blocking;
-use super::types::{LogId, TypeConfig};
+use super::apply::Store;
+use super::checkpoint::{self, Verified};
+use super::log_store::off_worker;
+use super::types::{LogId, Raft, TypeConfig};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The least time between two checks.
+const CHECK: Duration = Duration::from_secs(1);
+/// Entries of this age are purged if the log takes a quarter of the state's size or more. While the log is shorter, replaying it is
+/// much cheaper than a snapshot.
+const MIN_AGE: Duration = Duration::from_secs(5 * 60);
+/// Entries of this age are purged in any case.
+const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Ages are recorded with this precision.
+const AGE_STEP: Duration = Duration::from_secs(30);
+/// A group of one writes a checkpoint at this length of the log even if its state is larger, because each file of the log is open.
+const MAX_ALONE_BYTES: u64 = 2 << 30;
+/// The pause after a failed checkpoint.
+const RETRY: Duration = Duration::from_secs(60);
 
 /// How much of the Raft log is kept behind a snapshot, so that a member that was away rarely needs one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,43 +59,205 @@ impl Default for Retention {
     }
 }
 
-/// Purges what nobody needs any more. A member that is heard of, or reads a snapshot, finds the entries that it lacks, unless
-/// they are more than the whole state.
-pub async fn purge(shared: &Shared) -> Result<(), Fatal<TypeConfig>> {
-    let (store, Retention { kept_entries, max_bytes, kept_bytes, member_idle, .. }) = (&shared.store, shared.retention);
-    // A group of one has no other copy.
-    if shared.members.len() == 1 {
-        let closed = blocking(store, |store| Ok(store.log.close_older())).await;
-        let failure = closed.ok().and_then(Result::err).map(|error| {
-            format!("old files of the Raft log cannot be closed, so this node may run out of file descriptors: {error}")
-        });
-        shared.alerts.set("node.raft-log", "cleanup-fails", tercet_core::alerts::Severity::Medium, failure);
-        return Ok(());
+pub async fn run(shared: Arc<Shared>) {
+    let (store, mut ages) = (&shared.store, Ages::default());
+    let mut applied = store.applied.subscribe();
+    // Without a directory, a group of one has no place for a checkpoint and keeps its log.
+    let mut alone = match (shared.members.len(), &store.sessions.spool_dir) {
+        (1, Some(dir)) => Some(Alone::open(store, dir).await),
+        (1, None) => return,
+        _ => None,
+    };
+    // The log is to be purged up to here because of its age, or behind a checkpoint.
+    let mut expired = 0;
+    loop {
+        sleep(CHECK).await;
+        let Some(raft) = shared.raft.get() else { continue };
+        let last = *applied.borrow_and_update();
+        ages.record(last, expired.max(purged(store)));
+        let aged = ages.check(store, alone.as_ref().is_some_and(|alone| alone.has_shrunk(store, &ages)));
+        if aged.is_some() {
+            report(&shared, off_worker(store.log.blocks(), || store.log.rotate()));
+        }
+        let upto = match &mut alone {
+            Some(alone) => {
+                expired = alone.update(&shared, aged.is_some()).await;
+                expired
+            }
+            None => {
+                expired = expired.max(aged.unwrap_or(0));
+                surplus(&shared, raft, expired)
+            }
+        };
+        // A fatal error is told by Raft's metrics.
+        let is_purging = purge(raft, upto).await.unwrap_or(false);
+        let is_held_back = alone.as_ref().map_or(upto < expired || is_long(&shared, raft), |alone| alone.is_due);
+        if !is_purging && !is_held_back {
+            ages.record(last, expired.max(purged(store)));
+            match ages.next_check() {
+                Some(at) => drop(timeout_at(at, applied.changed()).await),
+                None => drop(applied.changed().await),
+            }
+        }
     }
-    let Some(raft) = shared.raft.get() else { return Ok(()) };
-    let (snapshot, purged, followed) = {
+}
+
+fn purged(store: &Store) -> u64 {
+    store.log.state().purged.map_or(0, |purged| purged.index)
+}
+
+fn index(id: &Option<LogId>) -> u64 {
+    id.as_ref().map_or(0, |id| id.index)
+}
+
+fn report(shared: &Shared, closed: io::Result<()>) {
+    let failure = closed.err().map(|error| format!("old files of the Raft log cannot be closed: {error}"));
+    shared.alerts.set("node.raft-log", "cleanup-fails", Severity::Medium, failure);
+}
+
+/// When the entries that are still in the log were applied. Those from before this start count as applied at the start.
+#[derive(Default)]
+struct Ages {
+    /// Oldest first: the start of an [`AGE_STEP`], and the last index applied in it.
+    steps: VecDeque<(Instant, u64)>,
+    checked: Option<Instant>,
+}
+
+impl Ages {
+    fn record(&mut self, applied: u64, purged: u64) {
+        match self.steps.back_mut() {
+            Some((since, last)) if since.elapsed() < AGE_STEP || *last == applied => *last = applied,
+            _ => self.steps.push_back((Instant::now(), applied)),
+        }
+        while self.steps.front().is_some_and(|(_, last)| *last <= purged) {
+            self.steps.pop_front();
+        }
+    }
+
+    fn next_check(&self) -> Option<Instant> {
+        let (oldest, _) = self.steps.front()?;
+        Some((*oldest + AGE_STEP + MIN_AGE).max(self.checked.map_or(*oldest, |checked| checked + 2 * AGE_STEP)))
+    }
+
+    fn is_due(&self) -> bool {
+        self.next_check().is_some_and(|at| at <= Instant::now())
+    }
+
+    /// The last entry to purge because of its age, if any.
+    fn check(&mut self, store: &Store, is_worthwhile: bool) -> Option<u64> {
+        let (oldest, _) = *self.steps.front().filter(|_| self.is_due())?;
+        self.checked = Some(Instant::now());
+        let is_worthwhile = is_worthwhile || store.log.is_longer_than(store.engine.size_bytes() / 4);
+        let aged = self.steps.iter().take_while(|(since, _)| since.elapsed() >= AGE_STEP + MIN_AGE).last();
+        aged.map(|(_, last)| *last).filter(|_| is_worthwhile || oldest.elapsed() >= MAX_AGE)
+    }
+}
+
+/// The checkpoints of a group of one.
+struct Alone<'a> {
+    dir: &'a Path,
+    /// The last entry in the checkpoint; 0 if there is none.
+    index: u64,
+    /// The size of the state when the checkpoint was written.
+    state_bytes: u64,
+    /// A checkpoint is needed, and has not been written yet.
+    is_due: bool,
+}
+
+impl<'a> Alone<'a> {
+    async fn open(store: &Store, dir: &'a Path) -> Self {
+        let verified = checkpoint::verify(dir).await.inspect_err(|error| {
+            if purged(store) > 0 {
+                tracing::warn!(%error, "the checkpoint cannot be read; writing a new one");
+            }
+        });
+        let Verified { index, bytes } = verified.unwrap_or(Verified { index: 0, bytes: 0 });
+        Self { dir, index, state_bytes: bytes, is_due: index < purged(store) }
+    }
+
+    /// Whether much of the checkpoint may be rows that were deleted since. It is measured only when ages are checked.
+    fn has_shrunk(&self, store: &Store, ages: &Ages) -> bool {
+        ages.is_due() && store.engine.size_bytes() < self.state_bytes / 4 * 3
+    }
+
+    /// Writes a checkpoint if one is due, and returns how far the log may be purged.
+    async fn update(&mut self, shared: &Shared, is_aged: bool) -> u64 {
+        let (store, max_bytes) = (&shared.store, shared.retention.max_bytes);
+        let is_long = || {
+            store.log.is_longer_than(max_bytes)
+                && store.log.is_longer_than(store.engine.size_bytes().min(MAX_ALONE_BYTES))
+        };
+        let applied = *store.applied.borrow();
+        self.is_due |= is_aged || (self.index <= purged(store) && self.index < applied && is_long());
+        if self.is_due {
+            let written = checkpoint::write(store, self.dir).await;
+            let failure = written.as_ref().err().map(|error| {
+                format!("no checkpoint can be written to {}, so the Raft log grows: {error}", self.dir.display())
+            });
+            shared.alerts.set("node.raft-log", "checkpoint-fails", Severity::High, failure);
+            match written {
+                Ok(Verified { index, bytes }) => {
+                    tracing::info!(index, bytes, "wrote a checkpoint");
+                    (self.index, self.state_bytes, self.is_due) = (index, store.engine.size_bytes(), false);
+                }
+                Err(_) => {
+                    report(shared, off_worker(true, || store.log.close_older()));
+                    sleep(RETRY).await;
+                }
+            }
+        }
+        self.index
+    }
+}
+
+/// Whether the log exceeds its limits, or may do so without another entry: a snapshot is still being built.
+fn is_long(shared: &Shared, raft: &Raft) -> bool {
+    let (store, retention) = (&shared.store, shared.retention);
+    let snapshot = index(&raft.metrics().borrow_watched().snapshot);
+    let applied = *store.applied.borrow();
+    snapshot.saturating_sub(retention.kept_entries) > purged(store)
+        || applied.saturating_sub(snapshot) >= retention.snapshot_entries
+        || store.log.before_newest(retention.max_bytes).is_some()
+}
+
+/// How far a group of several may purge. A member that is heard of, or reads a snapshot, finds the entries that it lacks, unless
+/// they are more than the whole state.
+fn surplus(shared: &Shared, raft: &Raft, expired: u64) -> u64 {
+    let (store, Retention { kept_entries, max_bytes, kept_bytes, member_idle, .. }) = (&shared.store, shared.retention);
+    let (snapshot, followed) = {
         let metrics = raft.metrics();
         let now = metrics.borrow_watched();
-        let index = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index);
         // Only a leader hears of the others.
         let heard = now.heartbeat.iter().flatten().filter_map(|(member, at)| Some((member, (*at)?.into_inner())));
         let lives = heard.filter(|(_, at)| openraft::Instant::elapsed(at) < member_idle).map(|(member, _)| member);
         let matched = lives.filter_map(|member| now.replication.as_ref()?.get(member)?.as_ref());
-        (index(&now.snapshot), index(&now.purged), matched.map(|id| id.index).min())
+        (index(&now.snapshot), matched.map(|id| id.index).min())
     };
     let too_long = store.log.before_newest(max_bytes);
     let surplus = too_long.and_then(|_| store.log.before_newest(kept_bytes));
-    let mut upto = snapshot.saturating_sub(kept_entries).max(surplus.unwrap_or(0));
-    if let Some(needed) = followed.into_iter().chain(store.sessions.log_after()).min().filter(|needed| *needed < upto) {
-        let worth = too_long.and_then(|_| store.log.before_newest(store.engine.size_bytes().max(max_bytes)));
-        upto = needed.max(worth.unwrap_or(0));
+    let upto = snapshot.saturating_sub(kept_entries).max(surplus.unwrap_or(0)).max(expired);
+    match followed.into_iter().chain(store.sessions.log_after()).min().filter(|needed| *needed < upto) {
+        Some(needed) => {
+            let worth = too_long.and_then(|_| store.log.before_newest(store.engine.size_bytes().max(max_bytes)));
+            needed.max(worth.unwrap_or(0))
+        }
+        None => upto,
     }
+}
+
+/// Asks Raft to purge up to an entry. Returns false if it has already done so.
+async fn purge(raft: &Raft, upto: u64) -> Result<bool, Fatal<TypeConfig>> {
+    let (snapshot, purged) = {
+        let metrics = raft.metrics();
+        let now = metrics.borrow_watched();
+        (index(&now.snapshot), index(&now.purged))
+    };
     if upto <= purged {
-        return Ok(());
+        return Ok(false);
     }
     // Raft purges no further than its last snapshot reaches: the next time, if this one takes longer.
     if upto > snapshot {
         raft.trigger().snapshot().await?;
     }
-    raft.trigger().purge_log(upto).await
+    raft.trigger().purge_log(upto).await.map(|()| true)
 }

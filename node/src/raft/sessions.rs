@@ -2,8 +2,10 @@
 //!
 //! Rows are read once in key order, one chunk at a time. Keys that a flush changes behind the reader are recorded and
 //! read again until none are left; the reader then has the engine's exact contents between two flushes. This is
-//! pre-copy, as in Clark et al., Live Migration of Virtual Machines, NSDI 2005, and it is this simple because rows are
-//! never removed. Reading runs concurrently with flushes; only the last step, which must be atomic, blocks them.
+//! pre-copy, as in Clark et al., Live Migration of Virtual Machines, NSDI 2005. A key that is gone when it is read again
+//! is sent as a tombstone (an empty value), which older programs also read as absent.
+//!
+//! Reading runs concurrently with flushes; only the last step, which must be atomic, blocks them.
 
 use super::apply::Store;
 use super::log_store::off_worker;
@@ -20,12 +22,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::vec;
+use tercet_core::mutant;
 use tercet_core::records::{Broken, Row};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
-/// Bytes of rows in one piece (one row is sent whatever its size).
-const PIECE_BYTES: usize = 4 << 20;
 /// Pieces asked for at the same time: a busy machine takes longer to pass one on than to read it.
 pub const PIECES_AHEAD: usize = 4;
 /// Rows read from the engine at once.
@@ -34,6 +35,8 @@ const READ_ROWS: usize = 256;
 const MAX_SESSIONS: usize = 4;
 /// A reader that is silent for so long has gone. A disk that writes back gigabytes may stand still for seconds.
 pub const READER_IDLE: Duration = Duration::from_secs(30);
+/// Interval between checks for idle readers.
+const SWEEP: Duration = Duration::from_secs(1);
 /// How long a flush waits for a reader that is about to have everything. Applying goes on meanwhile, as long as memory holds it.
 const HOLD_FLUSH: Duration = Duration::from_secs(5);
 /// How long a member may take to put a fetched snapshot in place.
@@ -81,6 +84,8 @@ pub struct Idle {
 /// Who reads the applied state, and which part of the log they will need.
 pub struct Sessions {
     open: Mutex<HashMap<u64, Session>>,
+    /// Told when a session is opened.
+    opened: Notify,
     pub spool_dir: Option<PathBuf>,
     entropy: Arc<dyn Entropy>,
 }
@@ -88,7 +93,7 @@ pub struct Sessions {
 impl Sessions {
     /// Changes are noted in `spool_dir`, or in memory without one.
     pub fn new(spool_dir: Option<PathBuf>, entropy: Arc<dyn Entropy>) -> Self {
-        Self { open: Mutex::default(), spool_dir, entropy }
+        Self { open: Mutex::default(), opened: Notify::new(), spool_dir, entropy }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Session>> {
@@ -118,6 +123,7 @@ impl Sessions {
             still: None,
         };
         open.insert(id, session);
+        self.opened.notify_one();
         Ok(id)
     }
 
@@ -224,6 +230,17 @@ impl Sessions {
     }
 }
 
+/// Closes idle sessions. It has no timer while there are none.
+pub async fn sweep(store: Arc<Store>) {
+    loop {
+        store.sessions.opened.notified().await;
+        while !store.sessions.lock().is_empty() {
+            tokio::time::sleep(SWEEP).await;
+            store.sessions.sweep();
+        }
+    }
+}
+
 /// A piece for a reader: one of the next, or of the last ones again. Whoever asked may go away before it is there.
 pub async fn read(store: &Arc<Store>, id: u64, piece: u64) -> io::Result<Piece> {
     let store = store.clone();
@@ -286,19 +303,19 @@ impl Reader {
         self.changed.push(pack(keys.into_iter()))
     }
 
-    /// The next piece, and whether nothing is left.
+    /// The next piece, and whether nothing is left. A piece holds at least one row, whatever its size.
     pub fn read(&mut self, engine: &dyn Engine) -> io::Result<(Vec<Row>, bool)> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let (mut rows, mut bytes, piece_bytes) = (Vec::new(), 0, engine.piece_bytes());
         let failed = |broken: Broken| io::Error::other(broken);
         while let Some(from) = &mut self.from
-            && bytes < PIECE_BYTES
+            && bytes < piece_bytes
         {
             let mut more = engine.scan(from, &[NODE_PREFIX], READ_ROWS).map_err(failed)?.into_iter();
             let last = more.len() < READ_ROWS;
             for (key, value) in more.by_ref() {
                 bytes += key.len() + value.len();
                 rows.push((key, value));
-                if bytes >= PIECE_BYTES {
+                if bytes >= piece_bytes {
                     break;
                 }
             }
@@ -309,7 +326,7 @@ impl Reader {
                 from.push(0);
             }
         }
-        while bytes < PIECE_BYTES {
+        while bytes < piece_bytes {
             let Some(key) = self.again.next() else {
                 match self.changed.pop()? {
                     Some(keys) => {
@@ -322,7 +339,8 @@ impl Reader {
                 }
                 continue;
             };
-            if let Some(value) = engine.get(&key).map_err(failed)? {
+            let value = engine.get(&key).map_err(failed)?.unwrap_or_default();
+            if !(value.is_empty() && mutant!(SnapshotOmitsDeletions)) {
                 bytes += key.len() + value.len();
                 rows.push((key, value));
             }
@@ -334,7 +352,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::{MemoryEngine, refs};
+    use crate::storage::{MemoryEngine, PIECE_BYTES, refs};
     use proptest::prelude::*;
     use tercet_core::records::MemoryRecords;
 
@@ -382,6 +400,30 @@ mod tests {
             }
             prop_assert_eq!(received.0.into_iter().collect::<Vec<_>>(), all(&engine));
         }
+    }
+
+    #[test]
+    fn a_row_deleted_behind_the_reader_is_deleted_at_a_new_receiver_and_absent_at_an_old_one() {
+        let engine = MemoryEngine::new();
+        let rows = Vec::from_iter((1..=4).map(|key| (vec![key], vec![key; PIECE_BYTES / 2])));
+        engine.commit(&refs(&rows)).unwrap();
+        let mut reader = Reader::new(Spool::create(None, "test").unwrap());
+        let (mut sent, mut end) = reader.read(&engine).unwrap();
+        assert_eq!(sent.len(), 2);
+        let deleted = [(vec![1], Vec::new()), (vec![3], Vec::new())];
+        engine.commit(&refs(&deleted)).unwrap();
+        reader.note(&refs(&deleted)).unwrap();
+        while !end {
+            let more;
+            (more, end) = reader.read(&engine).unwrap();
+            sent.extend(more);
+        }
+        let (new, old) = (MemoryEngine::new(), MemoryEngine::new());
+        new.fill(&mut |take| take(&refs(&sent))).unwrap();
+        assert!(all(&new) == all(&engine));
+        // An older program stores every row as it comes, and reads an empty one as absent.
+        old.write(&refs(&sent)).unwrap();
+        assert!(all(&old).into_iter().filter(|(_, value)| !value.is_empty()).eq(all(&engine)));
     }
 
     #[test]

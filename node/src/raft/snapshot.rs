@@ -16,7 +16,7 @@ use super::sessions::{Idle, PIECES_AHEAD, READER_IDLE, Reader, Sessions};
 use super::spool::Spool;
 use super::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::peer::{Method, PeerClient};
-use crate::storage::{Engine, RowRef, TakeRows, refs};
+use crate::storage::{Engine, GiveRows, RowRef, TakeRows, refs};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use openraft::RaftSnapshotBuilder;
@@ -239,24 +239,23 @@ pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: Snap
     store.sessions.close_all();
     tracing::info!(upto = ?meta.last_log_id.map(|id| id.index), "installing a snapshot");
     store.write().unusable = Some("a snapshot is being installed; retry in a moment".into());
-    let stored = Stored {
-        complete: true,
-        applied: meta.last_log_id,
-        membership: meta.last_membership.clone(),
-        installed: meta.last_log_id,
-    };
+    let stored = Stored { installed: meta.last_log_id, ..Stored::of(meta) };
     flush::blocking(store, move |store| {
-        let engine = &*store.engine;
-        engine.write(&refs(&[Stored { complete: false, ..Stored::default() }.row()]))?;
-        clear(engine)?;
-        engine.write(&refs(&[Stored { complete: false, ..Stored::default() }.row()]))?;
-        engine.fill(&mut |take| copy(&mut snapshot, take))?;
-        engine.write(&refs(&[stored.row()]))?;
+        replace(&*store.engine, &stored, &mut |take| copy(&mut snapshot, take))?;
         // Whoever began to read in the meantime.
         store.sessions.close_all();
         store.reload(stored)
     })
     .await
+}
+
+/// Replaces everything that an engine holds. A crash leaves it marked incomplete.
+pub fn replace(engine: &dyn Engine, stored: &Stored, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
+    engine.write(&refs(&[Stored { complete: false, ..Stored::default() }.row()]))?;
+    clear(engine)?;
+    engine.write(&refs(&[Stored { complete: false, ..Stored::default() }.row()]))?;
+    engine.fill(rows)?;
+    engine.write(&refs(&[stored.row()]))
 }
 
 /// Drops all applied state. An engine that was never cleared takes a snapshot several times as fast, so an empty one is not.
@@ -288,7 +287,7 @@ fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Brok
 }
 
 /// Shows the rows of a packed piece.
-fn with_rows<T>(piece: &[u8], take: impl FnOnce(&[RowRef<'_>]) -> T) -> io::Result<T> {
+pub fn with_rows<T>(piece: &[u8], take: impl FnOnce(&[RowRef<'_>]) -> T) -> io::Result<T> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     let plain = decompress(piece).map_err(|error| damaged(error.to_string()))?;
     let strings = unpack(&plain).map_err(|error| damaged(error.to_string()))?;

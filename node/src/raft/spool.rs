@@ -65,9 +65,7 @@ impl SpoolFiles {
             self.end = end;
             self.made += 1;
         }
-        self.end.write_all(&(piece.len() as u64).to_le_bytes())?;
-        self.end.write_all(&crc32fast::hash(piece).to_le_bytes())?;
-        self.end.write_all(piece)?;
+        write(&mut self.end, piece)?;
         let part = self.parts.back_mut().expect("there is always one");
         part.bytes += (HEAD_BYTES + piece.len()) as u64;
         part.pieces += 1;
@@ -116,13 +114,19 @@ impl Spool {
     }
 }
 
-fn read(reader: &mut impl Read) -> io::Result<Bytes> {
+/// Writes a chunk behind its length and checksum.
+pub fn write(file: &mut impl Write, piece: &[u8]) -> io::Result<()> {
+    file.write_all(&(piece.len() as u64).to_le_bytes())?;
+    file.write_all(&crc32fast::hash(piece).to_le_bytes())?;
+    file.write_all(piece)
+}
+
+pub fn read(reader: &mut impl Read) -> io::Result<Bytes> {
     let (mut len, mut sum) = ([0; 8], [0; 4]);
     reader.read_exact(&mut len)?;
     reader.read_exact(&mut sum)?;
     let len = u64::from_le_bytes(len);
-    let invalid =
-        |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("a spooled chunk is damaged: {what}"));
+    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("a stored chunk is damaged: {what}"));
     if len > codec::MAX_BYTES as u64 {
         return Err(invalid("its length is too large"));
     }

@@ -5,6 +5,7 @@ mod durability;
 mod group;
 mod handover;
 mod members;
+mod purging;
 mod restarts;
 mod reverted;
 mod suite;

@@ -10,7 +10,7 @@ mod tables;
 mod tests;
 
 use super::folder::{Condemn, OpenError, sync_dir};
-use super::{Disk, Engine, GiveRows, RowRef, record};
+use super::{Disk, Empty, Engine, GiveRows, RowRef, record};
 use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy};
 use fjall::{
@@ -37,7 +37,7 @@ const WORKERS: usize = 1;
 const NEW_TABLES: u8 = 12;
 const TABLE_BYTES: u64 = 16 << 20;
 /// Values from this size on, in bytes, stay in one place while their keys are sorted into larger tables.
-const SEPARATION_BYTES: u32 = 128;
+pub const SEPARATION_BYTES: u32 = 128;
 /// Bodies are compressed together up to this size, in bytes: neighbours mostly come from one batch, and have its signature
 /// and most of its Merkle tree in common.
 const BODIES_BLOCK_BYTES: u32 = 16 << 10;
@@ -130,6 +130,24 @@ impl FjallEngine {
         Ok(engine)
     }
 
+    fn write_generation(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), Broken> {
+        let mut generation = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = *generation + 1;
+        let mut batch = self.database.batch().durability(Some(PersistMode::SyncAll));
+        for (key, value) in rows {
+            match empty.deletes(value) {
+                true => batch.remove(&self.trees[tree(key)], *key),
+                false => batch.insert(&self.trees[tree(key)], *key, record::seal(key, value)),
+            }
+        }
+        for tree in &self.trees {
+            batch.insert(tree, GENERATION, record::seal_number(GENERATION, number));
+        }
+        batch.commit().map_err(|error| self.broken(error))?;
+        *generation = number;
+        self.sync_blobs().map_err(|error| self.condemn.failed(error))
+    }
+
     /// fjall syncs the files of large values, but not their names.
     fn sync_blobs(&self) -> io::Result<()> {
         let folders = self.trees.iter().map(|tree| tree.path().join("blobs"));
@@ -194,24 +212,17 @@ impl Engine for FjallEngine {
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        let mut generation = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = *generation + 1;
-        let mut batch = self.database.batch().durability(Some(PersistMode::SyncAll));
-        for (key, value) in rows {
-            batch.insert(&self.trees[tree(key)], *key, record::seal(key, value));
-        }
-        for tree in &self.trees {
-            batch.insert(tree, GENERATION, record::seal_number(GENERATION, number));
-        }
-        batch.commit().map_err(|error| self.broken(error))?;
-        *generation = number;
-        self.sync_blobs().map_err(|error| self.condemn.failed(error))
+        self.write_generation(rows, Empty::Stored)
+    }
+
+    fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
+        self.write_generation(changes, Empty::Deleted)
     }
 
     /// What comes in order is written into tables as they stay: no journal, nothing to sort and little to compact.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         if self.cleared.exists() {
-            return rows(&mut |rows| self.write(rows));
+            return rows(&mut |rows| self.commit(rows));
         }
         let begin = |tree: usize| self.trees[tree].start_ingestion().map_err(|error| self.broken(error));
         let mut tables = Some([begin(0)?, begin(1)?, begin(2)?]);
@@ -226,12 +237,15 @@ impl Engine for FjallEngine {
                     }
                     break;
                 }
-                open[tree(key)].write(*key, record::seal(key, value)).map_err(|error| self.broken(error))?;
+                // Keys have only ascended so far, so a tombstone has nothing to delete.
+                if !value.is_empty() {
+                    open[tree(key)].write(*key, record::seal(key, value)).map_err(|error| self.broken(error))?;
+                }
                 last.clear();
                 last.extend_from_slice(key);
                 rows = rest;
             }
-            if rows.is_empty() { Ok(()) } else { self.write(rows) }
+            if rows.is_empty() { Ok(()) } else { self.commit(rows) }
         })?;
         tables.into_iter().flatten().try_for_each(|table| table.finish().map_err(|error| self.broken(error)))?;
         self.write(&[])

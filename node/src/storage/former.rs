@@ -13,7 +13,7 @@ use tercet_core::records::Broken;
 /// Rows that are copied at once; one holds at most a body.
 const ROWS: usize = 500;
 /// Beyond every key.
-const END: &[u8] = &[0xff, 0xff];
+pub const END: &[u8] = &[0xff, 0xff];
 /// Marks the folder that is copied.
 const SOURCE: &str = "copying";
 
@@ -53,7 +53,7 @@ pub fn prepare(dir: &Path, kind: EngineKind) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn remove(folder: &Path) -> io::Result<()> {
+pub fn remove(folder: &Path) -> io::Result<()> {
     if folder.exists() { fs::remove_dir_all(folder) } else { Ok(()) }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Engine, RowRef};
 use std::sync::{PoisonError, RwLock};
-use tercet_core::records::{Broken, MemoryRecords, Records, Row};
+use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 
 #[derive(Default)]
 pub struct MemoryEngine {
@@ -28,6 +28,19 @@ impl Engine for MemoryEngine {
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
         let rows = rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec()));
         self.rows.write().unwrap_or_else(PoisonError::into_inner).0.extend(rows);
+        Ok(())
+    }
+
+    fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
+        let mut rows = self.rows.write().unwrap_or_else(PoisonError::into_inner);
+        for (key, value) in changes {
+            if value.is_empty() { rows.delete(key.to_vec()) } else { rows.put(key.to_vec(), value.to_vec()) }
+        }
+        Ok(())
+    }
+
+    fn reclaim(&self, _: &dyn Fn() -> bool) -> Result<(), Broken> {
+        self.rows.write().unwrap_or_else(PoisonError::into_inner).0.retain(|_, value| !value.is_empty());
         Ok(())
     }
 

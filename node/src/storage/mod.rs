@@ -4,6 +4,8 @@
 //! Every record has a checksum. An engine that finds a bad one marks its directory as damaged ("condemns" it). The next
 //! [`open`] moves that directory aside and starts with an empty one, which the replica refills from its log or from
 //! another replica.
+//!
+//! Neither engine on disk returns the space of deleted rows promptly, so `rewrite.rs` wraps both.
 
 #[cfg(test)]
 pub mod damage;
@@ -12,6 +14,7 @@ mod folder;
 mod former;
 mod memory;
 mod record;
+mod rewrite;
 mod sled;
 #[cfg(test)]
 mod suite;
@@ -24,6 +27,9 @@ use std::path::Path;
 use std::sync::Arc;
 use tercet_core::records::{Broken, Row};
 
+/// The default of [`Engine::piece_bytes`].
+pub const PIECE_BYTES: usize = 4 << 20;
+
 /// A row to be written: it stays where it is, since readers see it there until it is durable.
 pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 
@@ -34,6 +40,19 @@ pub fn refs(rows: &[Row]) -> Vec<RowRef<'_>> {
 /// Gives rows to somebody, a piece at a time.
 pub type GiveRows<'a> = dyn FnMut(&mut TakeRows<'_>) -> Result<(), Broken> + 'a;
 pub type TakeRows<'a> = dyn FnMut(&[RowRef<'_>]) -> Result<(), Broken> + 'a;
+
+/// What a write does with a row whose value is empty.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Empty {
+    Stored,
+    Deleted,
+}
+
+impl Empty {
+    fn deletes(self, value: &[u8]) -> bool {
+        self == Self::Deleted && value.is_empty()
+    }
+}
 
 /// A file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,14 +82,32 @@ pub trait Engine: Send + Sync + 'static {
     /// Writes all rows as one generation: after a crash either all of them or none are visible, and
     /// when this returns they are durable.
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken>;
-    /// Takes what `rows` gives into an empty store, such as a snapshot. Most of it should come in the order of keys; what
+    /// As [`Self::write`], but a row with an empty value is a tombstone and deletes its key. The default stores the tombstone, which
+    /// the replica reads as absent.
+    fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
+        self.write(changes)
+    }
+    /// Commits what `rows` gives into an empty store, such as a snapshot. Most of it should come in the order of keys; what
     /// comes later for a key stands. It is durable when this returns, and a crash before leaves any part of it.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
-        rows(&mut |rows| self.write(rows))
+        rows(&mut |rows| self.commit(rows))
     }
     /// Drops everything (a snapshot is about to be installed). A crash in the middle may leave any
     /// part of the rows, so the caller marks the store as incomplete first.
     fn clear(&self) -> Result<(), Broken>;
+    /// Whether so much has changed that [`Self::reclaim`] should run.
+    fn wants_reclaim(&self) -> bool {
+        false
+    }
+    /// Deletes stored tombstones, and frees the space of deleted rows if there is much of it. It may read every row. Reads and writes
+    /// continue meanwhile, and it ends early once `is_cancelled` is true.
+    fn reclaim(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
+        Ok(())
+    }
+    /// Bytes of rows in one piece of a snapshot. A simulation uses small pieces, so that a small state takes many.
+    fn piece_bytes(&self) -> usize {
+        PIECE_BYTES
+    }
     /// Bytes on disk.
     fn size_bytes(&self) -> u64;
     /// The disk that it is on; nothing in memory.
@@ -91,12 +128,7 @@ pub trait Engine: Send + Sync + 'static {
 /// Opens the store in `dir`, creating it if there is none. What cannot be read is set aside as
 /// `<dir>.broken-<n>`, and an empty store takes its place. What another engine left there is taken over.
 pub fn open(kind: EngineKind, dir: &Path) -> anyhow::Result<Arc<dyn Engine>> {
-    folder::open(dir, |dir, condemn| {
-        former::prepare(dir, kind)?;
-        let engine = open_one(kind, dir, condemn.clone())?;
-        former::take_over(dir, kind, &*engine, &condemn)?;
-        Ok(engine)
-    })
+    folder::open(dir, |dir, condemn| Ok(Arc::new(rewrite::Rewriting::open(kind, dir, condemn)?) as Arc<dyn Engine>))
 }
 
 /// Each engine has a folder of its own name in `dir`.

@@ -13,7 +13,7 @@
 
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::wal::end::KnownEnd;
-use super::{Disk, Engine, GiveRows, RowRef, record, refs};
+use super::{Disk, Empty, Engine, GiveRows, RowRef, record, refs};
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -33,6 +33,8 @@ const BEGUN: &[u8] = &[0xff; 9];
 const ENDED: &[u8] = &[0xff; 10];
 /// What [`Held`] is after that generation.
 const HELD: &[u8] = &[0xff; 11];
+/// The first row of a redo file whose empty rows are deletions. It is never stored.
+const DELETES: &[u8] = &[0xff; 12];
 
 /// All rows together: how many there are, and the sum of their checksums.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -123,23 +125,23 @@ impl SledEngine {
     }
 
     /// What is held once these rows are in. Of several with one key the last one stays.
-    fn held_with(&self, rows: &[RowRef<'_>]) -> Result<Held, OpenError> {
+    fn held_with(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<Held, OpenError> {
         let mut held = self.held();
         let mut taken = HashMap::new();
         for (key, value) in rows {
-            let checksum = record::checksum(key, value);
+            let checksum = (!empty.deletes(value)).then(|| record::checksum(key, value));
             let before = match taken.insert(*key, checksum) {
-                Some(before) => Some(before),
+                Some(before) => before,
                 None => self.database.get(key).map_err(open_error)?.map(|stored| record::stored_checksum(&stored)),
             };
             before.into_iter().for_each(|before| held.remove(before));
-            held.add(checksum);
+            checksum.into_iter().for_each(|checksum| held.add(checksum));
         }
         Ok(held)
     }
 
-    /// Completes the generation that a crash interrupted. Rows only ever get new values, so writing
-    /// a finished generation once more changes nothing.
+    /// Completes the generation that a crash interrupted. Writing a finished generation once more
+    /// changes nothing.
     fn finish_generation(&self) -> Result<(), OpenError> {
         let bytes = match fs::read(redo_path(&self.dir)) {
             Ok(bytes) => bytes,
@@ -149,16 +151,31 @@ impl SledEngine {
         // The file got its name after it was synced, so what is cut short now was damaged later.
         let rows = record::decode_redo(&bytes).ok_or_else(|| OpenError::Damaged("the redo file is damaged".into()))?;
         tracing::info!(rows = rows.len(), "finishing the generation that a crash interrupted");
-        self.insert(&refs(&rows))?;
+        match refs(&rows).as_slice() {
+            [(DELETES, _), rows @ ..] => self.insert(rows, Empty::Deleted)?,
+            rows => self.insert(rows, Empty::Stored)?,
+        }
         self.sync()?;
         fs::remove_file(redo_path(&self.dir))?;
         Ok(())
     }
 
-    fn write_redo(&self, rows: &[RowRef<'_>]) -> io::Result<()> {
+    fn write_generation(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), Broken> {
+        let held = self.held_with(rows, empty).map_err(|error| self.broken(error))?;
+        let bytes = held.to_bytes();
+        let rows = [rows, &[(HELD, bytes.as_slice())]].concat();
+        self.write_redo(&rows, empty).map_err(|error| self.condemn.failed(error))?;
+        self.insert(&rows, empty).map_err(|error| self.broken(error))?;
+        self.set_held(held);
+        self.sync().map_err(|error| self.condemn.failed(error))?;
+        fs::remove_file(redo_path(&self.dir)).map_err(|error| self.condemn.failed(error))
+    }
+
+    fn write_redo(&self, rows: &[RowRef<'_>], empty: Empty) -> io::Result<()> {
+        let marker: &[RowRef<'_>] = if empty == Empty::Deleted { &[(DELETES, &[])] } else { &[] };
         let draft = self.dir.join("generation.draft");
         let mut file = File::create(&draft)?;
-        file.write_all(&record::encode_redo(rows))?;
+        file.write_all(&record::encode_redo(&[marker, rows].concat()))?;
         file.sync_all()?;
         fs::rename(&draft, redo_path(&self.dir))?;
         sync_dir(&self.dir)
@@ -169,13 +186,13 @@ impl SledEngine {
         record::unseal_number(key, stored.as_deref()).map_err(|broken| OpenError::Damaged(broken.0))
     }
 
-    fn insert(&self, rows: &[RowRef<'_>]) -> Result<(), OpenError> {
+    fn insert(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), OpenError> {
         let number = self.generation(BEGUN)? + 1;
         let batches = rows.len().div_ceil(BATCH_KEYS);
         for (place, rows) in rows.chunks(BATCH_KEYS).enumerate() {
             let mut batch = sled::Batch::default();
             for (key, value) in rows {
-                batch.insert(*key, record::seal(key, value));
+                if empty.deletes(value) { batch.remove(*key) } else { batch.insert(*key, record::seal(key, value)) }
             }
             if place == 0 {
                 batch.insert(BEGUN, record::seal_number(BEGUN, number));
@@ -245,22 +262,20 @@ impl Engine for SledEngine {
     }
 
     fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
-        let held = self.held_with(rows).map_err(|error| self.broken(error))?;
-        let bytes = held.to_bytes();
-        let rows = [rows, &[(HELD, bytes.as_slice())]].concat();
-        self.write_redo(&rows).map_err(|error| self.condemn.failed(error))?;
-        self.insert(&rows).map_err(|error| self.broken(error))?;
-        self.set_held(held);
-        self.sync().map_err(|error| self.condemn.failed(error))?;
-        fs::remove_file(redo_path(&self.dir)).map_err(|error| self.condemn.failed(error))
+        self.write_generation(rows, Empty::Stored)
+    }
+
+    fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
+        self.write_generation(changes, Empty::Deleted)
     }
 
     /// No redo file: nobody counts on what a crash leaves of it.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         rows(&mut |rows| {
-            let held = self.held_with(rows).map_err(|error| self.broken(error))?;
+            let held = self.held_with(rows, Empty::Deleted).map_err(|error| self.broken(error))?;
             let bytes = held.to_bytes();
-            self.insert(&[rows, &[(HELD, bytes.as_slice())]].concat()).map_err(|error| self.broken(error))?;
+            self.insert(&[rows, &[(HELD, bytes.as_slice())]].concat(), Empty::Deleted)
+                .map_err(|error| self.broken(error))?;
             self.set_held(held);
             Ok(())
         })?;
@@ -302,11 +317,11 @@ fn open_error(error: sled::Error) -> OpenError {
 impl SledEngine {
     /// What a crash leaves behind that hits after `batches` of a generation's batches.
     pub fn write_and_crash_after(&self, mut rows: Vec<Row>, batches: usize) {
-        let held = self.held_with(&refs(&rows)).expect("the test store can be read");
+        let held = self.held_with(&refs(&rows), Empty::Deleted).expect("the test store can be read");
         rows.push((HELD.to_vec(), held.to_bytes()));
-        self.write_redo(&refs(&rows)).expect("the test folder takes files");
+        self.write_redo(&refs(&rows), Empty::Deleted).expect("the test folder takes files");
         let upto = rows.len().min(batches * BATCH_KEYS);
-        self.insert(&refs(&rows[..upto])).expect("the test store takes rows");
+        self.insert(&refs(&rows[..upto]), Empty::Deleted).expect("the test store takes rows");
         self.sync().expect("the test folder syncs");
     }
 }

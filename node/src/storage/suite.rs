@@ -45,6 +45,63 @@ fn what_was_written_is_read_back_after_reopening() {
 }
 
 #[test]
+fn a_committed_tombstone_deletes_its_row_for_good() {
+    on_every_engine(|reopen| {
+        let engine = reopen();
+        let rows: Vec<Row> = (0u32..1200).map(|n| row(n.to_be_bytes(), vec![7; 200])).collect();
+        engine.commit(&refs(&rows)).unwrap();
+        engine.commit(&refs(&[row("body", "1"), row("leaf", "1")])).unwrap();
+        let range: Vec<Row> = rows[1..1199].iter().map(|(key, _)| row(key, "")).collect();
+        engine.commit(&refs(&range)).unwrap();
+        engine.commit(&refs(&[row("body", ""), row("leaf", ""), row("never stored", "")])).unwrap();
+        engine.commit(&refs(&[row("leaf", "again")])).unwrap();
+        let check = |engine: Arc<dyn Engine>| {
+            assert_eq!(all(&*engine), [rows[0].clone(), rows[1199].clone(), row("leaf", "again")]);
+            assert_eq!(engine.keys(&rows[1].0, b"z", 1).unwrap(), [rows[1199].0.clone()]);
+            assert_eq!(engine.get(b"body").unwrap(), None);
+        };
+        check(engine);
+        check(reopen());
+    });
+}
+
+#[test]
+fn tombstones_in_a_snapshot_delete_and_are_not_stored() {
+    on_every_engine(|reopen| {
+        let pieces = [[row("a", "1"), row("b", ""), row("c", "1")], [row("a", ""), row("d", "2"), row("e", "")]];
+        reopen().fill(&mut |take| pieces.iter().try_for_each(|rows| take(&refs(rows)))).unwrap();
+        assert_eq!(all(&*reopen()), [row("c", "1"), row("d", "2")]);
+    });
+}
+
+#[test]
+fn tombstones_that_an_older_program_stored_are_reclaimed() {
+    on_every_engine(|reopen| {
+        let engine = reopen();
+        let mut rows: Vec<Row> = (0u32..700).map(|n| row(n.to_be_bytes(), "")).collect();
+        rows.push(row("kept", "1"));
+        engine.write(&refs(&rows)).unwrap();
+        engine.reclaim(&|| false).unwrap();
+        drop(engine);
+        assert_eq!(all(&*reopen()), [row("kept", "1")]);
+    });
+}
+
+#[test]
+fn deletions_that_a_crash_interrupted_are_finished_at_the_next_open() {
+    let rows: Vec<Row> = (0u32..1200).map(|n| row(n.to_be_bytes(), "old")).collect();
+    for batches in [0, 1, 3] {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("state");
+        let sled = folder::open(&dir, SledEngine::open).unwrap();
+        sled.write(&refs(&rows)).unwrap();
+        sled.write_and_crash_after(rows[1..].iter().map(|(key, _)| row(key, "")).collect(), batches);
+        drop(sled);
+        assert_eq!(all(&*open(EngineKind::Sled, &dir).unwrap()), rows[..1], "crash after {batches} batches");
+    }
+}
+
+#[test]
 fn scans_are_ordered_half_open_and_limited() {
     on_every_engine(|reopen| {
         let engine = reopen();

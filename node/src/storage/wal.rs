@@ -40,6 +40,10 @@ use tokio::sync::watch;
 const CHUNK_BYTES: usize = 16 << 20;
 /// Entries in one file of the log.
 const CHUNK_RECORDS: usize = 64 << 10;
+/// A smaller file is not worth rotating, in bytes.
+const ROTATE_BYTES: u64 = 256 << 10;
+/// Records that a rotation writes between two checks whether the file is closed.
+const ROTATE_RECORDS: usize = 256;
 /// So many complete files stay open when older ones are closed, which is done when there are twice as many.
 const OPEN_FILES: usize = 16;
 /// Entries kept in memory for followers and for apply: count and bytes.
@@ -128,10 +132,18 @@ pub trait Log: Send + Sync + 'static {
     fn purge(&self, upto: Position) -> io::Result<()>;
     /// The last entry before the newest so many bytes; nothing if the log is not longer.
     fn before_newest(&self, bytes: u64) -> Option<u64>;
+    /// Whether the log takes more than so many bytes.
+    fn is_longer_than(&self, bytes: u64) -> bool {
+        self.before_newest(bytes).is_some()
+    }
+    /// Starts a new file, so that a purge can remove the current one. This is slow, and a small file is left open.
+    fn rotate(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// The index after the last durable entry.
     fn durable(&self) -> watch::Receiver<u64>;
     fn blocks(&self) -> bool;
-    /// Closes files that are rarely read. To be called now and then for a log that is never purged.
+    /// Closes files that are rarely read. To be called now and then for a log that was never purged.
     fn close_older(&self) -> io::Result<()> {
         Ok(())
     }
@@ -372,6 +384,29 @@ impl Log for Wal {
         match stat.closed_chunks.iter().rev().find(|file| file.global_end <= from) {
             Some(file) => file.log_state.last().map(|last| last.index),
             None => self.older().before(from),
+        }
+    }
+
+    fn is_longer_than(&self, bytes: u64) -> bool {
+        let has_older = self.older().end() > 0;
+        let stat = self.log.read().unwrap_or_else(PoisonError::into_inner).stat();
+        let begin = if has_older { 0 } else { stat.closed_chunks.first().unwrap_or(&stat.open_chunk).global_start };
+        stat.open_chunk.global_end - begin > bytes
+    }
+
+    /// raft-log 0.4.6 closes only a full file, so this fills it with records that change nothing. Appends get in between.
+    fn rotate(&self) -> io::Result<()> {
+        let file = self.write().stat().open_chunk;
+        if file.size < ROTATE_BYTES {
+            return Ok(());
+        }
+        loop {
+            let mut log = self.write();
+            if log.stat().open_chunk.chunk_id != file.chunk_id {
+                return log.flush(true, None);
+            }
+            let next = next_index(log.log_state().last().copied());
+            (0..ROTATE_RECORDS).try_for_each(|_| log.truncate(next).map(drop))?;
         }
     }
 

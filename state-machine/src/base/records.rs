@@ -65,7 +65,10 @@ impl Hasher for TagHasher {
     fn write_usize(&mut self, _: usize) {}
 }
 
-/// Read access to ordered records.
+/// Rows that a range deletion reads at once.
+const DELETE_ROWS: usize = 256;
+
+/// Read access to ordered records. A row with an empty value is a tombstone: readers treat it as absent.
 pub trait Records {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken>;
 
@@ -76,6 +79,27 @@ pub trait Records {
 /// Write access: what `apply` uses.
 pub trait RecordsMut: Records {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>);
+
+    /// Deletes a row. The default writes a tombstone, which a node's store turns into a real deletion.
+    fn delete(&mut self, key: Vec<u8>) {
+        self.put(key, Vec::new());
+    }
+
+    /// Deletes the first `limit` rows with `from <= key < to`, and returns how many there were.
+    fn delete_range(&mut self, from: &[u8], to: &[u8], limit: usize) -> Result<usize, Broken> {
+        let (mut from, mut deleted) = (from.to_vec(), 0);
+        while deleted < limit {
+            let rows = self.scan(&from, to, DELETE_ROWS.min(limit - deleted))?;
+            let Some((last, _)) = rows.last() else { break };
+            from = [last, &[0][..]].concat();
+            for (key, value) in rows {
+                // Replicas differ in the tombstones that they still hold, so those do not count.
+                deleted += usize::from(!value.is_empty());
+                self.delete(key);
+            }
+        }
+        Ok(deleted)
+    }
 
     /// Adds to the end of a row, which is empty if there is none.
     fn append(&mut self, key: Vec<u8>, more: &[u8]) -> Result<(), Broken> {
@@ -107,5 +131,9 @@ impl Records for MemoryRecords {
 impl RecordsMut for MemoryRecords {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.0.insert(key, value);
+    }
+
+    fn delete(&mut self, key: Vec<u8>) {
+        self.0.remove(&key);
     }
 }

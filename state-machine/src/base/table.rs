@@ -40,9 +40,30 @@ impl<R: Record> Table<R> {
         records.get(&self.key(key))?.filter(|row| !row.is_empty()).map(|row| read(&row)).transpose()
     }
 
-    /// Records cannot be deleted, but an empty one is none.
     pub fn remove(&self, records: &mut dyn RecordsMut, key: &[u8]) {
-        records.put(self.key(key), Vec::new());
+        records.delete(self.key(key));
+    }
+
+    /// Deletes the first `limit` records with `from <= key < to`, and returns how many there were.
+    pub fn remove_range(
+        &self,
+        records: &mut dyn RecordsMut,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<usize, Broken> {
+        records.delete_range(&self.key(from), &self.key(to), limit)
+    }
+
+    /// The first `limit` records with `from <= key < to`, each with its key.
+    pub fn range(
+        &self,
+        records: &dyn Records,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(Vec<u8>, R)>, Broken> {
+        self.rows(records, &self.key(from), &self.key(to), limit)
     }
 
     pub fn put(&self, records: &mut dyn RecordsMut, key: &[u8], record: &R) {
@@ -87,7 +108,7 @@ impl<R: Record> Table<R> {
 
     fn rows(&self, records: &dyn Records, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let (mut found, mut from) = (Vec::new(), from.to_vec());
-        // Removed ones are passed by.
+        // Tombstones are skipped.
         loop {
             let wanted = limit - found.len();
             let page = records.scan(&from, to, wanted)?;
@@ -152,6 +173,21 @@ mod tests {
                 _ => Err(CodecError(format!("format {format}"))),
             }
         }
+    }
+
+    #[test]
+    fn removed_records_leave_no_rows_and_old_tombstones_do_not_count() {
+        let (table, mut records) = (Table::<Before>::new(b'x'), MemoryRecords::default());
+        (0..1000_u32).for_each(|weight| table.put(&mut records, &weight.to_be_bytes(), &Before { weight }));
+        (10..20_u32).for_each(|key| records.put(table.key(&key.to_be_bytes()), Vec::new()));
+        assert_eq!(table.get(&records, &10_u32.to_be_bytes()), Ok(None));
+        table.remove(&mut records, &0_u32.to_be_bytes());
+        let [from, to] = [2_u32, 998].map(u32::to_be_bytes);
+        assert_eq!(table.remove_range(&mut records, &from, &to, 600), Ok(600));
+        assert_eq!(table.range(&records, &from, &to, 1).unwrap()[0].1.weight, 612);
+        assert_eq!(table.remove_range(&mut records, &from, &to, 600), Ok(386));
+        assert_eq!(Vec::from_iter(table.all(&records, 9).unwrap().iter().map(|it| it.weight)), [1, 998, 999]);
+        assert_eq!(records.0.len(), 3);
     }
 
     #[test]

@@ -2,9 +2,11 @@
 //! clouds **parcels** with the current state of the messages on the next journal pages. The receiver stores its read position, so a
 //! cloud that lost its state receives everything again, except the payloads of ended messages. It also appends what it receives to its
 //! own journal, which relays it to the third cloud.
+//!
+//! Pages that both other clouds have read are trimmed. A cloud that needs them again gets a scan of all messages (`catch_up.rs`).
 
 use super::MAX_BATCH;
-use super::line::{Line, Stage};
+use super::line::{Held, Line, Stage};
 use super::message::{Key, QueueName};
 use super::tables::{ENDED, Ended};
 use super::work::Work;
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A page or a parcel that has so many bytes of messages takes no more.
-const FULL_BYTES: u64 = 512 << 10;
+pub(super) const FULL_BYTES: u64 = 512 << 10;
 /// What came from one cloud is passed on after so long: by then the third has it too, unless those two are cut.
 const PASS_ON_MS: u64 = 500;
 /// A retry backoff up to this long is not replicated: it is over before another cloud could become the home.
@@ -26,7 +28,12 @@ pub(super) const LOCAL_BACKOFF_MS: u64 = 1_000;
 
 pub(super) const JOURNAL: Table<Journal> = Table::new(b'I');
 const PAGES: Table<Page> = Table::new(b'J');
+/// The last page that was deleted. The row exists once there is one.
+const TRIMMED: Table<Mark> = Table::new(b'P');
+/// The most pages that one command deletes.
+const MAX_TRIMMED: u64 = 1_024;
 
+impl Record for Mark {}
 impl Record for Journal {}
 impl Record for Page {}
 
@@ -34,8 +41,8 @@ impl Record for Page {}
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub page: u64,
-    session: u64,
-    at: Millis,
+    pub(super) session: u64,
+    pub(super) at: Millis,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -46,6 +53,9 @@ pub(super) struct Journal {
     pub own: u64,
     /// How far the other clouds' journals were read.
     pub read: [Mark; CLOUDS],
+    /// The last page that was deleted. It is stored in its own table.
+    #[serde(skip)]
+    pub trimmed: Mark,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,7 +112,43 @@ impl Has {
     }
 }
 
+impl Copied {
+    pub fn held(records: &dyn Records, queue: &QueueName, held: &Held, queue_time: Millis) -> Result<Self, Broken> {
+        Ok(Self::Held {
+            message: Box::new(queue.content(records, held)?),
+            // Dead letters of a broadcast are each cloud's own.
+            turns: if held.targets.is_empty() { held.turns } else { 0 },
+            targets: held.targets,
+            done: held.done,
+            delay_ms: held.not_before.0.saturating_sub(queue_time.0),
+            ttl_ms: held.expires.map(|expires| expires.0.saturating_sub(queue_time.0)),
+        })
+    }
+}
+
 impl Journal {
+    pub fn load(records: &dyn Records) -> Result<Self, Broken> {
+        let trimmed = TRIMMED.get(records, &[])?.unwrap_or_default();
+        Ok(Self { trimmed, ..JOURNAL.get(records, &[])?.unwrap_or_default() })
+    }
+
+    /// An empty parcel that ends with the next pages to trim, at most at page `upto`; `None` if there are none.
+    pub fn next_trim(&self, records: &dyn Records, upto: u64) -> Result<Option<Parcel>, Broken> {
+        let last = PAGES.get(records, &upto.min(self.trimmed.page + MAX_TRIMMED).to_be_bytes())?;
+        Ok(last.map(|last| Parcel { session: self.session, upto: last.mark, end: self.end, queues: Vec::new() }))
+    }
+
+    /// Deletes the pages up to a mark.
+    pub fn trim(&mut self, records: &mut dyn RecordsMut, upto: Mark) -> Result<(), Broken> {
+        if self.pages_upto(records, &upto)? > self.trimmed.page {
+            let [from, to] = [self.trimmed.page + 1, upto.page + 1].map(u64::to_be_bytes);
+            PAGES.remove_range(records, &from, &to, usize::MAX)?;
+            self.trimmed = upto;
+            TRIMMED.put(records, &[], &upto);
+        }
+        Ok(())
+    }
+
     /// Writes news down, in the order of the queue.
     pub fn write(
         &mut self,
@@ -130,10 +176,10 @@ impl Journal {
         }
     }
 
-    /// How many pages somebody has who has read up to a mark: none, if that is of another journal.
+    /// How many pages somebody has who has read up to a mark: none, if that is of another journal or before the last trimmed page.
     pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
-        let is_ours =
-            *mark == self.end || PAGES.get(records, &mark.page.to_be_bytes())?.is_some_and(|it| it.mark == *mark);
+        let is_ours = [self.end, self.trimmed].contains(mark)
+            || PAGES.get(records, &mark.page.to_be_bytes())?.is_some_and(|it| it.mark == *mark);
         Ok(if is_ours || mutant!(QueueOldMarksCount) { mark.page } else { 0 })
     }
 
@@ -141,7 +187,7 @@ impl Journal {
     /// of a parcel, so that parcels of what is only passed on are few.
     pub fn is_overdue(&self, records: &dyn Records, after: u64, now: Millis) -> Result<bool, Broken> {
         let next = if after < self.end.page { PAGES.get(records, &(after + 1).to_be_bytes())? } else { None };
-        Ok(next.is_some_and(|page| page.mark.at.0 + 2 * PASS_ON_MS <= now.0))
+        Ok(after < self.trimmed.page || next.is_some_and(|page| page.mark.at.0 + 2 * PASS_ON_MS <= now.0))
     }
 
     /// The pages behind `after`; `None` if none is due.
@@ -172,15 +218,7 @@ impl Journal {
                     continue;
                 };
                 bytes += held.bytes;
-                copies.push(Copied::Held {
-                    message: Box::new(page.queue.content(records, held)?),
-                    // Dead letters of a broadcast are each cloud's own.
-                    turns: if held.targets.is_empty() { held.turns } else { 0 },
-                    targets: held.targets,
-                    done: held.done,
-                    delay_ms: held.not_before.0.saturating_sub(queue_time.0),
-                    ttl_ms: held.expires.map(|expires| expires.0.saturating_sub(queue_time.0)),
-                });
+                copies.push(Copied::held(records, &page.queue, held, queue_time)?);
             }
         }
         let queues = queues.into_iter().map(|(queue, (_, copies))| Copies { queue, copies }).collect();

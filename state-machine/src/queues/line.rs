@@ -55,7 +55,7 @@ pub(super) struct Held {
     pub bytes: u64,
     /// Its place in this cloud's order.
     pub seq: u64,
-    /// Where it is stored. Records are never deleted, so their keys are used again.
+    /// Where it is stored. Free slots are used again.
     pub slot: u32,
     pub stage: Stage,
     /// When that stage began, and when it is over by itself.

@@ -7,6 +7,7 @@
 //! A message in a `global-quorum` queue is also an event, and waits until that event is FINAL (`quorum.rs`). Queues therefore depend
 //! on finality and on the register, and form a layer above both.
 
+mod catch_up;
 mod clock;
 pub mod copies;
 mod declared;
@@ -63,7 +64,7 @@ pub struct Command {
 pub enum Step {
     /// What clients want. Each is answered by itself.
     Requests { at: WallMillis, requests: Vec<(QueueName, Request)> },
-    /// What another cloud holds.
+    /// What another cloud holds. A parcel from this cloud itself trims its journal instead: see [`Queues::trim`].
     Copy { from: CloudId, parcel: copies::Parcel },
     /// Time has passed.
     Tick,

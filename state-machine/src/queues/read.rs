@@ -6,7 +6,7 @@ use super::line::{Held, Line, Stage, Totals};
 use super::message::{Key, QueueName};
 use super::request::{Receipt, Request};
 use super::store::Queues;
-use super::{MAX_BATCH, MAX_BATCH_BYTES, refusal};
+use super::{MAX_BATCH, MAX_BATCH_BYTES, Step, catch_up, refusal};
 use crate::base::content::Content;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::CloudId;
@@ -183,6 +183,17 @@ impl Queues {
         self.journal.end.page
     }
 
+    /// How many of them were deleted.
+    pub fn trimmed_pages(&self) -> u64 {
+        self.journal.trimmed.page
+    }
+
+    /// The step that deletes the next batch of the pages up to `upto`; `None` if they are all deleted. Every node of this cloud must
+    /// know register rules 6, because an older one cannot serve a trimmed journal.
+    pub fn trim(&self, records: &dyn Records, me: &CloudId, upto: u64) -> Result<Option<Step>, Broken> {
+        Ok(self.journal.next_trim(records, upto)?.map(|parcel| Step::Copy { from: me.clone(), parcel }))
+    }
+
     /// The last of them that tells of something that happened here.
     pub fn own_pages(&self) -> u64 {
         self.journal.own
@@ -205,6 +216,9 @@ impl Queues {
 
     /// The next parcel for a cloud that has so many pages.
     pub fn parcel(&self, records: &dyn Records, pages: u64, has: &Has, now: Millis) -> Result<Option<Parcel>, Broken> {
+        if pages < self.journal.trimmed.page {
+            return catch_up::pack(records, (&self.journal, &self.lines), has, self.time(now)).map(Some);
+        }
         self.journal.pack(records, &self.lines, (pages, has), (now, self.time(now)))
     }
 }

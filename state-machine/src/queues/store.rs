@@ -40,7 +40,7 @@ type Applying<'a, 't> = (&'a mut Tx<'t>, &'a mut dyn Facts<Fact>);
 
 impl Queues {
     pub(super) fn rebuild(records: &dyn Records) -> Result<Self, Broken> {
-        let (journal, clock) = (JOURNAL.get(records, &[])?.unwrap_or_default(), CLOCK.get(records, &[])?);
+        let (journal, clock) = (Journal::load(records)?, CLOCK.get(records, &[])?);
         let mut queues = Self { journal, clock, ..Self::default() };
         for (id, _) in objects(records, Some(QUEUE), None, usize::MAX)? {
             queues.declare(records, &id)?;
@@ -87,6 +87,7 @@ impl Queues {
                     answers.push(reply(self.serve((tx, facts), name, *at, request))?);
                 }
             }
+            Step::Copy { from, parcel } if *from == tx.ledger.me => self.journal.trim(tx.records, parcel.upto)?,
             Step::Copy { from, parcel } => self.unpack((tx, facts), from, parcel)?,
             Step::Tick => {
                 let now = self.time(tx.ledger.now());

@@ -62,7 +62,7 @@ impl Script {
         clouds.clouds.insert("restarted".into(), (cloud, state));
         let replies = [at, "restarted"].map(|label| clouds.must(label, command.clone()));
         let rows = |label: &str| {
-            Vec::from_iter(clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJK".contains(&key[0])))
+            Vec::from_iter(clouds.clouds[label].0.records.0.iter().filter(|(key, _)| b"QHBEIJKP".contains(&key[0])))
         };
         assert_eq!((&replies[0], rows(at)), (&replies[1], rows("restarted")));
         clouds.clouds.remove("restarted");
@@ -131,6 +131,16 @@ impl Script {
             let now = Millis(cloud.index + clouds.passed);
             let Some(parcel) = state.queues().parcel(&cloud.records, pages, &has, now).unwrap() else { return };
             self.step(to, Step::Copy { from: id(from), parcel });
+        }
+    }
+
+    fn trim(&mut self, at: &str) {
+        loop {
+            let (cloud, state) = &self.register.clouds.clouds[at];
+            let Some(step) = state.queues().trim(&cloud.records, &id(at), state.queues().pages()).unwrap() else {
+                return;
+            };
+            self.step(at, step);
         }
     }
 
@@ -203,6 +213,13 @@ impl goldenscript::Runner for Script {
             // Votes, audits and evidence; no copies.
             ("exchange", clouds) => self.register.clouds.exchange(clouds),
             ("copy", [from, to]) => self.copy(from, to),
+            ("trim", clouds) => clouds.iter().for_each(|at| self.trim(at)),
+            // How many rows of message metadata, payloads, journal pages and tombstones a cloud stores.
+            ("rows", [at]) => {
+                let keys = || self.register.clouds.clouds[*at].0.records.0.keys();
+                let [held, payloads, pages, ended] = b"HBJE".map(|table| keys().filter(|key| key[0] == table).count());
+                said = format!("{at}: {held} held, {payloads} payloads, {pages} pages, {ended} tombstones");
+            }
             ("show", [at, id]) => said = self.show(at, id),
             ("time", [at]) => {
                 said = format!(
@@ -270,6 +287,51 @@ fn targets_of_a_quorum_queue_are_refused_in_a_link_of_older_rules() {
     assert!(refused.to_string().contains("upgrade"), "{refused}");
 }
 
+#[test]
+fn a_catch_up_of_many_parcels_keeps_the_order_and_misses_no_change() {
+    let mut script = Script::default();
+    script.declare(&NAMES, json!({ "home": "gcp" }).as_object().unwrap().clone());
+    let message = |n: usize| {
+        jobs()
+            .read(
+                canonical::parse(json!({ "id": n.to_string(), "payload": n }).to_string().as_bytes()).unwrap(),
+                String::new,
+            )
+            .unwrap()
+    };
+    let publish = |script: &mut Script, ids: std::ops::Range<usize>| {
+        script.ask("gcp", Request::Publish { messages: ids.map(message).collect(), signature: None, timeout_ms: None })
+    };
+    for batch in 0..5 {
+        publish(&mut script, batch * 1000..(batch + 1) * 1000);
+    }
+    for _ in 0..2 {
+        script.ask("gcp", Request::Purge { dead: false });
+    }
+    script.trim("gcp");
+    // aws has read nothing. After its first parcel, messages end on both sides of the scan position, and new ones arrive.
+    let clouds = &script.register.clouds;
+    let ((cloud, state), has) = (&clouds.clouds["gcp"], clouds.clouds["aws"].1.queues().has(script.session("aws")));
+    let parcel = state.queues().parcel(&cloud.records, 0, &has, Millis(0)).unwrap().unwrap();
+    assert_eq!(state.queues().pages_upto(&cloud.records, &parcel.upto), Ok(0), "it does not count as a copy yet");
+    script.step("aws", Step::Copy { from: id("gcp"), parcel });
+    for _ in 0..2 {
+        script.ask("gcp", Request::Purge { dead: false });
+    }
+    for batch in 5..7 {
+        publish(&mut script, batch * 1000..(batch + 1) * 1000);
+    }
+    script.copy("gcp", "aws");
+    let (cloud, state) = &script.register.clouds.clouds["aws"];
+    assert_eq!(state.queues().stats(&jobs(), Millis(0)).totals.purged, 4096);
+    let place = |n: usize| {
+        let shown = state.queues().message(&cloud.records, &jobs(), Key::of(&n.to_string())).unwrap();
+        shown.unwrap().message.map(|(seq, _)| seq)
+    };
+    assert!((0..4096).all(|n| place(n).is_none()));
+    assert!((4096..7000).map(|n| place(n).unwrap()).is_sorted());
+}
+
 macro_rules! scripts {
     ($($name:ident),* $(,)?) => {
         $(#[test]
@@ -299,6 +361,7 @@ scripts!(
     limits_refuse_by_name,
     a_new_home_goes_on_from_its_copies,
     a_renewed_home_gets_its_messages_back,
+    a_renewed_home_recovers_from_trimmed_journals,
     a_request_that_goes_round_is_stopped,
     downtime_counts_for_delays_and_ttls_but_not_for_leases,
     one_clock_alone_expires_nothing,

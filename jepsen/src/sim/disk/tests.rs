@@ -1,5 +1,6 @@
 use super::*;
 use bytes::Bytes;
+use tercetd::storage::Engine;
 
 fn entry(index: u64) -> Record {
     (Position { term: 1, node: 1, index }, Bytes::from(index.to_string()))

@@ -1,5 +1,5 @@
-//! The older files of a log that is never purged. raft-log 0.4.6 keeps all its files open, and the log of a one-node
-//! cloud grows forever. So all but the newest files are hard-linked into a separate directory, purged from raft-log,
+//! The older files of a log that was never purged. raft-log 0.4.6 keeps all its files open, and the log of a one-node
+//! cloud grows until its first checkpoint. So all but the newest files are hard-linked into a separate directory, purged from raft-log,
 //! and opened only when they are read.
 //!
 //! After a crash between those two steps a file is in both places, never in neither.

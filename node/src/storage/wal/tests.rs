@@ -312,3 +312,23 @@ fn a_log_that_is_never_purged_has_few_files_open_and_keeps_every_entry() {
     assert_eq!(log.state().purged, Some(position(8, 298)));
     assert_eq!(log.read(0, 300, usize::MAX).unwrap(), records[299..]);
 }
+
+#[test]
+fn a_rotated_file_is_removed_by_the_next_purge() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("wal");
+    let log = Wal::open(&dir).unwrap();
+    append(&log, (0..4).map(|index| (position(1, index), Bytes::from(vec![7; 1 << 20]))).collect());
+    vote(&log, 3);
+    assert!(log.is_longer_than(4 << 20) && !log.is_longer_than(5 << 20));
+    log.rotate().unwrap();
+    append(&log, vec![record(1, 4)]);
+    assert_eq!(log.read(0, 5, usize::MAX).unwrap().len(), 5);
+    log.purge(position(1, 3)).unwrap();
+    drop(log);
+    let log = reopen(&dir);
+    assert!(!log.is_longer_than(64 << 10));
+    assert_eq!(files(&dir).unwrap().len(), 1);
+    assert_eq!(log.read(4, 5, usize::MAX).unwrap(), [record(1, 4)]);
+    assert_eq!(log.state().vote.map(|vote| vote.term), Some(3));
+}

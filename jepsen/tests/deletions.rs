@@ -1,0 +1,19 @@
+//! Deletions during a Raft snapshot, in the simulation.
+
+use jepsen::sim::deletions;
+
+/// One test, because a planted bug is switched on for the whole process.
+#[test]
+fn replicas_hold_identical_rows_after_deletions_during_a_snapshot() {
+    for seed in 0..2 {
+        let outcome = deletions::run(seed);
+        eprintln!("seed {seed}: {outcome:?}");
+        assert!(outcome.violations.is_empty() && outcome.deleted_in_snapshot > 0, "seed {seed}: {outcome:?}");
+    }
+    #[cfg(feature = "mutants")]
+    {
+        tercet_core::mutants::switch_on(tercet_core::mutants::Mutant::SnapshotOmitsDeletions);
+        let outcome = deletions::run(0);
+        assert!(outcome.violations.iter().any(|it| it.starts_with("replicas agree")), "{outcome:?}");
+    }
+}

@@ -1,0 +1,139 @@
+//! Purging the log by age, and behind the checkpoint of a one-node cloud.
+
+use super::Group;
+use super::group::{disk, memory, on_disk, until};
+use crate::config::EngineKind;
+use crate::raft::Retention;
+use crate::storage::refs;
+use crate::storage::wal::Log;
+use std::fs;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn purged(group: &Group, node: usize) -> u64 {
+    group.replica(node).inner.shared.store.log.state().purged.map_or(0, |purged| purged.index)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_group_purges_old_entries_and_a_member_that_was_away_still_catches_up() {
+    let mut group = Group::new(3, memory(3));
+    group.retention = Retention { member_idle: MINUTE, ..Retention::default() };
+    group.start_all().await;
+    let leader = group.leader().await;
+    until("all take part", || (0..3).all(|node| group.takes_part(node))).await;
+    let away = (leader + 1) % 3;
+    group.kill(away).await;
+    let mut last = 0;
+    for _ in 0..100 {
+        last = group.put(leader, "same").await.index;
+    }
+    sleep(4 * MINUTE).await;
+    assert_eq!(purged(&group, leader), 0);
+    sleep(2 * MINUTE).await;
+    assert!(group.running().into_iter().all(|node| purged(&group, node) == last));
+    group.start(away).await;
+    group.until_known(away, "same").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_is_short_beside_the_state_is_kept_for_a_day() {
+    let mut group = Group::new(2, memory(2));
+    group.start_all().await;
+    let leader = group.leader().await;
+    let engine = group.engine(leader).unwrap();
+    engine.write(&refs(&[(b"x".to_vec(), vec![1; 1 << 20])])).unwrap();
+    let last = group.put(leader, "t").await.index;
+    sleep(7 * MINUTE).await;
+    assert_eq!(group.log(leader).state().purged, None);
+    tokio::time::advance(24 * 60 * MINUTE).await;
+    until("it is purged", || purged(&group, leader) >= last).await;
+}
+
+/// A stopped one-node cloud whose log was purged behind `early`, and holds `late`.
+async fn checkpointed(place: super::Place) -> Group {
+    let mut group = Group::new(1, place);
+    group.retention = Retention { max_bytes: 1, ..Retention::default() };
+    group.start(0).await;
+    group.leader().await;
+    group.put(0, "early").await;
+    // The log has to outgrow the state.
+    let mut large = super::group::put_tenant("large");
+    if let tercet_core::command::Command::Tenants(tercet_core::tenants::Command::Put(tenant)) = &mut large {
+        let key =
+            |n: u32| tercet_core::signature::SigningKey::from_seed(&tercet_core::wire::sha256(&n.to_be_bytes()).0);
+        tenant.keys = (0..2_000).map(|n| key(n).public()).collect();
+    }
+    for _ in 0..64 {
+        group.replica(0).propose(None, &large).await.unwrap();
+    }
+    until("the log is purged", || purged(&group, 0) > 2).await;
+    group.stop(0).await;
+    group.retention = Retention::default();
+    group.start(0).await;
+    group.leader().await;
+    group.put(0, "late").await;
+    group.stop(0).await;
+    group
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_rebuilds_a_damaged_state_from_its_checkpoint_and_the_rest_of_its_log() {
+    on_disk(|place| async {
+        let mut group = checkpointed(place).await;
+        group.engine(0).unwrap().condemn("a bad record");
+        group.start(0).await;
+        assert!(group.folder(0).unwrap().join("state.broken-1").exists());
+        assert!(group.knows(0, "early"));
+        group.until_known(0, "late").await;
+        group.leader().await;
+        group.put(0, "after").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_checkpoint_is_written_again_and_never_loaded() {
+    let mut group = checkpointed(disk(EngineKind::Fjall)).await;
+    let folder = group.folder(0).unwrap();
+    let (checkpoint, state, aside) = (folder.join("raft/checkpoint"), folder.join("state"), folder.join("aside"));
+    let whole = fs::read(&checkpoint).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() / 2] ^= 1;
+    fs::rename(&state, &aside).unwrap();
+    for damaged in [&whole[..whole.len() - 1], &flipped] {
+        fs::write(&checkpoint, damaged).unwrap();
+        let refused = format!("{:#}", group.try_start(0).await.unwrap_err());
+        assert!(refused.contains("raft/checkpoint") && refused.contains("backup"), "{refused}");
+    }
+    // With a sound state, the node replaces the checkpoint by itself.
+    fs::remove_dir_all(&state).unwrap();
+    fs::rename(&aside, &state).unwrap();
+    group.start(0).await;
+    until("it is replaced", || fs::read(&checkpoint).unwrap() != flipped).await;
+    group.stop(0).await;
+    fs::remove_dir_all(&state).unwrap();
+    group.start(0).await;
+    assert!(group.knows(0, "early") && group.knows(0, "late"));
+    group.stop(0).await;
+    // A checkpoint without a log must not be taken for a new cloud.
+    fs::remove_dir_all(&state).unwrap();
+    fs::remove_dir_all(folder.join("raft/wal")).unwrap();
+    fs::remove_file(folder.join("raft/wal.end")).unwrap();
+    let refused = format!("{:#}", group.try_start(0).await.unwrap_err());
+    assert!(refused.contains("the Raft log is missing"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_keeps_its_log_while_no_checkpoint_can_be_written() {
+    let mut group = checkpointed(disk(EngineKind::Fjall)).await;
+    let checkpoint = group.folder(0).unwrap().join("raft/checkpoint");
+    fs::remove_file(&checkpoint).unwrap();
+    fs::create_dir(&checkpoint).unwrap();
+    group.start(0).await;
+    let (before, alerts) = (purged(&group, 0), group.replica(0).local_alerts());
+    until("it raises an alert", || format!("{:?}", alerts.list()).contains("checkpoint-fails")).await;
+    assert_eq!(purged(&group, 0), before);
+    group.put(0, "goes-on").await;
+}

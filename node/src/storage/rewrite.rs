@@ -1,0 +1,365 @@
+//! Frees disk space by copying the live rows into a new store, as SQLite's `VACUUM` does. Compaction in place is not enough: fjall 3.1
+//! keeps up to 64 MB of journal and its last three stale blob files, and sled rarely shortens its file.
+//!
+//! The copy runs while the old store serves reads and writes. Keys that change meanwhile are copied again; only that step blocks writes.
+//! An open store cannot be renamed, so each copy has its own directory, `rewrite-N`. It holds the file `incomplete` until it takes over.
+//! After a crash the newest complete store is opened, and all others are removed.
+
+#[cfg(test)]
+mod tests;
+
+use super::folder::{Condemn, OpenError, sync_dir};
+use super::former::{self, END};
+use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
+use crate::config::EngineKind;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use tercet_core::records::{Broken, Row};
+
+const PREFIX: &str = "rewrite-";
+const INCOMPLETE: &str = "incomplete";
+/// Less garbage than this is ignored, in bytes.
+const MIN_GARBAGE_BYTES: u64 = 2 << 20;
+/// The store is measured again after this many bytes were written or deleted, or a quarter of its size if that is more.
+const MIN_CHURN_BYTES: u64 = 4 << 20;
+/// Free space that a rewrite must leave, in bytes.
+const RESERVE_BYTES: u64 = 256 << 20;
+/// Rows that are read or copied at once.
+const PAGE_ROWS: usize = 128;
+/// Stored tombstones that are deleted in one generation.
+const TOMBSTONE_ROWS: usize = 16 << 10;
+/// A rewrite is abandoned if more keys change while it runs.
+const MAX_CHANGED_KEYS: usize = 1 << 20;
+/// Changed rows are copied in generations of about this size, in bytes.
+const CHANGED_BYTES: usize = 16 << 20;
+/// One in so many deleted rows is read, to estimate the size of all.
+const SAMPLED: usize = 64;
+
+/// An engine on disk that can be replaced by a compact copy.
+pub struct Rewriting {
+    kind: EngineKind,
+    dir: PathBuf,
+    condemn: Condemn,
+    engine: RwLock<Arc<dyn Engine>>,
+    /// Held for every write.
+    writer: Mutex<Writer>,
+    /// Held by [`Engine::reclaim`].
+    reclaiming: Mutex<()>,
+    /// Bytes written or deleted since the last measurement, and how many make the next one due.
+    churn_bytes: AtomicU64,
+    due_bytes: AtomicU64,
+}
+
+struct Writer {
+    /// The number of the current store's directory. The first store has 0, and lies directly in `dir`.
+    number: u64,
+    /// The keys written since the running rewrite began; `None` if there is none, or it must be abandoned.
+    changed: Option<BTreeSet<Vec<u8>>>,
+}
+
+impl Rewriting {
+    pub fn open(kind: EngineKind, dir: &Path, condemn: Condemn) -> Result<Self, OpenError> {
+        let number = keep_newest(dir)?;
+        let path = path(dir, number);
+        former::prepare(&path, kind)?;
+        let engine = open_one(kind, &path, condemn.clone())?;
+        former::take_over(&path, kind, &*engine, &condemn)?;
+        Ok(Self {
+            kind,
+            dir: dir.to_path_buf(),
+            condemn,
+            engine: RwLock::new(engine),
+            writer: Mutex::new(Writer { number, changed: None }),
+            reclaiming: Mutex::default(),
+            // Any of it may be garbage from before this start.
+            churn_bytes: AtomicU64::new(used_bytes(dir)),
+            due_bytes: AtomicU64::new(MIN_CHURN_BYTES),
+        })
+    }
+
+    /// A store is not replaced in the middle of a read.
+    fn with<T>(&self, work: impl FnOnce(&dyn Engine) -> T) -> T {
+        work(&**self.engine.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn writer(&self) -> MutexGuard<'_, Writer> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a write that is about to happen. The result must be held until it is done.
+    fn note(&self, rows: &[RowRef<'_>]) -> Result<MutexGuard<'_, Writer>, Broken> {
+        let mut writer = self.writer();
+        if let Some(changed) = &mut writer.changed {
+            changed.extend(rows.iter().map(|(key, _)| key.to_vec()));
+        }
+        writer.changed.take_if(|changed| changed.len() > MAX_CHANGED_KEYS);
+        let mut bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let deleted = Vec::from_iter(rows.iter().filter(|(_, value)| value.is_empty()));
+        for run in deleted.chunks(SAMPLED) {
+            bytes += run.len() * self.get(run[0].0)?.map_or(0, |value| value.len());
+        }
+        self.churn_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(writer)
+    }
+
+    /// Visits all rows, a page at a time. Returns false if it was cancelled.
+    fn each_page(
+        &self,
+        is_cancelled: &dyn Fn() -> bool,
+        mut visit: impl FnMut(Vec<Row>) -> Result<(), Broken>,
+    ) -> Result<bool, Broken> {
+        let mut from = Vec::new();
+        while !is_cancelled() {
+            let rows = self.scan(&from, END, PAGE_ROWS)?;
+            let Some((last, _)) = rows.last() else { return Ok(true) };
+            from = [last.as_slice(), &[0]].concat();
+            visit(rows)?;
+        }
+        Ok(false)
+    }
+
+    /// Estimates the size of a new store with the same rows, and deletes stored tombstones on the way.
+    fn measure(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Option<u64>, Broken> {
+        let (mut bytes, mut tombstones) = (0, Vec::new());
+        let is_whole = self.each_page(is_cancelled, |rows| {
+            for (key, value) in rows {
+                if value.is_empty() { tombstones.push(key) } else { bytes += stored_bytes(self.kind, &key, &value) }
+            }
+            if tombstones.len() >= TOMBSTONE_ROWS {
+                self.delete_tombstones(&std::mem::take(&mut tombstones))
+            } else {
+                Ok(())
+            }
+        })?;
+        self.delete_tombstones(&tombstones)?;
+        Ok(is_whole.then_some(bytes))
+    }
+
+    fn delete_tombstones(&self, keys: &[Vec<u8>]) -> Result<(), Broken> {
+        let _writer = self.writer();
+        let mut rows: Vec<RowRef<'_>> = Vec::new();
+        for key in keys {
+            // The key may have been used again since it was read.
+            if self.get(key)?.is_some_and(|value| value.is_empty()) {
+                rows.push((key, &[]));
+            }
+        }
+        if rows.is_empty() { Ok(()) } else { self.with(|engine| engine.commit(&rows)) }
+    }
+
+    /// Returns false if it was cancelled or abandoned.
+    fn rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        let number = {
+            let mut writer = self.writer();
+            writer.changed = Some(BTreeSet::new());
+            writer.number + 1
+        };
+        let replaced = self.copy_and_switch(number, is_cancelled);
+        let current = {
+            let mut writer = self.writer();
+            writer.changed = None;
+            writer.number
+        };
+        let unused = if current == number { number - 1 } else { number };
+        let removed = remove(&self.dir, unused).map_err(|error| self.failed(error));
+        replaced.and_then(|replaced| removed.map(|()| replaced))
+    }
+
+    fn copy_and_switch(&self, number: u64, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        let path = path(&self.dir, number);
+        create_incomplete(&path).map_err(|error| self.failed(error))?;
+        let copy = open_one(self.kind, &path, self.condemn.clone()).map_err(|error| match error {
+            OpenError::Io(error) => self.failed(error),
+            OpenError::Damaged(what) => self.failed(what),
+        })?;
+        let mut is_whole = false;
+        copy.fill(&mut |take| {
+            is_whole = self.each_page(is_cancelled, |rows| take(&refs(&rows)))?;
+            Ok(())
+        })?;
+        // The first round does not block writes, and leaves little for the second.
+        let Some(changed) = self.writer().changed.as_mut().filter(|_| is_whole).map(std::mem::take) else {
+            return Ok(false);
+        };
+        self.copy_again(changed, &*copy)?;
+        let mut writer = self.writer();
+        let Some(changed) = writer.changed.take() else { return Ok(false) };
+        self.copy_again(changed, &*copy)?;
+        fs::remove_file(path.join(INCOMPLETE)).map_err(|error| self.failed(error))?;
+        // The next start may open the copy from here on, so all further writes must go there, even if the sync fails.
+        let old = std::mem::replace(&mut *self.engine.write().unwrap_or_else(PoisonError::into_inner), copy);
+        writer.number = number;
+        let synced = sync_dir(&path).map_err(|error| self.failed(error));
+        // Closing a store waits for its compactions, and writes should not.
+        drop(writer);
+        drop(old);
+        synced.map(|()| true)
+    }
+
+    fn copy_again(&self, keys: BTreeSet<Vec<u8>>, copy: &dyn Engine) -> Result<(), Broken> {
+        let (mut keys, mut rows, mut bytes) = (keys.into_iter().peekable(), Vec::new(), 0);
+        while let Some(key) = keys.next() {
+            let value = self.get(&key)?.unwrap_or_default();
+            bytes += key.len() + value.len();
+            rows.push((key, value));
+            if bytes >= CHANGED_BYTES || keys.peek().is_none() {
+                copy.commit(&refs(&rows))?;
+                (rows, bytes) = (Vec::new(), 0);
+            }
+        }
+        Ok(())
+    }
+
+    fn failed(&self, error: impl std::fmt::Display) -> Broken {
+        Broken(format!("{}: {error}", self.dir.display()))
+    }
+
+    fn measure_and_rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
+        let before = self.size_bytes();
+        if before < needed + needed / 4 + MIN_GARBAGE_BYTES {
+            return Ok(true);
+        }
+        if let Some(Disk { free, .. }) = self.disk().filter(|disk| disk.free < needed + RESERVE_BYTES) {
+            let wanted = needed + RESERVE_BYTES;
+            return Err(self.failed(format!("a compact copy needs {wanted} free bytes, and the disk has {free}")));
+        }
+        let is_done = self.rewrite(is_cancelled)?;
+        if is_done {
+            tracing::info!(before, after = self.size_bytes(), "rewrote the applied state to free disk space");
+        }
+        Ok(is_done)
+    }
+}
+
+impl Engine for Rewriting {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken> {
+        self.with(|engine| engine.get(key))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken> {
+        self.with(|engine| engine.scan(from, to, limit))
+    }
+
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
+        self.with(|engine| engine.keys(from, to, limit))
+    }
+
+    fn write(&self, rows: &[RowRef<'_>]) -> Result<(), Broken> {
+        let _writer = self.note(rows)?;
+        self.with(|engine| engine.write(rows))
+    }
+
+    fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
+        let _writer = self.note(changes)?;
+        self.with(|engine| engine.commit(changes))
+    }
+
+    fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
+        let mut writer = self.writer();
+        writer.changed = None;
+        self.with(|engine| engine.fill(rows))
+    }
+
+    fn clear(&self) -> Result<(), Broken> {
+        let mut writer = self.writer();
+        writer.changed = None;
+        self.churn_bytes.fetch_add(self.size_bytes(), Ordering::Relaxed);
+        self.with(Engine::clear)
+    }
+
+    fn wants_reclaim(&self) -> bool {
+        self.churn_bytes.load(Ordering::Relaxed) >= self.due_bytes.load(Ordering::Relaxed)
+    }
+
+    fn reclaim(&self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
+        let _reclaiming = self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner);
+        let churn_bytes = self.churn_bytes.load(Ordering::Relaxed);
+        if self.measure_and_rewrite(is_cancelled)? {
+            self.churn_bytes.fetch_sub(churn_bytes, Ordering::Relaxed);
+            self.due_bytes.store(MIN_CHURN_BYTES.max(self.size_bytes() / 4), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn size_bytes(&self) -> u64 {
+        used_bytes(&self.dir)
+    }
+
+    fn disk(&self) -> Option<Disk> {
+        Disk::of(&self.dir)
+    }
+
+    fn condemn(&self, why: &str) -> String {
+        self.condemn.untrue(why)
+    }
+}
+
+/// About what a row takes in a new store.
+fn stored_bytes(kind: EngineKind, key: &[u8], value: &[u8]) -> u64 {
+    let bytes = (key.len() + value.len()) as u64;
+    match kind {
+        // A value in a blob file has a header and a pointer, and its key is stored twice.
+        EngineKind::Fjall if value.len() >= super::fjall::SEPARATION_BYTES as usize => bytes + key.len() as u64 + 64,
+        EngineKind::Fjall => bytes + 16,
+        // sled writes a page again whenever it splits.
+        EngineKind::Sled => 3 * (bytes + 16),
+    }
+}
+
+fn path(dir: &Path, number: u64) -> PathBuf {
+    if number == 0 { dir.to_path_buf() } else { dir.join(format!("{PREFIX}{number}")) }
+}
+
+fn create_incomplete(path: &Path) -> io::Result<()> {
+    former::remove(path)?;
+    fs::create_dir(path)?;
+    File::create(path.join(INCOMPLETE))?.sync_all()?;
+    sync_dir(path)?;
+    sync_dir(path.parent().expect("it is in the store's directory"))
+}
+
+/// Removes every store but the newest complete one, and returns its number.
+fn keep_newest(dir: &Path) -> io::Result<u64> {
+    let mut numbers = vec![0];
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name();
+        numbers.extend(name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.parse::<u64>().ok()));
+    }
+    let is_complete = |number: &u64| {
+        let has = |name| path(dir, *number).join(name).exists();
+        !has(INCOMPLETE) && EngineKind::ALL.iter().any(|kind| has(kind.as_str()))
+    };
+    let newest = numbers.iter().copied().filter(is_complete).max().unwrap_or(0);
+    // The process may have been killed before the removal of `incomplete` was durable.
+    sync_dir(&path(dir, newest))?;
+    numbers.into_iter().filter(|number| *number != newest).try_for_each(|number| remove(dir, number))?;
+    Ok(newest)
+}
+
+/// The engine's files go first, so that a crash never leaves part of an incomplete copy without its marker.
+fn remove(dir: &Path, number: u64) -> io::Result<()> {
+    let path = path(dir, number);
+    EngineKind::ALL.iter().try_for_each(|kind| former::remove(&path.join(kind.as_str())))?;
+    if number > 0 && path.exists() {
+        sync_dir(&path)?;
+        fs::remove_dir_all(&path)?;
+    }
+    Ok(())
+}
+
+/// The allocated size of a directory. Files that vanish meanwhile count as nothing.
+fn used_bytes(dir: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.filter_map(|entry| {
+        let file = entry.metadata().ok()?;
+        Some(if file.is_dir() { used_bytes(&entry.path()) } else { file.blocks() * BLOCK_BYTES })
+    });
+    sizes.sum()
+}

@@ -1,0 +1,112 @@
+//! Parcels for a cloud that needs journal pages that were trimmed, because it lost its state or was restored from a backup. It gets
+//! the current state of every message instead: first the held ones in queue order, then the tombstones. It continues with the
+//! first remaining page, so it also learns of everything that changed meanwhile.
+//!
+//! The sender keeps no state for this. The scan position travels in the parcel's [`Mark`], which the receiver stores and returns.
+
+use super::MAX_BATCH;
+use super::copies::{Copied, Copies, FULL_BYTES, Has, Journal, Mark, Parcel};
+use super::line::{Line, Stage};
+use super::message::{Key, QueueName};
+use super::tables::ENDED;
+use crate::base::codec;
+use crate::base::records::{Broken, Records};
+use crate::base::time::Millis;
+use crate::base::wire::sha256;
+use std::collections::BTreeMap;
+
+type Lines = BTreeMap<QueueName, Line>;
+
+/// Where the next parcel starts.
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    /// There are two parts per queue: the held messages of all queues come first, then their tombstones.
+    part: usize,
+    /// A sequence number of a held message, or the upper half of a tombstone's key.
+    from: u64,
+}
+
+impl Cursor {
+    /// In place of a session, the mark has a hash of what the position depends on. If any of that changes, the scan starts over.
+    fn mark(self, journal: &Journal, lines: &Lines) -> Mark {
+        let hash = sha256(&codec::encode(&(journal.trimmed, lines.len(), lines.keys().nth(self.part % lines.len()))));
+        let session = u64::from_be_bytes(*hash.0.first_chunk().expect("a hash is longer"));
+        Mark { page: self.part as u64, session, at: Millis(self.from) }
+    }
+
+    fn of(has: &Has, journal: &Journal, lines: &Lines) -> Self {
+        let ours = has.read.iter().find_map(|mark| {
+            let cursor = Self { part: usize::try_from(mark.page).ok()?, from: mark.at.0 };
+            (cursor.part < 2 * lines.len() && cursor.mark(journal, lines) == *mark).then_some(cursor)
+        });
+        ours.unwrap_or_default()
+    }
+}
+
+pub(super) fn pack(
+    records: &dyn Records,
+    (journal, lines): (&Journal, &Lines),
+    has: &Has,
+    queue_time: Millis,
+) -> Result<Parcel, Broken> {
+    let start = Cursor::of(has, journal, lines);
+    let mut parcel = Parcel { session: has.session, upto: journal.trimmed, end: journal.end, queues: Vec::new() };
+    let mut room = Room { messages: MAX_BATCH, bytes: FULL_BYTES };
+    for (part, (queue, line)) in lines.iter().chain(lines).enumerate().skip(start.part) {
+        let from = if part == start.part { start.from } else { 0 };
+        let (copies, rest) = match part < lines.len() {
+            true => held(records, (queue, line), from, queue_time, &mut room)?,
+            false => tombstones(records, queue, from, &mut room)?,
+        };
+        parcel.queues.extend((!copies.is_empty()).then(|| Copies { queue: queue.clone(), copies }));
+        if let Some(from) = rest {
+            parcel.upto = Cursor { part, from }.mark(journal, lines);
+            break;
+        }
+    }
+    Ok(parcel)
+}
+
+/// What a parcel can still take.
+struct Room {
+    messages: usize,
+    bytes: u64,
+}
+
+/// Copies of one part, and where the rest begins if it did not fit.
+type Taken = (Vec<Copied>, Option<u64>);
+
+fn held(
+    records: &dyn Records,
+    (queue, line): (&QueueName, &Line),
+    from: u64,
+    queue_time: Millis,
+    room: &mut Room,
+) -> Result<Taken, Broken> {
+    let mut copies = Vec::new();
+    // No other cloud may hold a message before its quorum is reached.
+    for (seq, held) in line.held.range(from..).filter(|(_, held)| held.stage != Stage::Voting) {
+        if room.messages == 0 || room.bytes == 0 {
+            return Ok((copies, Some(*seq)));
+        }
+        (room.messages, room.bytes) = (room.messages - 1, room.bytes.saturating_sub(held.bytes));
+        copies.push(Copied::held(records, queue, held, queue_time)?);
+    }
+    Ok((copies, None))
+}
+
+fn tombstones(records: &dyn Records, queue: &QueueName, from: u64, room: &mut Room) -> Result<Taken, Broken> {
+    let (prefix, mut copies) = (queue.row(&[]), Vec::new());
+    // Every key with this upper half is longer than the half, and so comes after it.
+    let (first, last) = (queue.row(&from.to_be_bytes()), queue.row(&[u8::MAX; size_of::<Key>() + 1]));
+    for (row, ended) in ENDED.range(records, &first, &last, room.messages + 1)? {
+        let key = row[prefix.len()..].try_into().map(u128::from_be_bytes);
+        let key = key.map_err(|_| Broken(format!("queue {queue} has a tombstone with a damaged key")))?;
+        if room.messages == 0 {
+            return Ok((copies, Some((key >> u64::BITS) as u64)));
+        }
+        room.messages -= 1;
+        copies.push(Copied::Ended(Key(key), ended));
+    }
+    Ok((copies, None))
+}
