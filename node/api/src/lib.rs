@@ -14,6 +14,7 @@ pub mod devices;
 pub mod events;
 pub mod evidence;
 pub mod health;
+pub mod kinds;
 pub mod leases;
 pub mod objects;
 pub mod problem;

@@ -1,7 +1,7 @@
 //! Parses configuration files. TOML and JSON are detected from the content, and the output of `tercet get -o json` is accepted too.
 //! Each object and field keeps its line number for error messages.
 
-use super::kinds::{ADMINISTRATORS, CLUSTER, kind_of};
+use super::kinds::{kind_of, only_name};
 use crate::exit::{Failure, USAGE};
 use crate::session::read_at_most;
 use serde_json::value::RawValue;
@@ -253,8 +253,9 @@ fn entry(kind: &str, line: usize, mut fields: BTreeMap<String, Field>) -> Result
     let name = match fields.remove("name") {
         Some(Field { value: Value::String(name), .. }) => name,
         Some(Field { line, value }) => return Err(Wrong::new(line, format!("`name` must be a string, not {value}"))),
-        None if kind == ADMINISTRATORS => CLUSTER.to_owned(),
-        None => return Err(Wrong::new(line, format!("this {kind} has no name; add `name = \"...\"`"))),
+        None => only_name(&kind)
+            .ok_or_else(|| Wrong::new(line, format!("this {kind} has no name; add `name = \"...\"`")))?
+            .to_owned(),
     };
     let version = match fields.remove("version") {
         None => None,

@@ -168,8 +168,7 @@ impl<'a> Cluster<'a> {
     /// An object as people name it on the command line: a role or an agent of the context's tenant needs no `TENANT/`.
     pub fn id(&self, kind: &str, name: Option<&str>) -> Result<ObjectId, Failure> {
         let kind = kinds::kind_of(kind);
-        let name = match (name, &self.context.tenant) {
-            (None, _) if kind == kinds::ADMINISTRATORS => kinds::CLUSTER.to_owned(),
+        let name = match (name.or(kinds::only_name(&kind)), &self.context.tenant) {
             (None, _) => {
                 return Err(Failure::usage(format!("the name of the {kind} is missing; see `tercet get {kind}`")));
             }

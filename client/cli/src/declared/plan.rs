@@ -7,6 +7,7 @@ use crate::output::{self, Colour, paint};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use tercet_api::kinds::{Kind, find};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 
@@ -79,12 +80,7 @@ impl Step {
         {
             return Err(Wrong { code: REFUSED, ..wrong(overtaken(wanted, there)) });
         }
-        let held = spec_of(before.as_ref());
-        let mut spec = held.clone().unwrap_or_else(|| kinds::defaults(&entry.id.kind));
-        spec.extend(kinds::stored(entry)?);
-        kinds::complete(&entry.id.kind, &mut spec);
-        let makes = if held.is_some() { Vec::new() } else { kinds::to_be_made(&entry.id.kind, &spec) };
-        let after = kinds::settled_without(&entry.id.kind, spec, &makes).map_err(wrong)?;
+        let (after, makes) = kinds::merged(entry, spec_of(before.as_ref()))?;
         let step = Self { id: entry.id.clone(), line: entry.line, before, after: Some(after), makes };
         Ok(step.changes().then_some(step))
     }
@@ -138,7 +134,8 @@ impl Step {
     }
 
     fn causes(&self) -> Vec<String> {
-        kinds::causes(&self.id, self.held().as_ref(), self.after.as_ref())
+        let effects = |kind: &Kind| kind.effects(&self.id, self.held().as_ref(), self.after.as_ref());
+        find(&self.id.kind).map(effects).unwrap_or_default()
     }
 
     /// For people: a head, and a line for each difference and for what it causes.
@@ -200,7 +197,7 @@ pub fn spec_of(object: Option<&Object>) -> Option<Spec> {
     let object = object?;
     let Some(Value::Object(spec)) = &object.spec else { return None };
     // A later version of the clouds may have fields that this program does not know.
-    Some(kinds::settled(&object.kind, spec.clone()).unwrap_or_else(|_| spec.clone()))
+    Some(find(&object.kind).and_then(|kind| kind.canonical(spec.clone()).ok()).unwrap_or_else(|| spec.clone()))
 }
 
 /// What changed from one spec to another, field by field.
@@ -350,7 +347,7 @@ mod tests {
             ("[[role]]\nname = \"a/b\"\nscope = \"local\"\n", "role a/b"),
         ] {
             let wrong = put(text, None).expect_err(text);
-            assert!(wrong.line == 1 && wrong.why.contains(why), "{wrong:?}");
+            assert!(wrong.line == 3 && wrong.why.contains(why), "{wrong:?}");
         }
     }
 

@@ -1,0 +1,83 @@
+//! Services, their tiers, and where they run.
+
+use super::Type::{Choice, Cores, Duration, Environment, Factor, Integer, List, Map, Name, Percent, Port, Size, Text};
+use super::{Field, Kind, Scope, Transition};
+use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierSpec, kind};
+
+pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, CREDIT];
+
+const TIER: Kind = Kind::of::<TierSpec>(kind::TIER, Scope::Cluster, "A custom service level, based on a built-in one.")
+    .fields(&[
+        Field::new("like", Choice(&["bronze", "silver", "gold"]), "The built-in tier that supplies omitted fields.")
+            .required(),
+        Field::new("replicas", Integer, "The number of replicas, 1 to 9."),
+        Field::new(
+            "level",
+            Choice(&["NONE", "BASIC", "ENHANCED", "GOLD", "GOLD_STRICT"]),
+            "How diverse its devices must be.",
+        ),
+        Field::new("evidence", Choice(&["declared", "verified"]), "Whether facts about its devices must be verified."),
+        Field::new("p95", Duration, "The latency target for 95% of requests.").example("400ms"),
+        Field::new("uptime", Percent, "The availability target.").example("99.9%"),
+        Field::new("errors", Percent, "The highest error rate.").example("0.1%"),
+        Field::new("price", Factor, "Its price as a multiple of the base price.").example("2.5x"),
+    ]);
+
+const SERVICE: Kind =
+    Kind::of::<ServiceDefinition>(kind::SERVICE, Scope::Tenant, "A container that runs on several devices.")
+        .fields(&[
+            Field::new("tier", Name, "bronze, silver, gold, or a declared tier.").required().example("silver"),
+            Field::new("image", Text, "The container image. Without one, nothing is started.").example("nginx:alpine"),
+            Field::new("command", List(&Text), "Replaces the image's command."),
+            Field::new("env", Environment, "Environment variables, as NAME=value or as a table.").example("PORT=8080"),
+            Field::new("ports", List(&Port), "Published ports, as PORT or DEVICE_PORT:CONTAINER_PORT[/udp].")
+                .example("80:8080"),
+            Field::new("network", Text, "bridge, none, host, or the name of a network."),
+            Field::new("probe", Text, "An http, https or tcp health check of a container port.")
+                .example("http://:8080/health"),
+            Field::new("memory", Size, "The memory limit, which placement also reserves.").example("256MiB"),
+            Field::new("cpu", Cores, "The CPU limit in cores, which placement also reserves.").example("0.5"),
+            Field::new("volumes", List(&Text), "Named volumes, as NAME:PATH[:ro]. Each device has its own.")
+                .example("cache:/var/cache"),
+            Field::new("secrets", Map(&Text), "Environment variables, each with the name of the secret that it holds."),
+            Field::new(
+                "secret_files",
+                Map(&Text),
+                "Paths in the container, each with the name of the secret that it holds.",
+            ),
+            Field::new("registry_secret", Text, "The secret with the registry's credentials."),
+            Field::new("role", Name, "A role of its tenant, which one replica holds."),
+            Field::new("compliance_requirements", List(&Text), "Standards that its devices must declare.")
+                .example("SOC2"),
+            Field::new("start_grace", Duration, "How long a new container may fail its probe."),
+            Field::new("stop_grace", Duration, "The time between SIGTERM and SIGKILL."),
+            Field::new("parallel", Integer, "How many replicas a rollout replaces at once."),
+            Field::new("min_healthy", Duration, "How long a new replica must stay healthy before a rollout continues."),
+            Field::new("deadline", Duration, "How long a rollout waits for one replica before it reverts."),
+            Field::new("restart", Integer, "A counter. Changing it starts a rollout."),
+        ])
+        .on_create("the clouds place it, and move it when a device dies")
+        .on_delete("its containers stop, and its measurements are deleted");
+
+const DEVICES: &[Field] =
+    &[Field::new("devices", List(&Name), "The devices, which must meet the service's tier.").required()];
+
+const PLACEMENT: Kind =
+    Kind::of::<PlacementSpec>(kind::PLACEMENT, Scope::Tenant, "Where the service of the same name runs.")
+        .fields(DEVICES)
+        .on_change(placement_effects);
+
+const MOVE: Kind =
+    Kind::of::<MoveSpec>(kind::MOVE, Scope::Tenant, "Where the service of the same name is about to run.")
+        .fields(DEVICES)
+        .by_clouds();
+
+const CREDIT: Kind = Kind::of::<CreditSpec>(kind::CREDIT, Scope::Tenant, "The SLA credit of a tenant for one month.")
+    .fields(&[Field::new("percent", Map(&Integer), "The share of the price that is owed, by service.").required()])
+    .by_clouds();
+
+fn placement_effects(change: &Transition<'_>) -> Vec<String> {
+    let name = change.name;
+    let starts = change.added("devices").into_iter().map(|device| format!("{name} starts on {device}"));
+    starts.chain(change.removed("devices").into_iter().map(|device| format!("{name} stops on {device}"))).collect()
+}

@@ -1,0 +1,121 @@
+//! Tenants, accounts, roles and agents.
+
+use super::Type::{Bool, Choice, Duration, Integer, List, Map, Name, Table, Text, Time};
+use super::{Field, Kind, Scope, Spec, Transition};
+use serde_json::{Value, json};
+use tercet_core::accounts::{self, Account, Named};
+use tercet_core::agents::AgentSpec;
+use tercet_core::leases::RoleSpec;
+use tercet_core::tenants::TenantSpec;
+
+pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT];
+pub const ADMINISTRATION: &[Kind] = &[ADMINISTRATORS];
+
+const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
+const HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+const TENANT: Kind =
+    Kind::of::<TenantSpec>("tenant", Scope::Cluster, "A namespace with its own events, keys and rights.")
+        .fields(&[
+            Field::new(
+                "confirm",
+                Choice(&["auto", "manual"]),
+                "Whether a cloud votes by itself, or when its operator confirms.",
+            )
+            .default("auto"),
+            Field::new("max_pending", Integer, "The most events that may wait for finality. 0 stops new events.")
+                .default("100000"),
+            Field::new("unsigned", Bool, "Accept events without a signature. Immutable.").default("false"),
+            Field::new("keys", List(&Text), "The public keys that may sign its events.").generated().example(KEY),
+            Field::new("secret", Text, "The hash of the secret that salts its log entries. Immutable.")
+                .generated()
+                .example(HASH),
+        ])
+        .normalize(unsigned_has_no_keys)
+        .on_create("clouds begin to accept events of tenant {name}")
+        .on_change(tenant_effects);
+
+const ACCOUNT: Kind =
+    Kind::of::<Account>(accounts::ACCOUNT, Scope::Cluster, "A person or program, with credentials and rights.")
+        .fields(&[
+            Field::new(
+                "rights",
+                Map(&Choice(&["viewer", "operator", "tenant-admin"])),
+                "Its right in each tenant, or in `*` for all.",
+            ),
+            Field::new("keys", List(&Text), "The public keys that sign its changes.").generated().example(KEY),
+            Field::new("tokens", Map(&Table(TOKEN)), "Its bearer tokens, by name. `tercet token create` adds one."),
+        ])
+        .normalize(lower_case_tenants)
+        .on_delete("its keys and tokens stop working")
+        .on_change(account_effects);
+
+const TOKEN: &[Field] = &[
+    Field::new("hash", Text, "The SHA-256 of the token.").required().example(HASH),
+    Field::new("expires", Time, "When it stops working. Without it, the token works until it is revoked."),
+];
+
+const ROLE: Kind = Kind::of::<RoleSpec>("role", Scope::Tenant, "A leader election with fencing tokens.")
+    .fields(&[
+        Field::new("scope", Name, "The clouds that grant it: global, strict or cloud:NAME. Immutable.")
+            .default("global"),
+        Field::new("lease", Duration, "How long a holder may act without renewing. Immutable.").default("3s"),
+        Field::new("ledger", Name, "An unsigned tenant in which each change of holder becomes an event."),
+    ])
+    .on_create("candidates can ask for it")
+    .on_delete("it is no longer granted; the current holder keeps it until the lease expires");
+
+const AGENT: Kind =
+    Kind::of::<AgentSpec>("agent", Scope::Tenant, "A process that reports its health, and may hold roles.")
+        .fields(&[
+            Field::new("weight", Integer, "Among equal candidates, the one with the higher weight leads.").default("1"),
+            Field::new("witness", Bool, "It reports, but never leads.").default("false"),
+            Field::new("stale", Duration, "After this time without a report it is no candidate.").default("20s"),
+            Field::new("secret", Text, "The hash of the secret that signs its reports.").generated().example(HASH),
+        ])
+        .on_create("agent {name} may report, and lead roles")
+        .on_delete("agent {name} can no longer report or lead roles");
+
+const ADMINISTRATORS: Kind =
+    Kind::of::<Named>(accounts::ADMINISTRATORS, Scope::Single(accounts::CLUSTER), "The cluster administrators.")
+        .fields(&[Field::new("accounts", List(&Name), "The accounts that may change everything.").required()])
+        .on_change(administrators_effects);
+
+fn unsigned_has_no_keys(spec: &mut Spec) {
+    if spec.get("unsigned") == Some(&Value::Bool(true)) {
+        spec.entry("keys").or_insert_with(|| json!([]));
+    }
+}
+
+/// Two spellings of one tenant are left for the register to refuse.
+fn lower_case_tenants(spec: &mut Spec) {
+    let Some(Value::Object(rights)) = spec.get_mut("rights") else { return };
+    let lower: Spec = rights.iter().map(|(tenant, right)| (tenant.to_lowercase(), right.clone())).collect();
+    if lower.len() == rights.len() {
+        *rights = lower;
+    }
+}
+
+fn tenant_effects(change: &Transition<'_>) -> Vec<String> {
+    let closed = change.updated("maxPending").filter(|most| most.as_u64() == Some(0));
+    let votes = change.updated("confirm").map(|confirm| match confirm.as_str() {
+        Some("manual") => "each cloud votes on its events only when its operator confirms them",
+        _ => "each cloud votes on its events on its own",
+    });
+    closed.map(|_| "clouds accept no more of its events").into_iter().chain(votes).map(String::from).collect()
+}
+
+fn account_effects(change: &Transition<'_>) -> Vec<String> {
+    if change.after.is_none() {
+        return Vec::new();
+    }
+    let keys = change.removed("keys").into_iter().map(|key| format!("key {key} stops working"));
+    keys.chain(change.removed("tokens").into_iter().map(|token| format!("token {token} stops working"))).collect()
+}
+
+fn administrators_effects(change: &Transition<'_>) -> Vec<String> {
+    let added = change.added("accounts").into_iter();
+    let added = added.map(|name| format!("{name} becomes an administrator, once every cloud has seen the change"));
+    let removed = change.removed("accounts").into_iter().map(|name| format!("{name} is no longer an administrator"));
+    added.chain(removed).collect()
+}
