@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::alerts::{Alert, Alerts};
 use tercet_api::devices::{DeviceDetails, DeviceView};
-use tercet_api::services::{Compliance, ProvisionRequest, Provisioned, Service, Services, Tiers};
+use tercet_api::services::{
+    Compliance, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList, Services, Tiers,
+};
 use tercet_core::services::{DeviceId, Tier};
 
 impl Client {
@@ -19,6 +21,16 @@ impl Client {
 
     /// A service is named `TENANT/NAME`.
     pub async fn service(&self, route: &Route, service: &str) -> Result<Service, Error> {
+        self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
+    }
+
+    /// Like [`Client::services`], with each service's whole definition and the status of its replicas.
+    pub async fn all_service_details(&self, route: &Route) -> Result<Vec<ServiceDetails>, Error> {
+        self.pages(route, "services", |page: ServiceList| (page.services, page.next)).await
+    }
+
+    /// Like [`Client::service`], with the whole definition and the status of each replica.
+    pub async fn service_details(&self, route: &Route, service: &str) -> Result<ServiceDetails, Error> {
         self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
     }
 

@@ -1,7 +1,7 @@
 //! This node's view of services and devices: the declared objects combined with the agents' reports. The controllers and the API share
 //! it.
 
-use crate::raft::Replica;
+use crate::raft::{Replica, View};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,14 +9,16 @@ use std::time::Duration;
 use tercet_api::agents::{Ambiguous, reported};
 use tercet_core::agents::{Standing, Status};
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::TenantId;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use tercet_core::services::status::{DeviceStatus, StatusReport};
-use tercet_core::services::{DeviceId, Fleet, OWN_GRID, Phase, ReplicaStatus, ServiceSpec};
+use tercet_core::services::{DeviceId, Fleet, OWN_GRID, Phase, ReplicaStatus, ServiceSpec, standing_name};
 
 const AMBIGUOUS: &str =
     "the device's report does not identify this service; if this persists, upgrade tercet on the device";
+const RUNS_ROLES: &str = "its agent runs `tercet agent run`, which starts no services; run `tercet device run` instead";
 
 /// An object as its type has it; `None` if it is not there.
 pub fn spec<T: DeserializeOwned>(records: &dyn Records, id: &ObjectId) -> Result<Option<T>, Broken> {
@@ -71,6 +73,8 @@ struct Heard {
     silence: Option<Duration>,
     /// `None` for an older agent, which sends only `standing`.
     details: Option<DeviceStatus>,
+    /// It is a candidate for roles, as only `tercet agent run` is.
+    runs_roles: bool,
     standing: Vec<Standing>,
     /// All services on the device. Read only if the report has a key that two of them could share.
     placed: Vec<String>,
@@ -109,7 +113,9 @@ impl Reports {
             let standing = heard.map(|heard| heard.standing).unwrap_or_default();
             let may_be_shared = standing.iter().any(|entry| entry.lease.as_str().matches('-').count() > 1);
             let placed = if may_be_shared { replica.read(|view| placed_on(view.records, device))? } else { Vec::new() };
-            all.insert(device.clone(), Heard { status, silence, details, standing, placed });
+            let runs_roles =
+                details.is_none() && replica.read(|view| stands_for_role(&view, &tenant, device, &standing))?;
+            all.insert(device.clone(), Heard { status, silence, details, runs_roles, standing, placed });
         }
         Ok(Self(all))
     }
@@ -134,9 +140,9 @@ impl Reports {
         self.device(device)?.replicas.get(service)
     }
 
-    /// Why a device cannot run containers, if its agent says so.
+    /// Why a device cannot run containers, if that is known.
     pub fn cannot_run_containers(&self, device: &DeviceId) -> Option<&str> {
-        self.device(device)?.engine_error.as_deref()
+        if self.0.get(device)?.runs_roles { Some(RUNS_ROLES) } else { self.device(device)?.engine_error.as_deref() }
     }
 
     pub fn state(&self, device: &DeviceId, name: &str, service: &ServiceSpec) -> ReplicaState {
@@ -145,6 +151,9 @@ impl Reports {
             Some(heard) if service.image.is_some() => heard,
             _ => return ReplicaState::Unwatched,
         };
+        if heard.runs_roles {
+            return ReplicaState::Fails(RUNS_ROLES.into());
+        }
         if let Some(details) = &heard.details {
             return details.replicas.get(name).map_or(ReplicaState::Starts, ReplicaState::of);
         }
@@ -157,6 +166,23 @@ impl Reports {
             }
         }
     }
+}
+
+/// Whether a heartbeat names a role of the agent's tenant that is not also the key of a service on the device.
+fn stands_for_role(
+    view: &View<'_>,
+    tenant: &TenantId,
+    device: &DeviceId,
+    standing: &[Standing],
+) -> Result<bool, Broken> {
+    for Standing { lease, .. } in standing {
+        if view.state.lease(view.records, tenant, lease)?.is_some()
+            && placed_on(view.records, device)?.iter().all(|service| standing_name(service).as_ref() != Some(lease))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl ReplicaState {

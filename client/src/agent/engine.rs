@@ -1,14 +1,16 @@
 //! Manages an agent's containers. Labels cannot change after a container is created, so they record only its purpose. Current ownership
-//! is in the agent's report, with a fencing token.
+//! is in the agent's report, with a fencing token, and for agents that share an engine in the mounted folder (`grant.rs`).
 
 use super::config::ContainerConfig;
+use super::grant;
+use super::images::reference;
 use super::socket::{Call, Error, Socket, read};
-use reqwest::Method;
+use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::wire::sha256;
@@ -21,13 +23,14 @@ const AGENT: &str = "tercet.agent";
 const MADE_FROM: &str = "tercet.made-from";
 /// Its image as the configuration names it. Engines may name it in full: `docker.io/library/nginx:1`.
 const IMAGE: &str = "tercet.image";
-/// How long a container that is replaced may take to stop.
-const REPLACED: Duration = Duration::from_secs(10);
-/// How long an image may take to come.
-const FETCH: Duration = Duration::from_secs(1_800);
+/// The folder that a role's container mounts. Only a container with this label can pass to another agent.
+const FOLDER: &str = "tercet.folder";
+/// The default time between SIGTERM and SIGKILL.
+pub(super) const STOP_GRACE: Duration = Duration::from_secs(10);
+const MAX_STOP_GRACE: Duration = Duration::from_secs(3_600);
 
 pub struct Engine {
-    socket: Socket,
+    pub(super) socket: Socket,
 }
 
 /// Whom a container belongs to.
@@ -41,36 +44,32 @@ pub struct Belongs {
     pub agent: HolderId,
 }
 
-type Labels = HashMap<String, String>;
+pub(super) type Labels = HashMap<String, String>;
 
 /// A container as the engine describes it.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Container {
-    id: String,
-    state: State,
+pub(super) struct Container {
+    pub id: String,
+    name: Option<String>,
+    pub state: State,
     config: Spec,
-}
-
-/// Where a container can be reached.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Reached {
+    #[serde(default)]
     host_config: HostConfig,
+    #[serde(default)]
     network_settings: NetworkSettings,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct HostConfig {
     network_mode: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct NetworkSettings {
-    #[serde(default)]
-    networks: HashMap<String, Network>,
+    networks: Option<HashMap<String, Network>>,
 }
 
 #[derive(Deserialize)]
@@ -81,8 +80,11 @@ struct Network {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct State {
-    running: bool,
+pub(super) struct State {
+    pub running: bool,
+    pub exit_code: Option<i64>,
+    #[serde(rename = "OOMKilled", default)]
+    pub oom_killed: bool,
 }
 
 #[derive(Deserialize)]
@@ -92,7 +94,7 @@ struct Spec {
     labels: Option<Labels>,
 }
 
-/// A container of a service, in a list.
+/// A container in a list.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listed {
@@ -101,18 +103,65 @@ struct Listed {
     labels: Labels,
 }
 
-/// A container that was made, or one of a list.
+/// The answer to a call that makes or finds one thing.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Named {
-    id: String,
+pub(super) struct Named {
+    pub id: String,
+    name: Option<String>,
 }
 
 impl Belongs {
-    fn labels(&self) -> [(String, String); 3] {
-        let role = if self.is_service { SERVICE } else { ROLE };
-        [(TENANT, self.tenant.to_string()), (role, self.role.to_string()), (AGENT, self.agent.to_string())]
-            .map(|(name, value)| (name.to_owned(), value))
+    /// The labels of a new container. `folder` is mounted at `/run/tercet`.
+    pub(super) fn labels(&self, config: &ContainerConfig, folder: &Path) -> Labels {
+        let own =
+            [(AGENT, self.agent.to_string()), (IMAGE, config.image.clone()), (MADE_FROM, made_from(config, folder))];
+        self.purpose().into_iter().chain(own).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    fn purpose(&self) -> [(&'static str, String); 2] {
+        [(TENANT, self.tenant.to_string()), (if self.is_service { SERVICE } else { ROLE }, self.role.to_string())]
+    }
+
+    /// Whether this agent made the container and still has it, or has adopted it.
+    fn is_owner(&self, labels: &Labels) -> bool {
+        let adopter = shared_folder(labels).and_then(grant::owner);
+        adopter.as_ref().or(labels.get(AGENT)).is_some_and(|owner| owner == self.agent.as_str())
+    }
+}
+
+impl Container {
+    pub fn label(&self, name: &str) -> Option<&str> {
+        self.config.labels.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// Whether it was created from this configuration, with `folder` at `/run/tercet`.
+    pub fn is_made_from(&self, config: &ContainerConfig, folder: &Path) -> bool {
+        // Older agents wrote no image label.
+        self.label(IMAGE).unwrap_or(&self.config.image) == config.image
+            && self.label(MADE_FROM) == Some(made_from(config, folder).as_str())
+    }
+
+    pub fn is_on_host_network(&self) -> bool {
+        self.host_config.network_mode == "host"
+    }
+
+    /// Its address, as its own machine reaches it.
+    pub fn ip(&self) -> Result<IpAddr, String> {
+        if self.is_on_host_network() {
+            return Ok(Ipv4Addr::LOCALHOST.into());
+        }
+        let networks = self.network_settings.networks.iter().flat_map(HashMap::values);
+        let mut addresses = networks.filter_map(|network| network.address.parse().ok());
+        addresses.next().ok_or_else(|| "the container has no IP address to probe; check its network".into())
+    }
+
+    fn is_owned_by(&self, belongs: &Belongs) -> bool {
+        self.config.labels.as_ref().is_some_and(|labels| belongs.is_owner(labels))
+    }
+
+    fn shared_folder(&self) -> Option<&Path> {
+        shared_folder(self.config.labels.as_ref()?)
     }
 }
 
@@ -123,143 +172,116 @@ impl Engine {
 
     /// Why the container could not be started now, if so.
     pub async fn could_run(&self, belongs: &Belongs, config: &ContainerConfig) -> Result<(), String> {
-        self.own(belongs, &config.name).await?;
+        self.find(belongs, &config.name).await?;
         self.has_image(&config.image).await
     }
 
-    async fn has_image(&self, image: &str) -> Result<(), String> {
-        match self.lacks_image(image).await? {
-            true => Err(format!(
-                "its image {image} is not on this engine; pull it first, because agents do not pull images"
-            )),
-            false => Ok(()),
-        }
+    pub(super) async fn has_image(&self, image: &str) -> Result<(), String> {
+        let missing =
+            || format!("its image {image} is not on this engine; pull it first, because agents do not pull images");
+        self.image_id(image).await?.map(drop).ok_or_else(missing)
     }
 
-    pub(super) async fn lacks_image(&self, image: &str) -> Result<bool, String> {
-        let path: Vec<&str> = ["images"].into_iter().chain(image.split('/')).chain(["json"]).collect();
-        match self.socket.call(Call::new(Method::GET, &path)).await {
-            Ok(_) => Ok(false),
-            Err(error) if error.is_status(&[404]) => Ok(true),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    /// Loads the archives of a folder until the image is there, the newest first; pulls it if there is no folder.
-    pub(super) async fn fetch(&self, image: &str, folder: Option<&Path>) -> Result<(), String> {
-        let Some(folder) = folder else {
-            // Without a tag all of them would be pulled.
-            let tag = if image.rsplit('/').next().is_some_and(|last| last.contains(':')) { "" } else { ":latest" };
-            let pull = Call::new(Method::POST, &["images", "create"]).query("fromImage", format!("{image}{tag}"));
-            self.socket.call(pull.within(FETCH)).await.map_err(|error| format!("cannot pull {image}: {error}"))?;
-            return self
-                .has_image(image)
-                .await
-                .map_err(|_| format!("the pull of {image} did not complete; see the engine's log"));
-        };
-        let files = std::fs::read_dir(folder).map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
-        let mut files: Vec<_> = files.flatten().map(|file| file.path()).filter(|path| path.is_file()).collect();
-        files.sort_by_cached_key(|path| path.metadata().and_then(|file| file.modified()).ok());
-        for file in files.into_iter().rev() {
-            let load = Call::new(Method::POST, &["images", "load"]).archive(file).within(FETCH);
-            if self.socket.call(load).await.is_ok() && !self.lacks_image(image).await? {
-                return Ok(());
-            }
-        }
-        Err(format!("no archive in {} has its image {image}", folder.display()))
-    }
-
-    /// The container of this name, if there is one. It is left alone unless this agent made it for this role.
-    async fn own(&self, belongs: &Belongs, name: &str) -> Result<Option<Container>, String> {
-        let found = match self.socket.call(Call::new(Method::GET, &["containers", name, "json"])).await {
-            Ok(found) => read::<Container>(found).map_err(|error| error.to_string())?,
-            Err(error) if error.is_status(&[404]) => return Ok(None),
-            Err(error) => return Err(error.to_string()),
-        };
-        let labels = found.config.labels.as_ref();
-        if belongs.labels().iter().all(|(label, value)| labels.and_then(|labels| labels.get(label)) == Some(value)) {
+    /// The container of this name, if there is one. It is left alone unless this agent made it for this role or service, or another
+    /// agent of the same role made it and this one could adopt it.
+    pub(super) async fn find(&self, belongs: &Belongs, name: &str) -> Result<Option<Container>, String> {
+        let found = self.inspect::<Container>(name).await.map_err(|error| error.to_string())?;
+        let Some(found) = found.filter(|found| is_named(found.name.as_deref(), name)) else { return Ok(None) };
+        let has_purpose = belongs.purpose().iter().all(|(label, value)| found.label(label) == Some(value.as_str()));
+        if has_purpose && (found.is_owned_by(belongs) || found.shared_folder().is_some_and(grant::is_writable)) {
             return Ok(Some(found));
         }
         Err("a container with this name belongs to another role or agent; remove it, or choose another name".into())
     }
 
+    /// The engine takes an id, a name, or the beginning of an id.
+    pub(super) async fn inspect<T: serde::de::DeserializeOwned>(&self, id: &str) -> Result<Option<T>, Error> {
+        match self.socket.call(Call::new(Method::GET, &["containers", id, "json"])).await {
+            Ok(found) => read(found).map(Some),
+            Err(error) if error.is_status(&[404]) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The address of a container, as its own machine reaches it.
     pub async fn address(&self, id: &str) -> Result<IpAddr, String> {
         let found = self.socket.call(Call::new(Method::GET, &["containers", id, "json"])).await;
-        let reached: Reached = found.and_then(read).map_err(|error| error.to_string())?;
-        if reached.host_config.network_mode == "host" {
-            return Ok(Ipv4Addr::LOCALHOST.into());
-        }
-        let mut addresses =
-            reached.network_settings.networks.values().filter_map(|network| network.address.parse().ok());
-        addresses.next().ok_or_else(|| "the container has no IP address to probe; check its network".into())
+        found.and_then(read::<Container>).map_err(|error| error.to_string())?.ip()
     }
 
-    /// Whether the container of this name runs.
+    /// Whether the container of this name runs, and belongs to this agent.
     pub async fn runs(&self, belongs: &Belongs, name: &str) -> Result<bool, String> {
-        Ok(self.own(belongs, name).await?.is_some_and(|found| found.state.running))
+        Ok(self.find(belongs, name).await?.is_some_and(|found| found.state.running && found.is_owned_by(belongs)))
     }
 
-    /// Makes the container run: one that is there already is adopted if it is what the role asks for, and replaced
-    /// otherwise. `folder` is mounted at `/run/tercet`. Returns its id.
+    /// The folder that the role's container mounts, if there is a container and it can pass between agents.
+    pub(super) async fn mounted(&self, belongs: &Belongs, name: &str) -> Result<Option<PathBuf>, String> {
+        Ok(self.find(belongs, name).await?.and_then(|found| found.shared_folder().map(Path::to_owned)))
+    }
+
+    /// Makes a role's container run: one that is there already is kept if it is what the role asks for, and replaced otherwise. One
+    /// that belongs to another agent of the role is left to that agent. `folder` is the role's. Returns the container's id.
     pub async fn ensure(&self, belongs: &Belongs, config: &ContainerConfig, folder: &Path) -> Result<String, String> {
-        let image = (IMAGE.to_owned(), config.image.clone());
-        let labels: Labels = belongs.labels().into_iter().chain([made_from(config, folder), image]).collect();
-        let found = self.own(belongs, &config.name).await?;
-        let is_there = found.is_some();
-        if let Some(Container { id, config: spec, state }) = found
-            && let has = spec.labels.unwrap_or_default()
-            // Older agents wrote no such label.
-            && has.get(IMAGE).unwrap_or(&spec.image) == &config.image
-            && has.get(MADE_FROM) == labels.get(MADE_FROM)
-        {
-            if !state.running {
-                self.start(&id).await.map_err(|error| error.to_string())?;
+        let found = self.find(belongs, &config.name).await?;
+        if let Some(found) = &found {
+            if !found.is_owned_by(belongs) {
+                return Ok(found.id.clone());
             }
-            return Ok(id);
+            if found.is_made_from(config, found.shared_folder().unwrap_or(folder)) {
+                if !found.state.running {
+                    self.start(&found.id).await.map_err(|error| error.to_string())?;
+                }
+                return Ok(found.id.clone());
+            }
         }
         // Before the old one goes.
         self.has_image(&config.image).await?;
+        let mounted = grant::for_containers(folder);
+        std::fs::create_dir_all(&mounted).map_err(|error| format!("cannot write to {}: {error}", mounted.display()))?;
+        let mut labels = belongs.labels(config, &mounted);
+        labels.insert(FOLDER.into(), mounted.display().to_string());
         let replace = async {
-            if is_there {
-                self.end(&config.name).await?;
+            if let Some(found) = &found {
+                self.end(&found.id).await?;
             }
-            self.create(config, &labels, folder).await
+            let id = self.create(&config.name, create_body(config, &labels, &mounted)).await?;
+            self.start(&id).await.map(|()| id)
         };
         replace.await.map_err(|error| error.to_string())
     }
 
-    async fn create(&self, config: &ContainerConfig, labels: &Labels, folder: &Path) -> Result<String, Error> {
-        let ContainerConfig { name, image, command, env, network, standby: _ } = config;
-        let mut body = json!({
-            "Image": image, "Env": env, "Labels": labels,
-            "HostConfig": { "NetworkMode": network, "Binds": [format!("{}:/run/tercet:ro", folder.display())] },
-        });
-        // Otherwise the image's own.
-        if !command.is_empty() {
-            body["Cmd"] = json!(command);
-        }
+    /// Returns the id of the new container, which does not run yet.
+    pub(super) async fn create(&self, name: &str, body: Value) -> Result<String, Error> {
         let create = Call::new(Method::POST, &["containers", "create"]).query("name", name).json(body);
-        let Named { id } = read(self.socket.call(create).await?)?;
-        self.start(&id).await?;
-        Ok(id)
+        Ok(read::<Named>(self.socket.call(create).await?)?.id)
     }
 
-    async fn start(&self, id: &str) -> Result<(), Error> {
+    pub(super) async fn start(&self, id: &str) -> Result<(), Error> {
         done_or(&[304], self.socket.call(Call::new(Method::POST, &["containers", id, "start"])).await)
     }
 
     /// SIGTERM, and SIGKILL when `within` is over.
     pub async fn stop(&self, name: &str, within: Duration) -> Result<(), Error> {
-        let within = Duration::from_secs(within.as_secs().min(3600));
+        let within = Duration::from_secs(within.min(MAX_STOP_GRACE).as_secs());
         let stop = Call::new(Method::POST, &["containers", name, "stop"]).query("t", within.as_secs()).within(within);
         // It stands already, or is gone.
         done_or(&[304, 404], self.socket.call(stop).await)
     }
 
-    async fn remove(&self, name: &str) -> Result<(), Error> {
-        let remove = Call::new(Method::DELETE, &["containers", name]).query("force", true);
+    /// Removes a container with its anonymous volumes. Named volumes stay.
+    pub(super) async fn remove(&self, id: &str) -> Result<(), Error> {
+        let remove = Call::new(Method::DELETE, &["containers", id]).query("force", true).query("v", true);
         done_or(&[404], self.socket.call(remove).await)
+    }
+
+    /// The last `tail` lines that a container wrote from `since_ns` (Unix time) on, in the engine's frames, each with its time.
+    pub(super) async fn logs(&self, id: &str, tail: usize, since_ns: Option<u64>) -> Result<Response, Error> {
+        let mut call = Call::new(Method::GET, &["containers", id, "logs"]).query("tail", tail);
+        call = call.query("stdout", true).query("stderr", true).query("timestamps", true);
+        if let Some(since) = since_ns.map(Duration::from_nanos) {
+            call = call.query("since", format!("{}.{:09}", since.as_secs(), since.subsec_nanos()));
+        }
+        self.socket.open(call).await
     }
 
     /// The containers of services that this agent made, by their ids: which service each is of, as `TENANT/NAME`.
@@ -273,156 +295,61 @@ impl Engine {
 
     /// The id of the container with this name, if there is one.
     pub(super) async fn id_of(&self, name: &str) -> Result<Option<String>, Error> {
-        match self.socket.call(Call::new(Method::GET, &["containers", name, "json"])).await {
-            Ok(found) => Ok(Some(read::<Named>(found)?.id)),
-            Err(error) if error.is_status(&[404]) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = self.inspect::<Named>(name).await?;
+        Ok(found.filter(|found| is_named(found.name.as_deref(), name)).map(|found| found.id))
     }
 
     /// Stops a container, and removes it.
     pub async fn end(&self, id: &str) -> Result<(), Error> {
-        self.stop(id, REPLACED).await?;
+        self.stop(id, STOP_GRACE).await?;
         self.remove(id).await
     }
 
     /// Containers of this role and agent: those that run, or `all`.
     pub async fn of_role(&self, belongs: &Belongs, all: bool) -> Result<Vec<String>, Error> {
-        let labels = belongs.labels().map(|(name, value)| format!("{name}={value}"));
-        let filters = json!({ "label": labels });
+        let filters = json!({ "label": belongs.purpose().map(|(name, value)| format!("{name}={value}")) });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", all).query("filters", filters);
-        let listed: Vec<Named> = read(self.socket.call(list).await?)?;
-        Ok(listed.into_iter().map(|container| container.id).collect())
+        let listed: Vec<Listed> = read(self.socket.call(list).await?)?;
+        Ok(listed.into_iter().filter(|it| belongs.is_owner(&it.labels)).map(|it| it.id).collect())
     }
 }
 
+/// The settings that the containers of roles and of services have in common. `folder` is mounted at `/run/tercet`.
+pub(super) fn create_body(config: &ContainerConfig, labels: &Labels, folder: &Path) -> Value {
+    let ContainerConfig { name: _, image, command, env, network, standby: _ } = config;
+    let mut body = json!({
+        "Image": reference(image), "Env": env, "Labels": labels,
+        "HostConfig": { "NetworkMode": network, "Binds": [format!("{}:/run/tercet:ro", folder.display())] },
+    });
+    // Otherwise the image's own.
+    if !command.is_empty() {
+        body["Cmd"] = json!(command);
+    }
+    body
+}
+
+/// A container inherits its image's labels, so this label means nothing on a service's container.
+fn shared_folder(labels: &Labels) -> Option<&Path> {
+    labels.get(FOLDER).filter(|_| !labels.contains_key(SERVICE)).map(Path::new)
+}
+
+/// Asked for a name such as `db`, an engine also finds the container whose id begins with it.
+fn is_named(found: Option<&str>, name: &str) -> bool {
+    found.is_none_or(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
+}
+
 /// It is done, also where one of these answers says that there was nothing to do.
-fn done_or(nothing: &[u16], answer: Result<serde_json::Value, Error>) -> Result<(), Error> {
+fn done_or(nothing: &[u16], answer: Result<Value, Error>) -> Result<(), Error> {
     match answer {
         Err(error) if !error.is_status(nothing) => Err(error),
         _ => Ok(()),
     }
 }
 
-fn made_from(config: &ContainerConfig, folder: &Path) -> (String, String) {
+fn made_from(config: &ContainerConfig, folder: &Path) -> String {
     let ContainerConfig { name: _, image: _, command, env, network, standby: _ } = config;
-    let parts = serde_json::json!([command, env, network, folder]);
-    (MADE_FROM.to_owned(), hex::encode(sha256(parts.to_string().as_bytes()).0))
+    hex::encode(sha256(json!([command, env, network, folder]).to_string().as_bytes()).0)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use axum::http::{Method, StatusCode, Uri};
-    use axum::response::IntoResponse;
-    use axum::{Json, Router};
-    use serde_json::{Value, json};
-    use std::sync::{Arc, Mutex};
-    use tercet_core::ids::{HolderId, LeaseId, TenantId};
-
-    /// As much of an engine as one warm container needs.
-    #[derive(Default)]
-    struct Played {
-        /// The minor number of the only version that it speaks.
-        speaks: u32,
-        container: Option<Value>,
-        made: u32,
-        pulled: Vec<String>,
-    }
-
-    impl Played {
-        fn answer(&mut self, method: &Method, uri: &Uri, body: &[u8]) -> (StatusCode, Json<Value>) {
-            let path = uri.path();
-            let (asked, path) = match path.strip_prefix("/v1.").and_then(|rest| rest.split_once('/')) {
-                Some((minor, rest)) => (minor.parse().unwrap(), format!("/{rest}")),
-                None => (self.speaks, path.to_owned()),
-            };
-            if path == "/version" {
-                return (StatusCode::OK, Json(json!({ "ApiVersion": format!("1.{}", self.speaks) })));
-            }
-            if asked != self.speaks {
-                let why = format!("client version 1.{asked} is not supported");
-                return (StatusCode::BAD_REQUEST, Json(json!({ "message": why })));
-            }
-            match (method.as_str(), path.as_str()) {
-                ("GET", "/containers/web/json") => match &self.container {
-                    Some(container) => (StatusCode::OK, Json(container.clone())),
-                    None => (StatusCode::NOT_FOUND, Json(json!({ "message": "no such container" }))),
-                },
-                ("POST", "/containers/create") => {
-                    let asked: Value = serde_json::from_slice(body).unwrap();
-                    // As Podman does.
-                    let image = format!("docker.io/library/{}", asked["Image"].as_str().unwrap());
-                    self.made += 1;
-                    self.container = Some(json!({
-                        "Id": format!("c{}", self.made), "State": { "Running": true },
-                        "Config": { "Image": image, "Labels": asked["Labels"] },
-                    }));
-                    (StatusCode::CREATED, Json(json!({ "Id": format!("c{}", self.made), "Warnings": [] })))
-                }
-                ("POST", "/images/create") => {
-                    self.pulled.extend(uri.query().map(str::to_owned));
-                    (StatusCode::OK, Json(Value::Null))
-                }
-                ("GET", path) if path.starts_with("/images/") => (StatusCode::OK, Json(json!({ "Id": "i" }))),
-                _ => (StatusCode::NO_CONTENT, Json(Value::Null)),
-            }
-        }
-    }
-
-    async fn play(folder: &Path, speaks: u32) -> (Arc<Mutex<Played>>, Engine) {
-        let played = Arc::new(Mutex::new(Played { speaks, ..Played::default() }));
-        let socket = folder.join("engine.sock");
-        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-        let answering = played.clone();
-        let answer = async move |method: Method, uri: Uri, body: axum::body::Bytes| {
-            answering.lock().unwrap().answer(&method, &uri, &body).into_response()
-        };
-        tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
-        (played, Engine::connect(&socket).await.unwrap())
-    }
-
-    fn web() -> (Belongs, ContainerConfig) {
-        let belongs = Belongs {
-            tenant: TenantId::new("shop").unwrap(),
-            role: LeaseId::new("primary").unwrap(),
-            is_service: false,
-            agent: HolderId::new("web-1").unwrap(),
-        };
-        (belongs, toml::from_str("name = \"web\"\nimage = \"nginx:1\"").unwrap())
-    }
-
-    #[tokio::test]
-    async fn one_tag_is_pulled_and_nothing_where_a_folder_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let (played, engine) = play(folder.path(), 41).await;
-        for image in ["web:1", "host:5000/web"] {
-            engine.fetch(image, None).await.unwrap();
-        }
-        assert!(engine.fetch("web:2", Some(folder.path())).await.unwrap_err().contains("no archive"));
-        assert_eq!(played.lock().unwrap().pulled, ["fromImage=web%3A1", "fromImage=host%3A5000%2Fweb%3Alatest"]);
-    }
-
-    #[tokio::test]
-    async fn a_container_is_made_once_where_the_engine_names_its_image_in_full() {
-        let folder = tempfile::tempdir().unwrap();
-        let (played, engine) = play(folder.path(), 41).await;
-        let (belongs, mut web) = web();
-        for _ in 0..3 {
-            assert_eq!(engine.ensure(&belongs, &web, folder.path()).await.unwrap(), "c1");
-        }
-        web.image = "nginx:2".into();
-        assert_eq!(engine.ensure(&belongs, &web, folder.path()).await.unwrap(), "c2");
-        assert_eq!(played.lock().unwrap().made, 2);
-    }
-
-    #[tokio::test]
-    async fn an_engine_is_understood_after_it_was_upgraded() {
-        let folder = tempfile::tempdir().unwrap();
-        let (played, engine) = play(folder.path(), 41).await;
-        let (belongs, web) = web();
-        assert_eq!(engine.could_run(&belongs, &web).await, Ok(()));
-        played.lock().unwrap().speaks = 44;
-        assert_eq!(engine.could_run(&belongs, &web).await, Ok(()));
-    }
-}
+mod tests;

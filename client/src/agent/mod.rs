@@ -3,14 +3,22 @@
 //!
 //! For each role it stands by until elected (`role.rs`), starts the container and hooks (`engine.rs`, `hooks.rs`), and stops them
 //! before the lease expires (`tenure.rs`). `watchdog.rs` does that if the agent is killed. On a device it runs the services placed
-//! there (`placed.rs`, `replica.rs`) and counts their probes (`counter.rs`). `reporter.rs` sends heartbeats, and `serve.rs` serves
-//! leader-only requests.
+//! there (`placed.rs`, `replica.rs`): it fetches images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and
+//! counts (`counter.rs`) their probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
 
+mod archive;
+mod candidacy;
 mod config;
+mod container;
 mod counter;
+mod deployed;
 mod engine;
+mod fetch;
 mod grant;
+mod health;
 mod hooks;
+mod host;
+mod images;
 mod key;
 mod placed;
 mod probe;
@@ -76,7 +84,8 @@ struct Shared {
 /// Another image for a role's container, from `POST /deploy`.
 struct Deployment {
     image: String,
-    done: oneshot::Sender<Result<String, String>>,
+    /// The id of the new container, and whether the clouds have recorded the deployment.
+    done: oneshot::Sender<Result<(String, bool), String>>,
 }
 
 impl Shared {

@@ -1,29 +1,37 @@
 //! The device agent: reconciles the local containers with the services placed on the device. Containers keep running while the clouds
 //! are unreachable.
 
+use super::container::revision_of_spec;
+use super::host::Host;
 use super::key::Secret;
-use super::probe::Prober;
-use super::replica::{Host, Replica, State};
+use super::replica::{Order, Replica, Wanted};
 use super::{AgentKey, Config, Shared, counter, prepare, reporter};
 use crate::client::{Client, Route};
 use crate::error::Error;
 use futures::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::agents::report_keys;
-use tercet_core::agents::Standing;
+use tercet_api::devices::DeviceDetails;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::TenantId;
-use tercet_core::services::{DeviceId, ServiceSpec};
+use tercet_core::services::status::DeviceStatus;
+use tercet_core::services::{Assignment, DeviceId, ReplicaStatus};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How often a device looks at what is placed on it.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long a cloud may take to say it.
 const ANSWER: Duration = Duration::from_secs(2);
+/// How long the engine may take to list the containers.
+const LIST: Duration = Duration::from_secs(5);
+/// After this many failures of that in a row, the device reports that it cannot run containers.
+const ENGINE_TRIES: u32 = 3;
+/// How long the first report waits for the state of the containers that already run.
+const ADOPTION: Duration = Duration::from_secs(3);
 
 /// One device, and who runs its containers.
 pub struct Placed {
@@ -46,11 +54,16 @@ pub struct Containers {
     pub shares_engine: bool,
 }
 
-/// A replica at work, which ends when nobody listens to its state.
-struct Running {
-    spec: ServiceSpec,
-    state: watch::Receiver<State>,
-    task: JoinHandle<()>,
+/// The device's replicas, each with its own task.
+struct Replicas {
+    host: Arc<Host>,
+    /// A task ends when its sender is dropped, or when it has removed its container.
+    tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
+    /// The latest assignments; `None` until a cloud has answered.
+    wanted: Option<BTreeMap<String, Arc<Wanted>>>,
+    /// The highest block of the register that a cloud has shown.
+    height: u64,
+    engine_failures: u32,
 }
 
 impl Placed {
@@ -83,92 +96,124 @@ impl Placed {
         let config = Config { id, report_every, state_dir, engine: Some(socket), listen: None, roles: Vec::new() };
         let shared = Arc::new(Shared::new(client, trust, tenant, Secret { key, file: key_file }, &config).await?);
         let _alone = prepare(&config)?;
-        let host = Arc::new(Host { shared, device, containers, prober: Prober::new()?, counter: Arc::default() });
-        let mut telling = JoinSet::new();
-        telling.spawn(reporter::run(host.shared.clone()));
-        telling.spawn(counter::run(host.shared.clone(), host.device.clone(), host.counter.clone()));
-        let (mut said, mut seen, mut running) = (String::new(), 0, BTreeMap::new());
+        let host = Arc::new(Host::new(shared, device, containers)?);
+        let mut replicas =
+            Replicas { host: host.clone(), tasks: BTreeMap::new(), wanted: None, height: 0, engine_failures: 0 };
+        let (mut reporting, mut said) = (JoinSet::new(), None);
         while !*stop.borrow() {
-            let trouble = match wanted(&host, &mut seen).await {
-                Ok(services) => follow(&host, &mut running, services).await.err().map(|error| error.to_string()),
-                Err(error) => Some(format!("cannot read this device's placements: {error}; containers keep running")),
-            };
-            let trouble = trouble.unwrap_or_default();
-            if trouble != said && !trouble.is_empty() {
+            let next = Instant::now() + LOOK;
+            let trouble = replicas.reconcile().await.err();
+            if let Some(trouble) = trouble.as_ref().filter(|trouble| said.as_ref() != Some(*trouble)) {
                 crate::tell!("{trouble}");
             }
             said = trouble;
-            report(&host.shared, &running);
-            let _ = tokio::time::timeout(LOOK, stop.changed()).await;
+            if reporting.is_empty() {
+                reporting.spawn(report(host.clone()));
+                reporting.spawn(counter::run(host.shared.clone(), host.device.clone(), host.counter.clone()));
+            }
+            let _ = timeout_at(next, stop.changed()).await;
         }
-        join_all(running.into_values().map(|replica| replica.task)).await;
+        let tasks: Vec<_> = replicas.tasks.into_values().map(|(_, task)| task).collect();
+        join_all(tasks).await;
         Ok(())
     }
 }
 
-/// The services that are to run here, by the cloud that is furthest: one that is cut off still answers, with what was. One that knows
-/// less than was seen before is not believed, since what it lacks would be stopped.
-async fn wanted(host: &Host, seen: &mut u64) -> Result<BTreeMap<String, ServiceSpec>, Error> {
-    let client = &host.shared.client;
-    let routes: Vec<Route> = client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
-    let asked =
-        join_all(routes.iter().map(|route| tokio::time::timeout(ANSWER, client.device(route, &host.device)))).await;
-    let furthest = asked.into_iter().flatten().max_by_key(|answer| answer.as_ref().ok().map(|view| view.height));
-    let view = furthest.ok_or_else(|| Error::NoQuorum("no cloud answers".into()))??;
-    if view.height < *seen {
-        return Err(Error::NoQuorum(format!(
-            "the reachable clouds are at block {}, behind block {seen} that this device has seen",
-            view.height
-        )));
-    }
-    *seen = view.height;
-    Ok(view.services)
+/// Waits until each replica has been observed, so that a restart of the agent does not report a serving replica as down.
+async fn report(host: Arc<Host>) {
+    let mut status = host.status.subscribe();
+    let is_observed = |status: &DeviceStatus| status.replicas.values().all(|it| *it != ReplicaStatus::default());
+    let _ = timeout(ADOPTION, status.wait_for(is_observed)).await;
+    reporter::run_on_device(host.shared.clone(), host.device.clone(), status).await;
 }
 
-/// Starts and ends replicas, and removes the containers of those that are placed elsewhere.
-async fn follow(
-    host: &Arc<Host>,
-    running: &mut BTreeMap<String, Running>,
-    services: BTreeMap<String, ServiceSpec>,
-) -> Result<(), super::EngineError> {
-    let over: BTreeMap<_, _>;
-    (*running, over) = std::mem::take(running).into_iter().partition(|(name, it)| services.get(name) == Some(&it.spec));
-    join_all(over.into_values().map(|replica| replica.task)).await;
-    for (name, spec) in services {
-        if !running.contains_key(&name)
-            && let Some(replica) = Replica::new(host.clone(), name.clone(), spec.clone())
-        {
-            crate::tell!("{name} is placed here");
-            let (tell, state) = watch::channel(None);
-            running.insert(name, Running { spec, state, task: tokio::spawn(replica.run(tell)) });
+impl Replicas {
+    /// Gives each service that is assigned here, or has a container here, its order.
+    async fn reconcile(&mut self) -> Result<(), String> {
+        let read = self.read_assignments().await;
+        self.give_orders(BTreeSet::new());
+        let listed = self.list_containers().await;
+        self.give_orders(listed.clone().unwrap_or_default());
+        read.map_err(|error| format!("cannot read this device's placements: {error}; containers keep running"))?;
+        listed.map(drop)
+    }
+
+    /// Believes the cloud that is furthest: one that is cut off still answers, with what was. One that knows less than was seen before
+    /// is not believed, since what it lacks would be stopped.
+    async fn read_assignments(&mut self) -> Result<(), Error> {
+        let (host, client) = (&self.host, &self.host.shared.client);
+        let asked = join_all(client.clouds().iter().map(|cloud| async move {
+            timeout(ANSWER, client.device_details(&Route::Only(cloud.name.clone()), &host.device)).await
+        }));
+        // At the same height, an upgraded node knows more than an older one.
+        let rank = |details: &DeviceDetails| (details.view.height, details.assignments.len());
+        let furthest = asked.await.into_iter().flatten().max_by_key(|answer| answer.as_ref().ok().map(rank));
+        let details = furthest.ok_or_else(|| Error::NoQuorum("no cloud answers".into()))??;
+        let (height, seen) = (details.view.height, self.height);
+        if height < seen {
+            return Err(Error::NoQuorum(format!(
+                "the reachable clouds are at block {height}, behind block {seen} that this device has seen"
+            )));
+        }
+        (self.height, self.wanted) = (height, Some(wanted(details)));
+        Ok(())
+    }
+
+    /// The services that have a container here. It also finds out whether the engine works.
+    async fn list_containers(&mut self) -> Result<BTreeSet<String>, String> {
+        let listed = timeout(LIST, self.host.engine().services(&self.host.shared.id)).await;
+        let listed = listed.map_err(|_| "timed out".to_owned()).and_then(|it| it.map_err(|error| error.to_string()));
+        let listed = listed.map_err(|why| format!("the container engine does not answer: {why}"));
+        self.engine_failures = if listed.is_ok() { 0 } else { self.engine_failures.saturating_add(1) };
+        let error = listed.as_ref().err().filter(|_| self.engine_failures >= ENGINE_TRIES).cloned();
+        self.host.status.send_if_modified(|status| std::mem::replace(&mut status.engine_error, error.clone()) != error);
+        let (host, mut services) = (&self.host, BTreeSet::new());
+        for (id, service) in listed?.into_iter().filter(|(_, service)| !self.tasks.contains_key(service)) {
+            if host.containers.owns(host.engine(), &host.device, &id, &service).await.map_err(|it| it.to_string())? {
+                services.insert(service);
+            }
+        }
+        Ok(services)
+    }
+
+    fn give_orders(&mut self, mut services: BTreeSet<String>) {
+        self.tasks.retain(|_, (_, task)| !task.is_finished());
+        services.extend(self.wanted.iter().flat_map(BTreeMap::keys).chain(self.tasks.keys()).cloned());
+        for service in services {
+            let order = match &self.wanted {
+                Some(wanted) => wanted.get(&service).cloned().map_or(Order::Stop, Order::Run),
+                None => Order::Keep,
+            };
+            if let Some((orders, _)) = self.tasks.get(&service) {
+                orders.send_if_modified(|known| std::mem::replace(known, order.clone()) != order);
+            } else if let Some(replica) = Replica::new(self.host.clone(), service.clone()) {
+                if matches!(order, Order::Run(_)) {
+                    crate::tell!("{service} is placed here");
+                }
+                self.host.publish(&service, Some(ReplicaStatus::default()));
+                let (orders, received) = watch::channel(order);
+                self.tasks.insert(service, (orders, tokio::spawn(replica.run(received))));
+            }
         }
     }
-    let Some(engine) = &host.shared.engine else { return Ok(()) };
-    for (id, service) in engine.services(&host.shared.id).await? {
-        if !running.contains_key(&service) && host.containers.owns(engine, &host.device, &id, &service).await? {
-            crate::tell!("{service} is no longer placed here; stopping it");
-            engine.end(&id).await?;
-        }
-    }
-    Ok(())
 }
 
-fn report(shared: &Shared, running: &BTreeMap<String, Running>) {
-    let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
-    let services: Vec<&str> = running.keys().map(String::as_str).collect();
-    for (lease, name) in report_keys(&services) {
-        let Some(runs) = running[name].state.borrow().clone() else { continue };
-        standing.insert(lease.clone(), Standing { lease: lease.clone(), epoch: 0, ready: runs.is_ok(), owns: None });
-        unready.extend(runs.err().map(|why| (lease, why)));
+/// The services that have a container to run.
+fn wanted(DeviceDetails { view, mut assignments, address, .. }: DeviceDetails) -> BTreeMap<String, Arc<Wanted>> {
+    // An older node sends no assignments.
+    if assignments.is_empty() {
+        let assignment = |(name, spec)| Some((name, Assignment::new(revision_of_spec(&spec)?, None)));
+        assignments = view.services.into_iter().filter_map(assignment).collect();
     }
-    shared.stands(standing, unready);
+    assignments.retain(|_, assignment| assignment.run.definition.image.is_some());
+    let wanted = |(name, assignment)| (name, Arc::new(Wanted { assignment, address: address.clone() }));
+    assignments.into_iter().map(wanted).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use tercet_api::agents::{Ambiguous, reported};
-    use tercet_core::agents::MAX_STANDING;
+    use tercet_api::agents::{Ambiguous, report_keys, reported};
+    use tercet_core::agents::{MAX_STANDING, Standing};
 
     const TWINS: [&str; 2] = ["shop/eu-web", "shop-eu/web"];
 

@@ -1,246 +1,410 @@
-//! One replica of a service on a device. It keeps the container running, probes it every second, and is a candidate for the service's
-//! role while the probe succeeds. Each replica has its own task, so a slow image or container delays no other.
+//! One replica of a service on a device. It keeps the assigned revision's container running, probes it every second, and restarts it
+//! when it fails. A container is replaced only once its successor's image and secrets are here. Each replica has its own task, so a
+//! slow image or container delays no other.
 
-use super::config::{Config, ContainerConfig, RoleConfig, Standby};
-use super::counter::Counter;
-use super::engine::{Belongs, Engine};
-use super::placed::Containers;
-use super::probe::Prober;
-use super::{EngineError, Shared, role};
+use super::EngineError;
+use super::candidacy::Candidacy;
+use super::container::Template;
+use super::engine::{Belongs, Container};
+use super::fetch::{Fetch, Outcome, Resolved};
+use super::health::Health;
+use super::host::Host;
 use crate::{clock, lock};
-use futures::TryFutureExt;
-use std::net::IpAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tercet_core::ids::{HolderId, LeaseId, TenantId};
-use tercet_core::services::{DeviceId, ServiceSpec};
-use tercet_core::wire::sha256;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tercet_core::services::{Assignment, Phase, Prepared, ReplicaStatus, Revision, RevisionId, ServiceDefinition};
+use tercet_core::time::WallMillis;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
-/// So many probes in a row fail before it counts as not running.
-const TRIES: u32 = 3;
-/// After an image could not be had.
-const IMAGE_PAUSE: Duration = Duration::from_secs(30);
+const WHILE_STARTING: Duration = Duration::from_millis(250);
+/// How long the engine may take to describe a container.
+const INSPECT: Duration = Duration::from_secs(5);
+/// A container without any check counts as healthy once it has run for this long.
+const UNCHECKED: Duration = Duration::from_secs(1);
+/// How long an exiting agent waits for a replacement that is under way.
+const FINISH: Duration = Duration::from_secs(15);
 
-/// Whether it runs, or why not; `None` while it starts.
-pub type State = Option<Result<(), String>>;
-
-/// What all replicas of a device share.
-pub struct Host {
-    pub shared: Arc<Shared>,
-    pub device: DeviceId,
-    pub containers: Containers,
-    pub prober: Prober,
-    pub counter: Arc<Mutex<Counter>>,
+#[derive(Clone, PartialEq)]
+pub enum Order {
+    Run(Arc<Wanted>),
+    /// No cloud has answered yet: look after the container that is there.
+    Keep,
+    Stop,
 }
 
-impl Containers {
-    /// `TENANT.NAME`, followed by `.DEVICE` on a shared engine. No part can contain a dot.
-    fn name(&self, device: &DeviceId, service: &str) -> String {
-        let name = service.replace('/', ".");
-        if self.shares_engine { format!("{name}.{device}") } else { name }
-    }
-
-    /// Whether a container that carries this agent's label belongs to this device. The label names neither the agent's tenant nor
-    /// the device, so on a shared engine only the container's name tells.
-    pub(super) async fn owns(
-        &self,
-        engine: &Engine,
-        device: &DeviceId,
-        id: &str,
-        service: &str,
-    ) -> Result<bool, EngineError> {
-        if !self.shares_engine {
-            return Ok(true);
-        }
-        // The second name is from before the engine was declared shared.
-        for name in [self.name(device, service), service.replace('/', ".")] {
-            if engine.id_of(&name).await?.as_deref() == Some(id) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
+#[derive(PartialEq)]
+pub struct Wanted {
+    pub assignment: Assignment,
+    /// The device's declared address.
+    pub address: Option<String>,
 }
-
-const EXITED: &str = "its container has exited";
 
 pub struct Replica {
     host: Arc<Host>,
-    name: String,
-    spec: ServiceSpec,
-    belongs: Belongs,
-    container: ContainerConfig,
-    role: Option<LeaseId>,
+    /// `TENANT/NAME`.
+    service: String,
+    template: Template,
+    /// As last inspected.
+    container: Option<Container>,
+    /// The container's revision, or without a container the one to start. `None` for an unknown container of an older agent.
+    revision: Option<Revision>,
+    health: Health,
+    /// When this agent last started the container.
+    started: Option<Instant>,
+    /// Probes count towards the SLA from a revision's first success on.
+    has_answered: bool,
+    fetches: BTreeMap<RevisionId, Fetch>,
+    /// Why the files of the next container cannot be written.
+    write_error: Option<String>,
+    wake: Arc<Notify>,
+    candidacy: Option<Candidacy>,
 }
 
 impl Replica {
-    /// `None` if there is nothing to run.
-    pub fn new(host: Arc<Host>, name: String, spec: ServiceSpec) -> Option<Self> {
-        let (tenant, service) = name.split_once('/')?;
-        let role = spec.lease(tenant).ok()?;
-        let (tenant, agent) = (TenantId::new(tenant).ok()?, host.shared.id.clone());
-        let container = ContainerConfig {
-            name: host.containers.name(&host.device, &name),
-            image: spec.image.clone()?,
-            command: spec.command.clone(),
-            env: spec.env.clone(),
-            network: spec.network.clone().unwrap_or_else(|| "bridge".into()),
-            standby: Standby::Warm,
+    /// `None` if that is not the name of a service.
+    pub fn new(host: Arc<Host>, service: String) -> Option<Self> {
+        let (tenant, name) = service.split_once('/')?;
+        let (tenant, role, agent) = (tenant.parse().ok()?, name.parse().ok()?, host.shared.id.clone());
+        let template = Template {
+            belongs: Belongs { tenant, role, is_service: true, agent },
+            name: host.containers.name(&host.device, &service),
+            state_dir: host.shared.state_dir.clone(),
         };
-        let belongs = Belongs { tenant, role: LeaseId::new(service).ok()?, is_service: true, agent };
-        Some(Self { host, name, spec, belongs, container, role })
+        Some(Self {
+            host,
+            service,
+            template,
+            container: None,
+            revision: None,
+            health: Health::default(),
+            started: None,
+            has_answered: false,
+            fetches: BTreeMap::new(),
+            write_error: None,
+            wake: Arc::default(),
+            candidacy: None,
+        })
     }
 
-    /// Until nobody listens. Then its role is given back, and its container goes on.
-    pub async fn run(self, state: watch::Sender<State>) {
-        let (fails, failing) = watch::channel(true);
-        let keep = async {
+    /// Until it has obeyed `Stop`, or the sender is dropped. In that case its role is released, and its container keeps running.
+    pub async fn run(mut self, orders: watch::Receiver<Order>) {
+        let mut closing = orders.clone();
+        let overdue = async {
+            while closing.changed().await.is_ok() {}
+            sleep(FINISH).await;
+        };
+        tokio::select! {
+            () = self.follow(orders) => {}
+            () = overdue => {}
+        }
+        self.resign().await;
+    }
+
+    async fn follow(&mut self, mut orders: watch::Receiver<Order>) {
+        while orders.has_changed().is_ok() {
+            let (order, begun) = (orders.borrow_and_update().clone(), Instant::now());
+            match order {
+                Order::Run(wanted) => self.reconcile(Some(&wanted)).await,
+                Order::Keep => self.reconcile(None).await,
+                Order::Stop => match self.remove().await {
+                    Ok(()) => return self.host.publish(&self.service, None),
+                    Err(error) => tracing::warn!("cannot stop {}: {error}", self.service),
+                },
+            }
+            let pause = if self.health.status().phase == Phase::Starting { WHILE_STARTING } else { EVERY };
             tokio::select! {
-                () = self.keep(&state, fails) => {}
-                () = state.closed() => {}
+                () = sleep_until(begun + pause) => {}
+                () = self.wake.notified() => {}
+                _ = orders.changed() => {}
             }
-        };
-        tokio::join!(keep, self.stand(failing));
-    }
-
-    async fn keep(&self, state: &watch::Sender<State>, fails: watch::Sender<bool>) {
-        // Before its first answer it only starts, and nothing is counted against it.
-        let (mut failures, mut has_answered, mut address) = (0, false, None);
-        loop {
-            let (mut next, at) = (Instant::now() + EVERY, clock::now());
-            let asked = self.ask(&mut address, &mut next).await;
-            has_answered |= asked.is_ok();
-            if has_answered {
-                self.count(at, asked.as_ref().ok().copied());
-            }
-            failures = if asked.is_ok() { 0 } else { failures + 1 };
-            if failures == 0 || failures >= TRIES || !has_answered {
-                fails.send_replace(asked.is_err());
-                state.send_replace(Some(asked.map(drop)));
-            }
-            sleep_until(next).await;
         }
     }
 
-    /// A container that has exited has no address and answers no probe, but neither is the cause.
-    async fn cause(&self, failure: String) -> String {
-        let Some(engine) = &self.host.shared.engine else { return failure };
-        if engine.runs(&self.belongs, &self.container.name).await == Ok(false) { EXITED.into() } else { failure }
+    async fn reconcile(&mut self, wanted: Option<&Wanted>) {
+        if let Err(why) = self.adopt(wanted).await {
+            self.count(clock::now(), None);
+            let mut status = self.status(wanted);
+            (status.phase, status.error) = (Phase::Failed, Some(why));
+            return self.host.publish(&self.service, Some(status));
+        }
+        self.observe(wanted).await;
+        self.fetch(wanted);
+        self.publish(wanted);
+        let replacement = wanted.filter(|wanted| self.needs_container(wanted)).and_then(|wanted| {
+            let run = &wanted.assignment.run;
+            let secrets = self.outcome(run)?.ok()?;
+            (!self.is(run) || !self.health.is_backing_off()).then_some((wanted, secrets))
+        });
+        match replacement {
+            Some((wanted, secrets)) => self.replace(wanted, &secrets).await,
+            // Nobody knows the probe of an unknown container, so only its exit is a reason to restart it.
+            None if self.health.is_restart_due() && (self.revision.is_some() || !self.health.is_running()) => {
+                self.restart().await;
+            }
+            None => return,
+        }
+        self.publish(wanted);
     }
 
-    /// How long its probe took. The engine is left alone while the container answers.
-    async fn ask(&self, address: &mut Option<IpAddr>, next: &mut Instant) -> Result<Duration, String> {
-        let engine = self.host.shared.engine.as_ref().ok_or("it has no container engine")?;
-        let host = match address.take() {
-            Some(host) => host,
-            None => {
-                let mut folder = self.folder();
-                folder.extend(self.role.as_ref().map(LeaseId::as_str));
-                std::fs::create_dir_all(&folder)
-                    .map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
-                if engine.lacks_image(&self.container.image).await? {
-                    let fetched = engine.fetch(&self.container.image, self.host.containers.images.as_deref()).await;
-                    if let Err(why) = fetched {
-                        *next = Instant::now() + IMAGE_PAUSE;
-                        let goes_on = engine.runs(&self.belongs, &self.container.name).await?;
-                        return Err(if goes_on { format!("its previous version keeps running; {why}") } else { why });
-                    }
-                }
-                let id = engine.ensure(&self.belongs, &self.container, &folder).await?;
-                if self.spec.probe.is_none() {
-                    // One that ends at once would be started and called running for ever.
-                    sleep_until(*next).await;
-                    let runs = engine.runs(&self.belongs, &self.container.name).await?;
-                    return if runs { Ok(Duration::ZERO) } else { Err(EXITED.into()) };
-                }
-                engine.address(&id).or_else(async |why| Err(self.cause(why).await)).await?
+    /// Takes over the container that is there, and works out which revision this replica is.
+    async fn adopt(&mut self, wanted: Option<&Wanted>) -> Result<(), String> {
+        let run = wanted.map(|wanted| &wanted.assignment.run);
+        let is_new = self.container.is_none();
+        if is_new {
+            self.container = self.inspect().await?;
+        }
+        let revision = match &self.container {
+            None => run.cloned(),
+            Some(_) if !is_new && self.revision.is_some() => self.revision.clone(),
+            Some(found) => {
+                found.revision().or_else(|| run.filter(|run| self.template.is_earlier_form(found, run)).cloned())
             }
         };
-        let begun = Instant::now();
-        if let Some(probe) = &self.spec.probe {
-            self.host.prober.ask(host, probe).or_else(async |why| Err(self.cause(why).await)).await?;
-        }
-        *address = Some(host);
-        Ok(begun.elapsed())
+        // A new version may change nothing in the container. An older node does not tell the version.
+        let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
+        let revision = run.filter(is_newer).cloned().or(revision);
+        self.become_revision(revision);
+        Ok(())
     }
 
-    fn count(&self, at: tercet_core::time::WallMillis, took: Option<Duration>) {
+    /// Returns whether it is another revision than before.
+    fn become_revision(&mut self, revision: Option<Revision>) -> bool {
+        let has_changed = revision.as_ref().map(Revision::id) != self.revision.as_ref().map(Revision::id);
+        if has_changed {
+            (self.health, self.has_answered) = (Health::default(), false);
+        }
+        self.revision = revision;
+        has_changed
+    }
+
+    /// An answer counts only if the container still runs afterwards. Otherwise it came from another process on its port.
+    async fn observe(&mut self, wanted: Option<&Wanted>) {
+        let at = clock::now();
+        let Some(container) = &self.container else { return self.count(at, None) };
+        let definition = self.revision.as_ref().map(|revision| revision.definition.clone()).or_else(|| {
+            // An older agent published no ports.
+            let mut guessed = wanted?.assignment.run.definition.clone();
+            guessed.ports.clear();
+            Some(guessed)
+        });
+        let (id, was_running) = (container.id.clone(), container.state.running);
+        let probed = if was_running { self.probe(container, definition.as_ref()).await } else { Ok(None) };
+        let inspected = self.inspect().await.map(|found| self.container = found.filter(|found| found.id == id));
+        let state = self.container.as_ref().map(|container| &container.state);
+        if !state.is_some_and(|state| state.running) {
+            self.health.exited(state.and_then(|state| state.exit_code), state.is_some_and(|state| state.oom_killed));
+            return self.count(at, None);
+        }
+        if !self.health.is_running() {
+            self.health.started();
+        }
+        // While the engine is away, a container is judged by its probe alone.
+        let outcome = match (probed, inspected) {
+            (Ok(Some(took)), _) => Ok(took),
+            (Err(why), _) | (Ok(None), Err(why)) => Err(why),
+            (Ok(None), Ok(())) if !was_running || self.started.is_some_and(|at| at.elapsed() < UNCHECKED) => return,
+            (Ok(None), Ok(())) => Ok(Duration::ZERO),
+        };
+        self.count(at, outcome.as_ref().ok().copied());
+        match outcome {
+            Ok(_) => self.health.passed(),
+            Err(why) => {
+                self.health.probe_failed(why, definition.and_then(|it| it.start_grace_ms).map(Duration::from_millis))
+            }
+        }
+    }
+
+    /// How long its first check took; `None` if it has none.
+    async fn probe(
+        &self,
+        container: &Container,
+        definition: Option<&ServiceDefinition>,
+    ) -> Result<Option<Duration>, String> {
+        let Some(definition) = definition else { return Ok(None) };
+        let (begun, mut took) = (Instant::now(), None);
+        for target in container.targets(definition)? {
+            self.host.prober.check(&target).await?;
+            took = took.or(Some(begun.elapsed()));
+        }
+        Ok(took)
+    }
+
+    fn count(&mut self, at: WallMillis, took: Option<Duration>) {
+        self.has_answered |= took.is_some();
+        if !self.has_answered {
+            return;
+        }
         let mut counter = lock(&self.host.counter);
-        let minute = counter.at(at, &self.name);
+        let minute = counter.at(at, &self.service);
         if took.is_some() {
             minute.answered(at);
         }
-        if self.spec.probe.is_some() {
+        if self.revision.as_ref().is_some_and(|revision| revision.definition.probe.is_some()) {
             minute.counts.probed(took.map(|took| took.as_micros().div_ceil(1000).try_into().unwrap_or(u16::MAX)));
         }
     }
 
-    /// As a warm standby does: the container sees the grant in its folder while this one leads.
-    async fn stand(&self, mut failing: watch::Receiver<bool>) -> Option<()> {
-        let (name, shared) = (self.role.clone()?, &self.host.shared);
-        // The device's own agent is a witness, and may not lead.
-        let id = holder(&self.host.device)?;
-        let config = Config {
-            id,
-            report_every: shared.report_every,
-            state_dir: self.folder(),
-            engine: None,
-            listen: None,
-            roles: Vec::new(),
-        };
-        let (client, trust, tenant) = (shared.client.clone(), shared.trust.clone(), self.belongs.tenant.clone());
-        let holder = Arc::new(Shared::new(client, trust, tenant, shared.secret.clone(), &config).await.ok()?);
-        let (on_promote, on_demote, ready, epoch_file, drain, container) = Default::default();
-        let role = RoleConfig { name, on_promote, on_demote, ready, epoch_file, drain, container };
-        while failing.has_changed().is_ok() && failing.wait_for(|fails| !fails).await.is_ok() {
-            let (_none, deployments) = mpsc::channel(1);
-            role::run(holder.clone(), role.clone(), deployments, failing.clone()).await;
+    /// Fetches what the assignment needs, and cancels what it no longer needs.
+    fn fetch(&mut self, wanted: Option<&Wanted>) {
+        let Some(wanted) = wanted else { return };
+        let Assignment { run, prepare, .. } = &wanted.assignment;
+        let needed: Vec<&Revision> =
+            Some(run).filter(|_| self.needs_container(wanted)).into_iter().chain(prepare).collect();
+        self.fetches.retain(|id, _| needed.iter().any(|revision| revision.id() == *id));
+        for revision in needed {
+            self.fetches.entry(revision.id()).or_insert_with(|| {
+                let tenant = self.template.belongs.tenant.clone();
+                Fetch::start(self.host.clone(), tenant, self.service.clone(), revision.clone(), self.wake.clone())
+            });
         }
-        Some(())
     }
 
-    fn folder(&self) -> PathBuf {
-        self.host.shared.state_dir.join(&self.container.name)
-    }
-}
-
-/// The name under which a device's replicas hold roles. A device name that leaves no room ends in its hash, so that no two are alike.
-fn holder(device: &DeviceId) -> Option<HolderId> {
-    let hashed = || HolderId::new(format!("on-{device:.44}-{:.16}", sha256(device.as_str().as_bytes()).to_string()));
-    HolderId::new(format!("on-{device}")).or_else(|_| hashed()).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn devices_with_long_names_hold_roles_under_different_names() {
-        let of = |device: &str| holder(&device.parse().unwrap()).unwrap();
-        assert_eq!(of("nyc-1").as_str(), "on-nyc-1");
-        assert_ne!(of(&format!("{}a", "d".repeat(63))), of(&format!("{}b", "d".repeat(63))));
+    /// Whether the revision to run needs a new container.
+    fn needs_container(&self, Wanted { assignment, address }: &Wanted) -> bool {
+        let Some(container) = &self.container else { return true };
+        let has_moved = !assignment.run.definition.ports.is_empty() && !container.has_address(address.as_deref());
+        !self.is(&assignment.run) || has_moved || self.health.status().phase == Phase::Failed
     }
 
-    #[tokio::test]
-    async fn a_device_on_a_shared_engine_owns_only_the_containers_with_its_name() {
-        use axum::{Json, http::StatusCode, http::Uri};
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("engine.sock");
-        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-        // Every container's id is its name.
-        let answer = async |uri: Uri| {
-            let name = uri.path().rsplit('/').nth(1).unwrap_or_default();
-            let status = if name == "shop.web" { StatusCode::NOT_FOUND } else { StatusCode::OK };
-            (status, Json(serde_json::json!({ "ApiVersion": "1.41", "Id": name })))
+    async fn replace(&mut self, wanted: &Wanted, secrets: &Resolved) {
+        let (host, run) = (self.host.clone(), &wanted.assignment.run);
+        let image = run.definition.image.as_deref().unwrap_or_default();
+        if host.engine().has_image(image).await.is_err() {
+            // It was removed after it was fetched, or the engine is away.
+            self.fetches.remove(&run.id());
+            return;
+        }
+        let prepared = self.template.prepare(run, wanted.address.as_deref(), secrets);
+        self.write_error = prepared.as_ref().err().cloned();
+        let Ok(body) = prepared else { return };
+        if let Some(id) = self.container.as_ref().map(|old| old.id.clone()) {
+            // A container that could not start is replaced at each attempt, and its error stays visible.
+            if self.health.is_running() {
+                crate::tell!("{}: replacing its container with {image}", self.service);
+                self.announce_stop("the container is stopping for an update");
+            }
+            self.resign().await;
+            if let Err(error) = self.end(&id).await {
+                return tracing::warn!("cannot stop {}: {error}", self.service);
+            }
+            self.container = None;
+        }
+        self.template.remove_secret_files(Some(run));
+        self.become_revision(Some(run.clone()));
+        match host.engine().create(&self.template.name, body).await {
+            Ok(id) => self.start(&id).await,
+            Err(error) => self.cannot_start(&error),
+        }
+    }
+
+    /// Restarts the same container, which needs neither the clouds nor a registry and keeps its log.
+    async fn restart(&mut self) {
+        let Some((id, grace)) = self.container.as_ref().map(|it| (it.id.clone(), it.stop_grace())) else { return };
+        match self.host.engine().stop(&id, grace).await {
+            Ok(()) => self.start(&id).await,
+            Err(error) => tracing::warn!("cannot restart {}: {error}", self.service),
+        }
+    }
+
+    async fn start(&mut self, id: &str) {
+        match self.host.engine().start(id).await {
+            Ok(()) => self.health.started(),
+            Err(error) => self.cannot_start(&error),
+        }
+        self.started = Some(Instant::now());
+        // Its address may have changed. If this fails, the next round adopts it.
+        self.container = self.inspect().await.ok().flatten();
+    }
+
+    fn cannot_start(&mut self, error: &EngineError) {
+        // Docker names a new endpoint id at each attempt, which would make every report differ from the last.
+        let is_id = |word: &&str| word.starts_with('(') && word.bytes().filter(u8::is_ascii_hexdigit).count() == 64;
+        let why = format!("cannot start its container: {error}");
+        self.health.cannot_start(why.split(' ').filter(|word| !is_id(word)).collect::<Vec<_>>().join(" "));
+    }
+
+    /// Stops and removes its containers and secret files. Its volumes stay.
+    async fn remove(&mut self) -> Result<(), EngineError> {
+        self.fetches.clear();
+        self.announce_stop("the container is stopping");
+        self.resign().await;
+        for (id, service) in self.host.own_containers().await? {
+            if service == self.service {
+                crate::tell!("{service} is no longer placed here; stopping it");
+                self.end(&id).await?;
+            }
+        }
+        self.template.remove_secret_files(None);
+        Ok(())
+    }
+
+    async fn end(&self, id: &str) -> Result<(), EngineError> {
+        let engine = self.host.engine();
+        let Some(container) = engine.inspect::<Container>(id).await? else { return Ok(()) };
+        engine.stop(id, container.stop_grace()).await?;
+        engine.remove(id).await
+    }
+
+    async fn resign(&mut self) {
+        if let Some(candidacy) = self.candidacy.take() {
+            candidacy.resign().await;
+        }
+    }
+
+    async fn inspect(&self) -> Result<Option<Container>, String> {
+        let found = timeout(INSPECT, self.host.engine().find(&self.template.belongs, &self.template.name)).await;
+        found.map_err(|_| "the container engine does not answer".to_owned())?
+    }
+
+    /// Tells the clouds and the service's role how this replica is.
+    fn publish(&mut self, wanted: Option<&Wanted>) {
+        let status = self.status(wanted);
+        if self.container.is_none() {
+            // Dropping it releases the role. The next container may have another one.
+            self.candidacy = None;
+        } else if self.candidacy.is_none() {
+            let role = self.revision.as_ref().and_then(|revision| self.template.role(&revision.definition));
+            let (tenant, folder) = (self.template.belongs.tenant.clone(), self.template.folder());
+            self.candidacy = role.map(|role| Candidacy::start(self.host.clone(), tenant, role, folder));
+        }
+        if let Some(candidacy) = &self.candidacy {
+            candidacy.set_healthy(status.phase == Phase::Healthy);
+        }
+        self.host.publish(&self.service, Some(status));
+    }
+
+    /// A planned stop is no failure, and the replica must not count as healthy during it.
+    fn announce_stop(&self, why: &str) {
+        let mut status = self.status(None);
+        (status.phase, status.error) = (Phase::Starting, Some(why.into()));
+        self.host.publish(&self.service, Some(status));
+    }
+
+    fn status(&self, wanted: Option<&Wanted>) -> ReplicaStatus {
+        let mut status = self.health.status().clone();
+        status.revision = self.revision.as_ref().map(Revision::id);
+        status.version = self.revision.as_ref().map_or(0, |revision| revision.version);
+        let Some(Assignment { run, prepare, .. }) = wanted.map(|wanted| &wanted.assignment) else { return status };
+        let error = |revision: &Revision| {
+            let write_error = self.write_error.clone().filter(|_| revision == run);
+            self.outcome(revision).map(|outcome| outcome.err().or(write_error))
         };
-        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
-        let (engine, device) = (Engine::connect(&socket).await.unwrap(), DeviceId::new("a").unwrap());
-        let shared = Containers { images: None, shares_engine: true };
-        assert!(shared.owns(&engine, &device, "shop.web.a", "shop/web").await.unwrap());
-        assert!(!shared.owns(&engine, &device, "shop.web.b", "shop/web").await.unwrap());
+        if let (None, Some(Some(why))) = (&self.container, error(run)) {
+            (status.phase, status.error) = (Phase::Failed, Some(why));
+        }
+        let next = if self.is(run) { prepare.as_ref() } else { Some(run) };
+        status.prepared = next.and_then(|next| Some(Prepared { revision: next.id(), error: error(next)? }));
+        status
+    }
+
+    fn outcome(&self, revision: &Revision) -> Outcome {
+        self.fetches.get(&revision.id())?.outcome()
+    }
+
+    fn is(&self, revision: &Revision) -> bool {
+        self.revision.as_ref().is_some_and(|own| own.id() == revision.id())
     }
 }

@@ -1,5 +1,5 @@
-//! Sends the agent's heartbeat reports, periodically and after each change. Each cloud has its own loop, so one that hangs delays no
-//! other.
+//! Sends the agent's heartbeat reports, periodically and after each change, and on a device the status of its replicas. Each cloud has
+//! its own loops, so one that hangs delays no other.
 
 use super::config::MOST_OFTEN;
 use super::{Shared, patience};
@@ -11,20 +11,94 @@ use reqwest::Method;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::agents::AgentAnswer;
+use tercet_api::device_status::{DeviceStatusAnswer, DeviceStatusRequest};
 use tercet_core::agents::Report;
 use tercet_core::ids::{CloudId, Hash};
+use tercet_core::services::DeviceId;
+use tercet_core::services::status::{DeviceStatus, MAX_REPORTED_REPLICAS};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 /// So many reports come at least in the time after which an agent counts as stale.
 const REPORTS: u32 = 4;
+/// How often an unchanged status is sent again, for a cloud that has lost its state or was upgraded.
+const RESEND: Duration = Duration::from_secs(10);
+/// The pause before a status is retried, and the longest that the first heartbeat waits for it.
+const RETRY: Duration = Duration::from_secs(1);
 
 pub async fn run(shared: Arc<Shared>) {
-    join_all(shared.client.clouds().iter().map(|cloud| tell(&shared, &cloud.name))).await;
+    let shared = &shared;
+    join_all(shared.client.clouds().iter().map(|cloud| async move { tell(shared, &cloud.name, &boot()).await })).await;
 }
 
-async fn tell(shared: &Shared, cloud: &CloudId) {
+/// Like [`run`], and also sends the device's status whenever it changes.
+pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch::Receiver<DeviceStatus>) {
+    let (shared, device, status) = (&shared, &device, &status);
+    join_all(shared.client.clouds().iter().map(|cloud| async move {
+        let (boot, sent) = (boot(), Notify::new());
+        let heartbeats = async {
+            // A cloud takes a heartbeat without a status from the same run for that of an older agent.
+            let _ = timeout(RETRY, sent.notified()).await;
+            tell(shared, &cloud.name, &boot).await;
+        };
+        tokio::join!(heartbeats, send_status(shared, &cloud.name, device, status.clone(), &boot, &sent));
+    }))
+    .await;
+}
+
+/// A later start has a greater number: if this machine's clock was put back meanwhile, the cloud says what is greater.
+fn boot() -> watch::Sender<u64> {
+    watch::Sender::new(clock::now().0)
+}
+
+async fn send_status(
+    shared: &Shared,
+    cloud: &CloudId,
+    device: &DeviceId,
+    mut latest: watch::Receiver<DeviceStatus>,
+    boot: &watch::Sender<u64>,
+    sent: &Notify,
+) {
+    let (mut boots, mut complained) = (boot.subscribe(), false);
+    let mut request = DeviceStatusRequest::new(0, 0, DeviceStatus::default());
+    loop {
+        let mut status = latest.borrow_and_update().clone();
+        status.replicas = status.replicas.into_iter().take(MAX_REPORTED_REPLICAS).collect();
+        status.shorten();
+        let sequence = request.sequence + u64::from(status != request.status);
+        request = DeviceStatusRequest::new(*boots.borrow_and_update(), sequence, status);
+        let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "status"]).json(&request);
+        let answer = shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await;
+        let pause = match answer.and_then(|answer| answer.json::<DeviceStatusAnswer>()) {
+            Ok(answer) => {
+                if answer.boot > request.boot {
+                    boot.send_modify(|boot| *boot = answer.boot.saturating_add(1).max(*boot));
+                    // Two processes that report for one device must not outbid each other without a pause.
+                    tokio::time::sleep(RETRY).await;
+                }
+                complained = false;
+                RESEND
+            }
+            // An older node has no such route, and reads the heartbeats instead.
+            Err(error) if error.code() == Some("not_found") => RESEND,
+            Err(error) => {
+                if !std::mem::replace(&mut complained, true) {
+                    crate::tell!("cannot send the status of the replicas to cloud {cloud}: {error}; retrying");
+                }
+                RETRY
+            }
+        };
+        sent.notify_one();
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            Ok(()) = latest.changed() => {}
+            Ok(()) = boots.changed() => {}
+        }
+    }
+}
+
+async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
     let mut news = shared.news.subscribe();
-    // A later start has a greater number: if this machine's clock was put back meanwhile, the cloud says what is greater.
-    let mut boot = clock::now().0;
     let (mut complained, mut is_known) = (false, false);
     // Whether another process reports as well, and whether it did since the latest tick.
     let (mut contested, mut overtaken) = (false, false);
@@ -33,7 +107,7 @@ async fn tell(shared: &Shared, cloud: &CloudId) {
     let mut secret = shared.secret.clone();
     for sequence in 1.. {
         news.mark_unchanged();
-        let standing = shared.report();
+        let (standing, boot) = (shared.report(), *boots.borrow());
         let report = Report {
             tenant: shared.tenant.clone(),
             agent: shared.id.clone(),
@@ -60,7 +134,7 @@ async fn tell(shared: &Shared, cloud: &CloudId) {
             Err(error) if error.code() == Some("replayed_report") => {
                 // One that arrived twice is no news.
                 if let Some(later) = latest_boot(shared, cloud).await.filter(|latest| *latest > boot) {
-                    boot = later.saturating_add(1);
+                    boots.send_modify(|boot| *boot = later.saturating_add(1).max(*boot));
                     // Before its first report there was only an earlier start.
                     if is_known && !std::mem::replace(&mut contested, true) {
                         crate::tell!("another process reports to {cloud} as {}; only one may run", shared.id);

@@ -1,7 +1,10 @@
 //! The life cycle of one role in an agent: standby, leader, handover. Everything that depends on the role is stopped before the lease
 //! expires.
 
-use super::config::{ContainerConfig, RoleConfig, Standby};
+mod container;
+
+use super::config::{RoleConfig, Standby};
+use super::deployed::Deployed;
 use super::engine::{Belongs, Engine};
 use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
@@ -9,15 +12,15 @@ use super::watchdog::Watchdog;
 use super::wish::{NOT_AGAIN, Wish};
 use super::{Deployment, EngineError, Shared, grant, patience, progress};
 use crate::leases::{Candidate, Held};
-use crate::lock;
 use std::convert::Infallible;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::agents::Owned;
 use tercet_core::ids::HolderId;
 use tercet_core::leases::Grant;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// How often the container is looked after, and the wish for a handover.
@@ -40,8 +43,8 @@ struct Role {
     /// What must not go on without the role. Containers and hooks see `grant` and `token` in its folder while it is held.
     tenure: Tenure,
     hooks: Hooks,
-    /// The image that was deployed last, if any was.
-    deployed: Mutex<Option<String>>,
+    /// The image of its container, if it has one.
+    deployed: Option<Arc<Deployed>>,
     wish: Wish,
 }
 
@@ -71,7 +74,11 @@ pub async fn run(
         engine: shared.engine_socket.clone().filter(|_| is_cold),
         on_demote: config.on_demote.clone(),
     };
-    let (hooks, deployed, wish) = Default::default();
+    let deployed =
+        config.container.as_ref().map(|it| Deployed::new(shared.clone(), config.name.clone(), it.image.clone()));
+    let deployed = deployed.map(Arc::new);
+    let _following: JoinSet<()> = deployed.iter().cloned().map(Deployed::follow).collect();
+    let (hooks, wish) = Default::default();
     let role = Role { shared, config, tenure, hooks, deployed, wish };
     let mut failures = 0;
     loop {
@@ -157,15 +164,6 @@ async fn refuse(deployments: &mut mpsc::Receiver<Deployment>) {
 impl Role {
     fn say(&self, text: &str) {
         crate::tell!("{}: {text}", self.config.name);
-    }
-
-    /// The container as it should run now.
-    fn container(&self) -> Option<ContainerConfig> {
-        let mut container = self.config.container.clone()?;
-        if let Some(image) = &*lock(&self.deployed) {
-            container.image.clone_from(image);
-        }
-        Some(container)
     }
 
     /// Keeps ready, and waits until the role is won; `None` if the agent stops before.
@@ -268,9 +266,12 @@ impl Role {
         let folder = &self.tenure.folder;
         let written = Promoted::begin(folder, grant.claim.token).and_then(|()| grant::write(folder, &grant));
         written.map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
+        if let Some(deployed) = &self.deployed {
+            deployed.catch_up(&grant, held.duration() / 4).await;
+        }
         let mut container = None;
         if let (Some(engine), Some(config)) = (&self.shared.engine, &self.container()) {
-            let started = engine.ensure(&self.tenure.of, config, folder).await;
+            let started = self.take_container(held, engine, config).await;
             container = Some(started.map_err(|error| format!("container {}: {error}", config.name))?);
         }
         // Not even a process that hangs lets it go on beside `on_demote`.
@@ -313,7 +314,7 @@ impl Role {
         let drain = self.config.drain;
         allow(&mut watchdog, held.left() + drain).await;
         // Telling the clouds may take longer than the grant holds.
-        grant::forget(&self.tenure.folder);
+        grant::forget(&self.tenure.folder, &self.shared.id);
         held.release(Some(to.clone())).await;
         allow(&mut watchdog, drain + LOOK).await;
         sleep(drain).await;
@@ -416,23 +417,6 @@ impl Role {
         }
     }
 
-    /// Starts again what should run. An error says that it did not.
-    async fn look_after(&self, held: &Held) -> Result<(), String> {
-        let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) else { return Ok(()) };
-        let trouble = |why: String| format!("container {}: {why}", container.name);
-        if engine.runs(&self.tenure.of, &container.name).await.map_err(trouble)? || held.check().is_err() {
-            return Ok(());
-        }
-        self.say(&format!("container {} has exited; restarting it", container.name));
-        let id = engine.ensure(&self.tenure.of, container, &self.tenure.folder).await.map_err(trouble)?;
-        self.shared.stand(&self.config.name, |standing| {
-            if let Some(owned) = &mut standing.owns {
-                owned.container = Some(id);
-            }
-        });
-        Err(trouble("it keeps exiting".into()))
-    }
-
     /// A standby that is newly preferred reports at once, and for a while at each look: the holder waits for a report that is
     /// younger than its own knowledge of the wish.
     async fn answer_wish(&self) {
@@ -461,28 +445,6 @@ impl Role {
         let candidate = view.candidates.iter().find(|candidate| candidate.agent == preferred)?;
         let answered = Duration::from_millis(candidate.heard_ms_ago) < since.elapsed();
         (!view.frozen && preferred != shared.id && candidate.ready && answered).then_some(preferred)
-    }
-
-    /// Replaces the container by one of another image, if this agent still leads.
-    async fn deploy(&self, held: &Held, deployment: Deployment) {
-        let Deployment { image, done } = deployment;
-        let outcome = match (&self.shared.engine, &self.config.container, held.check()) {
-            (_, _, Err(_)) => Err("not-leader".to_owned()),
-            (Some(engine), Some(container), Ok(_)) => {
-                let container = ContainerConfig { image: image.clone(), ..container.clone() };
-                engine.ensure(&self.tenure.of, &container, &self.tenure.folder).await
-            }
-            _ => Err("this role has no container here".to_owned()),
-        };
-        if let Ok(id) = &outcome {
-            *lock(&self.deployed) = Some(image);
-            self.shared.stand(&self.config.name, |standing| {
-                if let Some(owned) = &mut standing.owns {
-                    owned.container = Some(id.clone());
-                }
-            });
-        }
-        let _ = done.send(outcome);
     }
 }
 

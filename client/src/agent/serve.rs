@@ -145,7 +145,9 @@ impl Serving {
             );
         }
         match outcome.await {
-            Ok(Ok(container)) => (StatusCode::OK, json!({ "role": role, "container": container })),
+            Ok(Ok((container, recorded))) => {
+                (StatusCode::OK, json!({ "role": role, "container": container, "recorded": recorded }))
+            }
             Ok(Err(why)) if why == "not-leader" => self.not_leader(&role).await,
             Ok(Err(why)) => refuse(StatusCode::BAD_GATEWAY, "engine_failed", &why),
             Err(_) => {

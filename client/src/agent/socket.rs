@@ -2,7 +2,7 @@
 //! that agents make are the same in all versions.
 
 use crate::{http, lock};
-use reqwest::{Method, Url};
+use reqwest::{Method, Response, Url};
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,8 @@ use std::time::Duration;
 const CALL: Duration = Duration::from_secs(60);
 /// Where the socket leads, whatever is named.
 const ENGINE: &str = "http://engine";
+/// The longest line of a progress stream.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Why the engine did not do what it was asked for.
 #[derive(Debug, thiserror::Error)]
@@ -36,21 +38,22 @@ impl From<reqwest::Error> for Error {
     }
 }
 
-/// One call, independent of the version.
-#[derive(Debug, Clone)]
+/// One call, independent of the version. It has no `Debug`, because it may hold secrets.
+#[derive(Clone)]
 pub struct Call {
     method: Method,
     path: Vec<String>,
     query: Vec<(&'static str, String)>,
     body: Option<Value>,
     archive: Option<PathBuf>,
+    registry_auth: Option<String>,
     timeout: Duration,
 }
 
 impl Call {
     pub fn new(method: Method, path: &[&str]) -> Self {
         let path = path.iter().map(|&part| part.to_owned()).collect();
-        Self { method, path, query: Vec::new(), body: None, archive: None, timeout: CALL }
+        Self { method, path, query: Vec::new(), body: None, archive: None, registry_auth: None, timeout: CALL }
     }
 
     #[must_use]
@@ -68,6 +71,12 @@ impl Call {
     #[must_use]
     pub fn archive(mut self, file: PathBuf) -> Self {
         self.archive = Some(file);
+        self
+    }
+
+    #[must_use]
+    pub fn registry_auth(mut self, header: Option<&str>) -> Self {
+        self.registry_auth = header.map(str::to_owned);
         self
     }
 
@@ -103,12 +112,41 @@ impl Socket {
             api_version: String,
         }
         let answer = self.ask(None, &Call::new(Method::GET, &["version"])).await?;
-        let Version { api_version } = read(answer)?;
+        let Version { api_version } = read(json(answer).await?)?;
         lock(&self.version).clone_from(&api_version);
         Ok(api_version)
     }
 
+    /// The answer's JSON; `null` where there is none.
     pub async fn call(&self, call: Call) -> Result<Value, Error> {
+        json(self.open(call).await?).await
+    }
+
+    /// Waits for the end of a pull or a load. The engine answers 200 at once, and reports a failure as a line of the stream.
+    pub async fn progress(&self, call: Call) -> Result<(), String> {
+        let mut response = self.open(call).await.map_err(|error| match error {
+            Error::Refused { message, .. } | Error::Unreachable(message) => message,
+        })?;
+        let check = |line: &[u8]| {
+            let line = serde_json::from_slice::<Value>(line).unwrap_or_default();
+            let error = line["errorDetail"]["message"].as_str().or(line["error"].as_str());
+            error.map_or(Ok(()), |error| Err(error.trim().to_owned()))
+        };
+        let mut line = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| http::cause(&error))? {
+            for byte in chunk {
+                if byte == b'\n' {
+                    check(&std::mem::take(&mut line))?;
+                } else if line.len() < MAX_LINE_BYTES {
+                    line.push(byte);
+                }
+            }
+        }
+        check(&line)
+    }
+
+    /// A successful answer whose body has not been read.
+    pub async fn open(&self, call: Call) -> Result<Response, Error> {
         let version = lock(&self.version).clone();
         match self.ask(Some(&version), &call).await {
             // It may have been upgraded, and speak that version no longer.
@@ -120,8 +158,7 @@ impl Socket {
         }
     }
 
-    /// The answer's JSON; `null` where there is none.
-    async fn ask(&self, version: Option<&str>, call: &Call) -> Result<Value, Error> {
+    async fn ask(&self, version: Option<&str>, call: &Call) -> Result<Response, Error> {
         let mut url = Url::parse(ENGINE).expect("it is a URL");
         if let Ok(mut path) = url.path_segments_mut() {
             path.extend(version.map(|version| format!("v{version}"))).extend(&call.path);
@@ -133,20 +170,27 @@ impl Socket {
         if let Some(body) = &call.body {
             request = request.json(body);
         }
+        if let Some(auth) = &call.registry_auth {
+            request = request.header("x-registry-auth", auth);
+        }
         if let Some(archive) = &call.archive {
             let file = tokio::fs::File::open(archive).await.map_err(|error| Error::Unreachable(error.to_string()))?;
             request = request.header("content-type", "application/x-tar").body(file);
         }
         let response = request.send().await?;
         let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
         let body = response.bytes().await?;
         let answer = serde_json::from_slice::<Value>(&body).unwrap_or_default();
-        if status.is_success() {
-            return Ok(answer);
-        }
         let message = answer["message"].as_str().map_or_else(|| String::from_utf8_lossy(&body), Into::into);
         Err(Error::Refused { status: status.as_u16(), message: message.trim().to_owned() })
     }
+}
+
+async fn json(response: Response) -> Result<Value, Error> {
+    Ok(serde_json::from_slice(&response.bytes().await?).unwrap_or_default())
 }
 
 /// What an answer holds.

@@ -32,7 +32,7 @@ impl Tenure {
     /// Ends all of it in the time that is `left`, of which containers have `grace` before they are killed. An error says
     /// what may go on.
     pub async fn end(&self, hooks: &Hooks, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
-        grant::forget(&self.folder);
+        grant::forget(&self.folder, &self.of.agent);
         // The hook gets its turn also if the engine does not answer.
         let stopped = self.stop_containers(grace, left().max(LEAST)).await;
         let begun = Instant::now();

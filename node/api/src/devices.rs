@@ -44,11 +44,14 @@ pub struct DeviceDetails {
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub assignments: BTreeMap<String, Assignment>,
+    /// Its declared address, on which it publishes ports.
+    #[serde(default)]
+    pub address: Option<String>,
 }
 
 impl DeviceDetails {
     pub fn new(view: DeviceView, assignments: BTreeMap<String, Assignment>) -> Self {
-        Self { view, assignments }
+        Self { view, assignments, address: None }
     }
 }
 

@@ -6,7 +6,9 @@ use crate::objects::ChangeRequest;
 use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tercet_core::services::{Device, DeviceId, Evidence, Judgement, Promise, ServiceSpec, Tier};
+use tercet_core::services::{
+    Device, DeviceId, Evidence, Judgement, Promise, ReplicaStatus, ServiceDefinition, ServiceSpec, Tier,
+};
 use tercet_core::time::WallMillis;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +32,46 @@ pub struct Service {
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub judgement: Judgement,
     pub alerts: Vec<Alert>,
+}
+
+/// A service with its whole definition and the status of each replica.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ServiceDetails {
+    #[serde(flatten)]
+    pub summary: Service,
+    /// All fields of the service, of which `service` has only the original ones. An older node leaves it out.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub definition: Option<ServiceDefinition>,
+    /// By device: the replica's `version`, `phase`, `restarts`, `exitCode`, `oomKilled` and `error`, and in `prepared` the result of
+    /// fetching the next version. A device that is dead or has an older agent is left out.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub replicas: BTreeMap<DeviceId, ReplicaStatus>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ServiceList {
+    pub services: Vec<ServiceDetails>,
+    /// There may be more: ask again with `after` set to this.
+    pub next: Option<String>,
+}
+
+impl ServiceDetails {
+    pub fn new(summary: Service) -> Self {
+        Self { summary, definition: None, replicas: BTreeMap::new() }
+    }
+}
+
+impl ServiceList {
+    pub fn new(services: Vec<ServiceDetails>, next: Option<String>) -> Self {
+        Self { services, next }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

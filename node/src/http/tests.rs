@@ -4,6 +4,7 @@ mod access;
 mod agents;
 mod contents;
 mod declaring;
+mod deployments;
 mod device_status;
 mod fixture;
 mod leases;

@@ -22,6 +22,7 @@ pub mod domain {
     pub const LEASE_RELEASE: &str = "tercet/v1/lease-release";
     pub const LEASE_VOTE: &str = "tercet/v1/lease-vote";
     pub const AGENT_REPORT: &str = "tercet/v1/agent-report";
+    pub const DEPLOYMENT: &str = "tercet/v1/deployment";
     pub const LEASE_GRANT: &str = "tercet/v1/lease-grant";
     pub const DECISION: &str = "tercet/v1/decision";
     pub const OBJECT: &str = "tercet/v1/object";

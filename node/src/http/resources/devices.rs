@@ -60,7 +60,9 @@ pub async fn get(
         device,
         height,
     };
-    Ok(Json(DeviceDetails::new(view, assignments)))
+    let mut details = DeviceDetails::new(view, assignments);
+    details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
+    Ok(Json(details))
 }
 
 /// Records a device's probe counts for its services. The device sends them to each cloud separately.

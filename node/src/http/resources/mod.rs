@@ -7,6 +7,7 @@ pub mod certificates;
 pub mod clouds;
 pub mod contents;
 pub mod decisions;
+pub mod deployments;
 pub mod device_status;
 pub mod devices;
 pub mod events;
@@ -39,6 +40,7 @@ pub fn routes() -> Routes {
         .and(clouds::routes())
         .and(contents::routes())
         .and(decisions::routes())
+        .and(deployments::routes())
         .and(device_status::routes())
         .and(devices::routes())
         .and(events::routes())

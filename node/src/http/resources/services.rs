@@ -18,9 +18,10 @@ use std::sync::Arc;
 use tercet_api::objects::Standing;
 use tercet_api::schemas::Name;
 use tercet_api::services::{
-    Compliance, ComplianceWindow, DiversityScore, ProvisionRequest, Provisioned, Service, ServiceReplica, Services,
-    Tiers,
+    Compliance, ComplianceWindow, DiversityScore, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList,
+    ServiceReplica, Tiers,
 };
+use tercet_core::agents::Status;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::records::Broken;
@@ -48,27 +49,27 @@ pub fn routes() -> Routes {
 }
 
 /// Lists the services that the caller may read.
-#[utoipa::path(get, path = "/v1/services", tag = "services", params(AfterSearch), responses((status = 200, body = Services)))]
+#[utoipa::path(get, path = "/v1/services", tag = "services", params(AfterSearch), responses((status = 200, body = ServiceList)))]
 pub async fn list(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Search(search): Search<AfterSearch>,
-) -> Result<Json<Services>, Problem> {
+) -> Result<Json<ServiceList>, Problem> {
     let (names, next) = search.page(&context, SERVICE, |id| caller.sees(id))?;
     let services = names.iter().filter_map(|name| view(&context, name).transpose()).collect::<Result<_, _>>()?;
-    Ok(Json(Services { services, next }))
+    Ok(Json(ServiceList::new(services, next)))
 }
 
 /// Returns a service's replicas, whether a majority of them runs, and which failures it survives.
 #[utoipa::path(
     get, path = "/v1/tenants/{tenant}/services/{name}", tag = "services",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
-    responses((status = 200, body = Service)),
+    responses((status = 200, body = ServiceDetails)),
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
     Params(named): Params<(TenantId, HolderId)>,
-) -> Result<Json<Service>, Problem> {
+) -> Result<Json<ServiceDetails>, Problem> {
     known(&context, &named).map(Json)
 }
 
@@ -82,7 +83,7 @@ pub async fn compliance(
     State(context): State<Arc<Context>>,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<Compliance>, Problem> {
-    let Service { name, guarantees, judgement, devices, .. } = known(&context, &named)?;
+    let Service { name, guarantees, judgement, devices, .. } = known(&context, &named)?.summary;
     let end = WallMillis(context.api.env.wall.now().0.saturating_sub(LAG_MS));
     let month_ago = WallMillis(end.0.saturating_sub(30 * DAY_MS));
     let window = |window: &str, sum: Sum| ComplianceWindow {
@@ -136,7 +137,7 @@ pub async fn provision(
         }
     }
     loop {
-        let answer = provisioned(known(&context, &named)?);
+        let answer = provisioned(known(&context, &named)?.summary);
         let has_news = !answer.success
             && tokio::select! {
                 changed = timeout_at(deadline, agreed.changed()) => matches!(changed, Ok(Ok(()))),
@@ -179,12 +180,12 @@ fn provisioned(Service { guarantees, devices, judgement, alerts, .. }: Service) 
     }
 }
 
-fn known(context: &Context, (tenant, name): &(TenantId, HolderId)) -> Result<Service, Problem> {
+fn known(context: &Context, (tenant, name): &(TenantId, HolderId)) -> Result<ServiceDetails, Problem> {
     let id = ObjectId::new(SERVICE, format!("{tenant}/{name}"));
     view(context, &id.name)?.ok_or_else(|| unknown(&id))
 }
 
-fn view(context: &Context, name: &str) -> Result<Option<Service>, Broken> {
+fn view(context: &Context, name: &str) -> Result<Option<ServiceDetails>, Broken> {
     let fleet = context.api.replica.read(|view| around_service(view.records, name))?;
     let Some(service) = fleet.services.get(name) else { return Ok(None) };
     let reports = Reports::of(&context.api.replica, &fleet)?;
@@ -197,7 +198,7 @@ fn view(context: &Context, name: &str) -> Result<Option<Service>, Broken> {
     let replicas = |devices: &BTreeSet<DeviceId>| fleet.named(devices).into_iter().map(replica).collect();
     let [placed, target] = [&fleet.placements, &fleet.moves].map(|all| all.get(name).cloned().unwrap_or_default());
     let running = placed.iter().filter(|device| reports.state(device, name, service) == ReplicaState::Runs);
-    Ok(Some(Service {
+    let mut details = ServiceDetails::new(Service {
         name: name.into(),
         service: service.clone(),
         guarantees: fleet.tier(service).map_err(Broken)?,
@@ -206,5 +207,10 @@ fn view(context: &Context, name: &str) -> Result<Option<Service>, Broken> {
         has_quorum: 2 * running.count() > placed.len(),
         judgement: fleet.judge(&fleet.rule(service).map_err(Broken)?, &placed),
         alerts: alerts::about(context, name)?,
-    }))
+    });
+    details.definition = fleet.definitions.get(name).cloned();
+    let alive = placed.union(&target).filter(|device| reports.status(device) == Some(Status::Alive));
+    details.replicas =
+        alive.filter_map(|device| Some((device.clone(), reports.replica(device, name)?.clone()))).collect();
+    Ok(Some(details))
 }

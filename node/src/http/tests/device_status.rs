@@ -30,13 +30,13 @@ async fn placed() -> Clouds {
     clouds.declare("device", "a", json!({ "cloud": "aws", "agent": "shop/a" })).await;
     clouds.declare("service", "shop/web", json!({ "tier": "bronze", "image": "web:1" })).await;
     clouds.declare("placement", "shop/web", json!({ "devices": ["a"] })).await;
-    heartbeat(&clouds, 1).await;
+    heartbeat(&clouds, 1, "shop-web").await;
     clouds
 }
 
-async fn heartbeat(clouds: &Clouds, boot: u64) {
+async fn heartbeat(clouds: &Clouds, boot: u64, lease: &str) {
     let (tenant, agent, sent_at) = ("shop".parse().unwrap(), "a".parse().unwrap(), clouds.now());
-    let standing = vec![Standing { lease: "shop-web".parse().unwrap(), epoch: 0, ready: true, owns: None }];
+    let standing = vec![Standing { lease: lease.parse().unwrap(), epoch: 0, ready: true, owns: None }];
     let report = Report { tenant, agent, boot, sequence: 1, sent_at, standing, mac: Hash([0; 32]) };
     let report = report.sign(&clouds.directory.genesis.fed_id(), &AgentSecret(SECRET));
     for cloud in CLOUDS {
@@ -59,7 +59,9 @@ async fn a_status_counts_until_another_run_of_the_agent_sends_a_heartbeat() {
     let error = format!("cannot pull web:1: {}manifest unknown", "because ".repeat(100));
     clouds.report_status("aws", "a", &failing(&error)).await;
     assert_eq!(state(&clouds).await, format!("does not run: {error}"));
-    heartbeat(&clouds, 2).await;
+    let service = clouds.get("aws-1", SERVICE).await.expect(200).json();
+    assert_eq!((&service["replicas"]["a"]["error"], &service["definition"]["image"]), (&json!(error), &json!("web:1")));
+    heartbeat(&clouds, 2, "shop-web").await;
     assert_eq!(state(&clouds).await, "runs", "an older program has replaced the agent");
 }
 
@@ -99,4 +101,15 @@ async fn only_a_devices_own_account_reports_its_status() {
     clouds.post("aws-1", "/v1/devices/unknown/status", &body).await.expect(404);
     let unnamed = json!({ "boot": 1, "sequence": 2, "status": { "replicas": { "web": {} } } });
     clouds.post("aws-1", STATUS, &unnamed).await.expect(400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_whose_agent_only_runs_roles_cannot_run_containers() {
+    let clouds = placed().await;
+    for role in ["shop/shop-web", "shop/db"] {
+        clouds.declare("role", role, json!({ "scope": "global", "leaseMs": 3_000 })).await;
+    }
+    assert_eq!(state(&clouds).await, "runs", "an older device agent reports the service under the name of a role");
+    heartbeat(&clouds, 2, "db").await;
+    assert!(state(&clouds).await.as_str().unwrap().contains("run `tercet device run` instead"));
 }

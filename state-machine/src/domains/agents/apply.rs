@@ -21,6 +21,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             AGENTS.remove(scope.records, &named(tenant, agent.as_str()));
             Ok(())
         }
+        Command::Deploy { tenant, lease, deployment } => Ok(deployment.store(scope.records, tenant, lease)?),
     }
 }
 

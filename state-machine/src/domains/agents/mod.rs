@@ -4,14 +4,16 @@
 
 mod apply;
 mod declared;
+mod deployment;
 mod report;
 
 pub use crate::base::limits::MAX_AGENTS;
 pub(crate) use apply::{all, apply, find};
 pub use declared::AgentSpec;
+pub use deployment::Deployment;
 pub use report::{Owned, Report, Standing};
 
-use crate::base::ids::{HolderId, TenantId};
+use crate::base::ids::{HolderId, LeaseId, TenantId};
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +89,12 @@ pub enum Command {
     Remove {
         tenant: TenantId,
         agent: HolderId,
+    },
+    /// A deployment whose MAC the node has verified.
+    Deploy {
+        tenant: TenantId,
+        lease: LeaseId,
+        deployment: Deployment,
     },
 }
 

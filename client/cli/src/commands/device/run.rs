@@ -3,15 +3,15 @@
 use crate::commands::role::stopping;
 use crate::declared::Cluster;
 use crate::declared::kinds::{AGENT, DEVICE};
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, NO_QUORUM, NOT_LEADER, REFUSED, TIMED_OUT};
 use crate::session::{Globals, parse_duration};
 use clap::Args;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet::agent::{AgentKey, Containers, Placed};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::HolderId;
-use tercet_core::services::{DeviceId, DeviceSpec};
+use tercet_core::services::DeviceId;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -28,7 +28,7 @@ pub struct Run {
     /// The container engine's socket
     #[arg(long, value_name = "SOCKET", default_value = "/var/run/docker.sock")]
     engine: PathBuf,
-    /// The folder for the containers' grant files and for the lock that excludes a second process [default: devices/DEVICE next to the context]
+    /// The folder for the containers' grant and secret files, and for the lock that excludes a second process [default: devices/DEVICE next to the context]
     #[arg(long, value_name = "FOLDER")]
     state: Option<PathBuf>,
     /// How often to report when nothing changes, such as 5s
@@ -45,13 +45,9 @@ pub struct Run {
 pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let Run { device, engine, state, report_every, images, shared_engine } = command;
-    let known = cluster.known(&ObjectId::new(DEVICE, device.as_str())).await?;
-    let spec = known.spec.and_then(|spec| serde_json::from_value::<DeviceSpec>(spec).ok());
-    let Some(agent) = spec.and_then(|spec| spec.agent) else {
-        let why =
-            format!("device {device} has no agent; declare an agent and set the device's `agent = \"TENANT/NAME\"`");
-        return Err(Failure::new(REFUSED, why));
-    };
+    let state_dir = state.unwrap_or_else(|| cluster.context.folder().join("devices").join(device.as_str()));
+    let state_dir = std::path::absolute(&state_dir).map_err(|error| Failure::usage(error.to_string()))?;
+    let agent = agent_of(&cluster, &device, &state_dir).await?;
     let id = ObjectId::new(AGENT, &agent);
     let (tenant, name) = id.in_tenant().map_err(Failure::usage)?;
     let name = HolderId::new(name)?;
@@ -64,8 +60,6 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
         return Err(Failure::usage(why));
     }
     let key = AgentKey::read(&path)?;
-    let state_dir = state.unwrap_or_else(|| cluster.context.folder().join("devices").join(device.as_str()));
-    let state_dir = std::path::absolute(&state_dir).map_err(|error| Failure::usage(error.to_string()))?;
     let stopping = stopping("containers keep running");
     tercet::tell!("device {device} is running, and starts the services placed on it");
     let placed = Placed { device, tenant, key, engine, state_dir, report_every };
@@ -78,4 +72,23 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
             stopping,
         )
         .await?)
+}
+
+/// The device's agent, as `TENANT/NAME`. It is remembered, so that a device can restart while the clouds are unreachable.
+async fn agent_of(cluster: &Cluster<'_>, device: &DeviceId, state_dir: &Path) -> Result<String, Failure> {
+    let remembered = state_dir.join(".agent");
+    let known = match cluster.known(&ObjectId::new(DEVICE, device.as_str())).await {
+        Err(failure) if [NO_QUORUM, NOT_LEADER, TIMED_OUT].contains(&failure.code) => {
+            return std::fs::read_to_string(remembered).map_err(|_| failure);
+        }
+        known => known?,
+    };
+    let Some(agent) = known.spec.as_ref().and_then(|spec| spec["agent"].as_str()) else {
+        let why =
+            format!("device {device} has no agent; declare an agent and set the device's `agent = \"TENANT/NAME\"`");
+        return Err(Failure::new(REFUSED, why));
+    };
+    // The agent itself reports a folder that cannot be written.
+    let _ = std::fs::create_dir_all(state_dir).and_then(|()| std::fs::write(remembered, agent));
+    Ok(agent.to_owned())
 }

@@ -9,8 +9,11 @@ use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
-use tercet_api::services::Service;
-use tercet_core::services::Device;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tercet_api::services::{Service, ServiceDetails};
+use tercet_core::quote::escape;
+use tercet_core::services::{Device, Phase, ReplicaStatus, ServiceDefinition};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -18,7 +21,7 @@ use tercet_core::services::Device;
   tercet service show shop/checkout
   tercet service show -o json")]
 pub struct Show {
-    /// Show only this service
+    /// Show only this service, with its definition
     #[arg(value_name = "SERVICE")]
     service: Option<String>,
 }
@@ -26,8 +29,10 @@ pub struct Show {
 pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let services = match &command.service {
-        Some(name) => vec![cluster.client.service(&globals.reading(), &cluster.id(SERVICE, Some(name))?.name).await?],
-        None => cluster.client.services(&globals.reading()).await?,
+        Some(name) => {
+            vec![cluster.client.service_details(&globals.reading(), &cluster.id(SERVICE, Some(name))?.name).await?]
+        }
+        None => cluster.client.all_service_details(&globals.reading()).await?,
     };
     if services.is_empty() {
         return Err(Failure::new(REFUSED, "no service is declared; see `tercet service provision --help`"));
@@ -35,7 +40,68 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     if globals.is_json() {
         return output::json(&json!({ "services": services }));
     }
-    output::print(&services.iter().map(page).collect::<Vec<_>>().join("\n"))
+    let pages = services.iter().map(|service| {
+        let definition = service.definition.as_ref().filter(|_| command.service.is_some());
+        let parts = [page(&service.summary), replicas(service), definition.map(fields).unwrap_or_default()];
+        let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();
+        parts.join("\n\n")
+    });
+    output::print(&pages.collect::<Vec<_>>().join("\n\n"))
+}
+
+/// A table of the replicas, and below it each of their errors in full.
+fn replicas(ServiceDetails { replicas, .. }: &ServiceDetails) -> String {
+    if replicas.is_empty() {
+        return String::new();
+    }
+    let (mut rows, mut errors) = (Vec::new(), String::new());
+    for (device, ReplicaStatus { version, phase, restarts, exit_code, oom_killed, error, prepared, .. }) in replicas {
+        let version = if *version == 0 { "unknown".into() } else { version.to_string() };
+        let cause = if *oom_killed { " (out of memory)" } else { "" };
+        let exit = exit_code.map_or("-".into(), |code| format!("{code}{cause}"));
+        rows.push(vec![device.to_string(), version, output::text(&json!(phase)), restarts.to_string(), exit]);
+        let when = if *phase == Phase::Healthy { "before its last restart: " } else { "" };
+        let next = prepared.as_ref().and_then(|prepared| prepared.error.as_ref());
+        for (what, error) in [(when, error.as_ref()), ("cannot prepare the next version: ", next)] {
+            errors.extend(error.map(|error| format!("\n{device}: {what}{}", escape(error))));
+        }
+    }
+    output::table(&["replica", "version", "phase", "restarts", "last exit"], rows).trim_end().to_owned() + &errors
+}
+
+/// The fields that are set, under the names that files use.
+fn fields(definition: &ServiceDefinition) -> String {
+    let list = |items: Vec<String>| items.join(", ");
+    let pairs =
+        |map: &BTreeMap<String, String>| list(map.iter().map(|(key, secret)| format!("{key} from {secret}")).collect());
+    let time = |ms: Option<u64>| ms.map(|ms| format!("{:?}", Duration::from_millis(ms)));
+    let size =
+        |bytes: u64| if bytes.is_multiple_of(1 << 20) { format!("{}MiB", bytes >> 20) } else { format!("{bytes}B") };
+    let rows = [
+        ("image", definition.image.clone()),
+        ("command", Some(definition.command.join(" "))),
+        ("env", Some(list(definition.env.clone()))),
+        ("network", definition.network.clone()),
+        ("ports", Some(list(definition.ports.iter().map(ToString::to_string).collect()))),
+        ("probe", definition.probe.clone().map(String::from)),
+        ("memory", definition.memory_bytes.map(size)),
+        ("cpu", definition.cpu_milli.map(|milli| (f64::from(milli) / 1000.0).to_string())),
+        ("volumes", Some(list(definition.volumes.iter().cloned().map(String::from).collect()))),
+        ("secrets", Some(pairs(&definition.secrets))),
+        ("secret_files", Some(pairs(&definition.secret_files))),
+        ("registry_secret", definition.registry_secret.clone()),
+        ("start_grace", time(definition.start_grace_ms)),
+        ("stop_grace", time(definition.stop_grace_ms)),
+        ("parallel", definition.parallel.map(|count| count.to_string())),
+        ("min_healthy", time(definition.min_healthy_ms)),
+        ("deadline", time(definition.deadline_ms)),
+        ("role", definition.role.clone()),
+        (
+            "compliance_requirements",
+            Some(list(definition.compliance_requirements.iter().map(ToString::to_string).collect())),
+        ),
+    ];
+    output::fields(&rows.map(|(name, value)| (name, value.unwrap_or_default())))
 }
 
 pub fn page(Service { name, service, devices, joining, judgement, alerts, .. }: &Service) -> String {

@@ -1,0 +1,77 @@
+//! Makes a replica a candidate for its service's role while it is healthy. As with a warm standby, the container sees the grant in its
+//! folder while it leads.
+
+use super::config::{Config, RoleConfig};
+use super::host::Host;
+use super::{Shared, role};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tercet_core::services::DeviceId;
+use tercet_core::wire::sha256;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+pub struct Candidacy {
+    fails: watch::Sender<bool>,
+    task: JoinHandle<Option<()>>,
+}
+
+impl Candidacy {
+    /// The role's folder is inside `folder`.
+    pub fn start(host: Arc<Host>, tenant: TenantId, role: LeaseId, folder: PathBuf) -> Self {
+        let (fails, failing) = watch::channel(true);
+        Self { fails, task: tokio::spawn(stand(host, tenant, role, folder, failing)) }
+    }
+
+    pub fn set_healthy(&self, is_healthy: bool) {
+        self.fails.send_if_modified(|fails| std::mem::replace(fails, !is_healthy) == is_healthy);
+    }
+
+    /// Returns once the role has been released.
+    pub async fn resign(self) {
+        drop(self.fails);
+        let _ = self.task.await;
+    }
+}
+
+async fn stand(
+    host: Arc<Host>,
+    tenant: TenantId,
+    name: LeaseId,
+    state_dir: PathBuf,
+    mut failing: watch::Receiver<bool>,
+) -> Option<()> {
+    let shared = &host.shared;
+    // The device's own agent is a witness, and may not lead.
+    let id = holder(&host.device)?;
+    let config =
+        Config { id, report_every: shared.report_every, state_dir, engine: None, listen: None, roles: Vec::new() };
+    let (client, trust) = (shared.client.clone(), shared.trust.clone());
+    let holder = Arc::new(Shared::new(client, trust, tenant, shared.secret.clone(), &config).await.ok()?);
+    let (on_promote, on_demote, ready, epoch_file, drain, container) = Default::default();
+    let role = RoleConfig { name, on_promote, on_demote, ready, epoch_file, drain, container };
+    while failing.has_changed().is_ok() && failing.wait_for(|fails| !fails).await.is_ok() {
+        let (_none, deployments) = mpsc::channel(1);
+        role::run(holder.clone(), role.clone(), deployments, failing.clone()).await;
+    }
+    Some(())
+}
+
+/// The name under which a device's replicas hold roles. A device name that leaves no room ends in its hash, so that no two are alike.
+fn holder(device: &DeviceId) -> Option<HolderId> {
+    let hashed = || HolderId::new(format!("on-{device:.44}-{:.16}", sha256(device.as_str().as_bytes()).to_string()));
+    HolderId::new(format!("on-{device}")).or_else(|_| hashed()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn devices_with_long_names_hold_roles_under_different_names() {
+        let of = |device: &str| holder(&device.parse().unwrap()).unwrap();
+        assert_eq!(of("nyc-1").as_str(), "on-nyc-1");
+        assert_ne!(of(&format!("{}a", "d".repeat(63))), of(&format!("{}b", "d".repeat(63))));
+    }
+}

@@ -1,0 +1,212 @@
+//! Translates a revision of a service into the engine's settings, and reads them back from a container. Each container carries its
+//! revision in a label, so a restarted agent can look after it without the clouds. No label holds a secret's value.
+
+use super::config::{ContainerConfig, Standby};
+use super::engine::{Belongs, Container, STOP_GRACE, create_body};
+use super::fetch::Resolved;
+use super::probe::Target;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, Permissions};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::PathBuf;
+use std::time::Duration;
+use tercet_core::ids::LeaseId;
+use tercet_core::services::{HealthCheck, Protocol, Revision, ServiceDefinition, ServiceSpec};
+
+const REVISION: &str = "tercet.revision";
+/// The device's declared address when the container was created.
+const ADDRESS: &str = "tercet.address";
+/// The address that its ports are published on; empty for all addresses.
+const PUBLISHED_ON: &str = "tercet.published-on";
+const CPU_PERIOD_MICROS: u64 = 100_000;
+/// The kernel's lower limit.
+const MIN_CPU_QUOTA_MICROS: u64 = 1_000;
+const LOG_FILE_SIZE: &str = "10m";
+const LOG_FILES: &str = "3";
+
+/// The names and folders of one service's containers on this device.
+pub struct Template {
+    pub belongs: Belongs,
+    /// The container's name.
+    pub name: String,
+    pub state_dir: PathBuf,
+}
+
+impl Template {
+    /// Writes the files that the container mounts, and returns the request that creates it. `address` is the device's.
+    pub fn prepare(&self, revision: &Revision, address: Option<&str>, secrets: &Resolved) -> Result<Value, String> {
+        let definition = &revision.definition;
+        let (config, folder) = (self.config(definition), self.grant_folder(definition));
+        let trouble = |error: std::io::Error| format!("cannot write to {}: {error}", self.state_dir.display());
+        fs::create_dir_all(&folder).map_err(trouble)?;
+        let mut mounts = self.write_secret_files(revision, &secrets.files).map_err(trouble)?;
+        mounts.extend(definition.volumes.iter().map(|volume| {
+            // No part of the name can contain a dot, so no two tenants or services share one.
+            let source = format!("tercet.{}.{}", self.name, volume.name);
+            json!({ "Type": "volume", "Source": source, "Target": volume.path, "ReadOnly": volume.is_read_only })
+        }));
+        let published_on = address.and_then(local).map(|ip| ip.to_string()).unwrap_or_default();
+        let mut labels = self.belongs.labels(&config, &folder);
+        let own = [
+            (REVISION, json!(revision).to_string()),
+            (ADDRESS, address.unwrap_or_default().to_owned()),
+            (PUBLISHED_ON, published_on.clone()),
+        ];
+        labels.extend(own.map(|(name, value)| (name.to_owned(), value)));
+
+        let mut body = create_body(&config, &labels, &folder);
+        // A secret replaces a public variable of the same name.
+        let variable = |entry: &str| entry.split('=').next().map(str::to_owned);
+        let is_public = |entry: &&String| secrets.env.iter().all(|secret| variable(secret) != variable(entry));
+        body["Env"] = json!(config.env.iter().filter(is_public).chain(&secrets.env).collect::<Vec<_>>());
+        let mut bindings = BTreeMap::<String, Vec<Value>>::new();
+        for port in definition.ports.iter().filter(|_| config.network != "host") {
+            let key = format!("{}/{}", port.container, if port.protocol == Protocol::Udp { "udp" } else { "tcp" });
+            body["ExposedPorts"][&key] = json!({});
+            bindings
+                .entry(key)
+                .or_default()
+                .push(json!({ "HostIp": published_on, "HostPort": port.device.to_string() }));
+        }
+        let host = &mut body["HostConfig"];
+        host["PortBindings"] = json!(bindings);
+        host["Mounts"] = json!(mounts);
+        host["LogConfig"] =
+            json!({ "Type": "json-file", "Config": { "max-size": LOG_FILE_SIZE, "max-file": LOG_FILES } });
+        if let Some(bytes) = definition.memory_bytes {
+            // The second limit includes swap.
+            host["Memory"] = json!(bytes);
+            host["MemorySwap"] = json!(bytes);
+        }
+        if let Some(milli) = definition.cpu_milli {
+            host["CpuPeriod"] = json!(CPU_PERIOD_MICROS);
+            host["CpuQuota"] = json!((u64::from(milli) * CPU_PERIOD_MICROS / 1_000).max(MIN_CPU_QUOTA_MICROS));
+        }
+        Ok(body)
+    }
+
+    /// Whether an older agent, which wrote no revision label, created the container from this revision.
+    pub fn is_earlier_form(&self, container: &Container, revision: &Revision) -> bool {
+        let definition = &revision.definition;
+        revision_of_spec(&definition.spec()).is_some_and(|earlier| earlier.id() == revision.id())
+            && container.is_made_from(&self.config(definition), &self.grant_folder(definition))
+    }
+
+    /// Removes the secret files of all revisions except one.
+    pub fn remove_secret_files(&self, except: Option<&Revision>) {
+        let kept = except.map(|revision| self.secret_folder(revision));
+        for folder in fs::read_dir(self.secret_folders()).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            if Some(&folder) != kept.as_ref()
+                && let Err(error) = fs::remove_dir_all(&folder)
+            {
+                crate::tell!("cannot remove the secret files in {}: {error}", folder.display());
+            }
+        }
+        // It fails while a revision is kept.
+        let _ = fs::remove_dir(self.secret_folders());
+    }
+
+    pub fn role(&self, definition: &ServiceDefinition) -> Option<LeaseId> {
+        definition.spec().lease(self.belongs.tenant.as_str()).ok()?
+    }
+
+    /// It holds a folder for the service's role.
+    pub fn folder(&self) -> PathBuf {
+        self.state_dir.join(&self.name)
+    }
+
+    /// Mounted at `/run/tercet`.
+    fn grant_folder(&self, definition: &ServiceDefinition) -> PathBuf {
+        let mut folder = self.folder();
+        folder.extend(self.role(definition).as_ref().map(LeaseId::as_str));
+        folder
+    }
+
+    fn config(&self, definition: &ServiceDefinition) -> ContainerConfig {
+        ContainerConfig {
+            name: self.name.clone(),
+            image: definition.image.clone().unwrap_or_default(),
+            command: definition.command.clone(),
+            env: definition.env.clone(),
+            network: definition.network.clone().unwrap_or_else(|| "bridge".into()),
+            standby: Standby::Warm,
+        }
+    }
+
+    /// Returns their mounts. Any user in the container may read a file, but on the device only this user may enter its folder.
+    fn write_secret_files(
+        &self,
+        revision: &Revision,
+        files: &BTreeMap<String, Vec<u8>>,
+    ) -> std::io::Result<Vec<Value>> {
+        let (folder, mut mounts) = (self.secret_folder(revision), Vec::new());
+        for (at, (target, value)) in files.iter().enumerate() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+            let file = folder.join(at.to_string());
+            // An earlier attempt leaves a read-only file, and the engine may create a folder in place of a missing one.
+            let _ = fs::remove_file(&file).or_else(|_| fs::remove_dir(&file));
+            fs::write(&file, value)?;
+            fs::set_permissions(&file, Permissions::from_mode(0o444))?;
+            mounts.push(json!({ "Type": "bind", "Source": file, "Target": target, "ReadOnly": true }));
+        }
+        Ok(mounts)
+    }
+
+    fn secret_folder(&self, revision: &Revision) -> PathBuf {
+        self.secret_folders().join(revision.id().0.to_string())
+    }
+
+    fn secret_folders(&self) -> PathBuf {
+        self.state_dir.join(".secrets").join(&self.name)
+    }
+}
+
+impl Container {
+    /// `None` for a container of an older agent.
+    pub fn revision(&self) -> Option<Revision> {
+        serde_json::from_str(self.label(REVISION)?).ok()
+    }
+
+    /// Whether it was created while the device had this address.
+    pub fn has_address(&self, address: Option<&str>) -> bool {
+        self.label(ADDRESS).unwrap_or_default() == address.unwrap_or_default()
+    }
+
+    /// The time between SIGTERM and SIGKILL, rounded up to the engine's whole seconds.
+    pub fn stop_grace(&self) -> Duration {
+        let declared = self.revision().and_then(|revision| revision.definition.stop_grace_ms);
+        declared.map_or(STOP_GRACE, |ms| Duration::from_secs(ms.div_ceil(1_000)))
+    }
+
+    /// The checks that it must pass: its probe, and a connection to its first published TCP port unless the probe goes through one.
+    pub fn targets(&self, definition: &ServiceDefinition) -> Result<Vec<Target>, String> {
+        let tcp = || definition.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let published = |check: &HealthCheck| tcp().find(|port| port.container == check.port());
+        let is_covered = definition.probe.as_ref().is_some_and(|probe| published(probe).is_some());
+        let connection = tcp().next().filter(|_| !is_covered).map(|port| HealthCheck::Tcp(port.container));
+        let device =
+            self.label(PUBLISHED_ON).and_then(|ip| ip.parse().ok()).unwrap_or(IpAddr::from(Ipv4Addr::LOCALHOST));
+        let target = |check: HealthCheck| {
+            let direct = self.ip().map(|ip| SocketAddr::new(ip, check.port()));
+            let Some(port) = published(&check) else { return direct.map(|at| Target { check, at, direct: Some(at) }) };
+            let at = SocketAddr::new(device, port.device);
+            Ok(Target { check, at, direct: if self.is_on_host_network() { Some(at) } else { direct.ok() } })
+        };
+        definition.probe.clone().into_iter().chain(connection).map(target).collect()
+    }
+}
+
+/// A service as an older node describes it, without its version.
+pub fn revision_of_spec(spec: &ServiceSpec) -> Option<Revision> {
+    Some(Revision::new(0, serde_json::from_value(json!(spec)).ok()?, BTreeMap::new()))
+}
+
+/// The address, if this machine has it. Behind a cloud's NAT it does not.
+fn local(address: &str) -> Option<IpAddr> {
+    address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified() && UdpSocket::bind((*ip, 0)).is_ok())
+}
+
+#[cfg(test)]
+mod tests;

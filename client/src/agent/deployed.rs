@@ -1,0 +1,163 @@
+//! Makes `POST /deploy` last. The leader records the image at the clouds, and each agent of the role reads it from there: every few
+//! seconds, and again before it starts to lead. Each agent also keeps it in a file, for a restart while the clouds are away.
+
+use super::config::check_image;
+use super::{Shared, grant};
+use crate::client::{Patience, Route};
+use crate::error::Error;
+use crate::http::Call;
+use crate::lock;
+use futures::future::join_all;
+use reqwest::Method;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_api::deployments::{DeploymentAnswer, DeploymentRequest};
+use tercet_core::agents::Deployment;
+use tercet_core::ids::{CloudId, LeaseId};
+use tercet_core::leases::Grant;
+
+const EVERY: Duration = Duration::from_secs(5);
+/// How long a cloud may take to answer.
+const CALL: Duration = Duration::from_secs(2);
+/// Any two majorities of the three clouds share one.
+const MAJORITY: usize = 2;
+
+pub struct Deployed {
+    shared: Arc<Shared>,
+    role: LeaseId,
+    /// The image in the agent's configuration.
+    configured: String,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    latest: Option<Deployment>,
+    /// The latest one whose image was on this engine.
+    applied: Option<Deployment>,
+    /// The last warning, which is not repeated.
+    warning: String,
+}
+
+impl Deployed {
+    pub fn new(shared: Arc<Shared>, role: LeaseId, configured: String) -> Self {
+        let stored = std::fs::read(shared.state_dir.join(file(&role))).ok();
+        let applied: Option<Deployment> = stored.and_then(|stored| serde_json::from_slice(&stored).ok());
+        let known = Mutex::new(Known { latest: applied.clone(), applied, ..Known::default() });
+        Self { shared, role, configured, known }
+    }
+
+    /// The image that the role's container should have.
+    pub fn image(&self) -> String {
+        let applied = lock(&self.known).applied.clone().filter(|applied| applied.replaces == self.configured);
+        applied.map_or_else(|| self.configured.clone(), |applied| applied.image)
+    }
+
+    /// Reads all clouds for ever, and sends the latest deployment to those that lack it.
+    pub async fn follow(self: Arc<Self>) {
+        loop {
+            let clouds: Vec<&CloudId> = self.shared.client.clouds().iter().map(|cloud| &cloud.name).collect();
+            let answers = self.read(&clouds, CALL).await;
+            let latest = lock(&self.known).latest.clone();
+            if let Some(latest) = latest {
+                let behind = answers.iter().filter(|(_, known)| latest.is_later_than(known.as_ref()));
+                join_all(behind.map(|(cloud, _)| self.send(cloud, &latest))).await;
+            }
+            tokio::time::sleep(EVERY).await;
+        }
+    }
+
+    /// Reads the clouds that have just granted the role, of which one has every recorded deployment.
+    pub async fn catch_up(&self, grant: &Grant, limit: Duration) {
+        let voters: Vec<&CloudId> = grant.votes.iter().map(|vote| &vote.vote.cloud).collect();
+        self.read(&voters, limit.min(CALL)).await;
+    }
+
+    /// Applies the leader's own deployment. Returns whether enough clouds have recorded it that every next leader finds it.
+    pub async fn record(&self, grant: &Grant, image: String) -> bool {
+        let sequence = lock(&self.known).latest.as_ref().map_or(0, |latest| latest.sequence).saturating_add(1);
+        let deployment = Deployment::new(grant.claim.token, sequence, image, self.configured.clone());
+        lock(&self.known).latest = Some(deployment.clone());
+        self.apply(deployment.clone());
+        let sent = join_all(self.shared.client.clouds().iter().map(|cloud| self.send(&cloud.name, &deployment))).await;
+        let recorded = sent.into_iter().flatten().filter(|stored| stored.as_ref() == Some(&deployment));
+        recorded.count() >= grant.votes.len().min(MAJORITY)
+    }
+
+    /// Applies the latest deployment if it can, and returns what each cloud that answered has.
+    async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, Option<Deployment>)> {
+        let call = self.call(Method::GET);
+        let answers = join_all(clouds.iter().map(|cloud| self.ask(cloud, &call, limit))).await;
+        let answers: Vec<_> =
+            clouds.iter().zip(answers).filter_map(|(cloud, it)| Some(((*cloud).clone(), it.ok()?))).collect();
+        let pending = {
+            let mut known = lock(&self.known);
+            for deployment in answers.iter().filter_map(|(_, deployment)| deployment.as_ref()) {
+                if deployment.is_later_than(known.latest.as_ref()) && check_image(&deployment.image).is_ok() {
+                    known.latest = Some(deployment.clone());
+                }
+            }
+            known.latest.clone().filter(|latest| latest.is_later_than(known.applied.as_ref()))
+        };
+        if let (Some(pending), Some(engine)) = (pending, &self.shared.engine) {
+            let is_for_this_agent = pending.replaces == self.configured;
+            match engine.has_image(&pending.image).await {
+                // An older image that leads is better than no leader.
+                Err(why) if is_for_this_agent => {
+                    self.warn(format!(
+                        "a leader deployed {}, but this agent keeps {}: {why}",
+                        pending.image,
+                        self.image()
+                    ));
+                }
+                _ => self.apply(pending),
+            }
+        }
+        answers
+    }
+
+    fn apply(&self, deployment: Deployment) {
+        let mut known = lock(&self.known);
+        if !deployment.is_later_than(known.applied.as_ref()) {
+            return;
+        }
+        let text = serde_json::json!(deployment).to_string();
+        if let Err(error) = grant::replace(&self.shared.state_dir, &file(&self.role), &text) {
+            crate::tell!("{}: cannot store the deployed image: {error}", self.role);
+        }
+        if deployment.replaces == self.configured {
+            crate::tell!("{}: the deployed image is {}", self.role, deployment.image);
+        }
+        known.applied = Some(deployment);
+    }
+
+    fn warn(&self, warning: String) {
+        if std::mem::replace(&mut lock(&self.known).warning, warning.clone()) != warning {
+            crate::tell!("{}: {warning}", self.role);
+        }
+    }
+
+    async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Result<Option<Deployment>, Error> {
+        let shared = &self.shared;
+        // The key may have been rotated since the agent started.
+        let mut secret = shared.secret.clone();
+        secret.reload();
+        let mac = deployment.mac(&shared.fed, &shared.tenant, &self.role, &secret.key.secret);
+        let request = DeploymentRequest::new(deployment.clone(), shared.id.clone(), mac);
+        self.ask(cloud, &self.call(Method::POST).json(&request), CALL).await
+    }
+
+    async fn ask(&self, cloud: &CloudId, call: &Call, limit: Duration) -> Result<Option<Deployment>, Error> {
+        let answer = self.shared.client.send_for(&Route::Only(cloud.clone()), call, Patience::once(limit)).await?;
+        Ok(answer.json::<DeploymentAnswer>()?.deployment)
+    }
+
+    fn call(&self, method: Method) -> Call {
+        Call::new(method, &["v1", "tenants", self.shared.tenant.as_str(), "leases", self.role.as_str(), "deployment"])
+    }
+}
+
+/// In the agent's folder, where no role has a name with a dot.
+fn file(role: &LeaseId) -> String {
+    format!("{role}.deployed")
+}

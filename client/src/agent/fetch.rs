@@ -1,0 +1,75 @@
+//! Fetches the secrets and the image of one revision in the background, and retries until it has them.
+
+use super::host::Host;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::ids::TenantId;
+use tercet_core::services::Revision;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// The secrets of one container.
+#[derive(Default)]
+pub struct Resolved {
+    pub env: Vec<String>,
+    pub files: BTreeMap<String, Vec<u8>>,
+    pub registry: Option<String>,
+}
+
+/// The result of the latest attempt; `None` during the first one.
+pub type Outcome = Option<Result<Arc<Resolved>, String>>;
+
+/// Dropping it cancels the fetch.
+pub struct Fetch {
+    outcome: watch::Receiver<Outcome>,
+    task: JoinHandle<()>,
+}
+
+impl Fetch {
+    /// Notifies `wake` after each attempt.
+    pub fn start(host: Arc<Host>, tenant: TenantId, service: String, revision: Revision, wake: Arc<Notify>) -> Self {
+        let (sender, outcome) = watch::channel(None);
+        let task = tokio::spawn(async move {
+            let (mut pause, mut said) = (FIRST_PAUSE, String::new());
+            loop {
+                let fetched = attempt(&host, &tenant, &service, &revision).await;
+                let fetched = fetched.map(Arc::new);
+                sender.send_replace(Some(fetched.clone()));
+                wake.notify_one();
+                let Err(why) = fetched else { return };
+                if why != said {
+                    crate::tell!("{service}: {why}; retrying");
+                    said = why;
+                }
+                tokio::time::sleep(pause).await;
+                pause = MAX_PAUSE.min(2 * pause);
+            }
+        });
+        Self { outcome, task }
+    }
+
+    pub fn outcome(&self) -> Outcome {
+        self.outcome.borrow().clone()
+    }
+}
+
+impl Drop for Fetch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn attempt(host: &Host, tenant: &TenantId, service: &str, revision: &Revision) -> Result<Resolved, String> {
+    if !revision.secrets.is_empty() {
+        return Err(format!("{service} needs secrets, which this agent cannot fetch; upgrade tercet on the device"));
+    }
+    let secrets = Resolved::default();
+    if let Some(image) = &revision.definition.image {
+        host.images.fetch(host.engine(), tenant, image, secrets.registry.as_deref()).await?;
+    }
+    Ok(secrets)
+}

@@ -1,0 +1,137 @@
+//! The state that all replicas of a device share, including the status that the device reports.
+
+use super::counter::Counter;
+use super::engine::Engine;
+use super::images::Images;
+use super::placed::Containers;
+use super::probe::Prober;
+use super::{EngineError, Shared};
+use crate::error::Error;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tercet_api::agents::report_keys;
+use tercet_core::agents::Standing;
+use tercet_core::services::status::DeviceStatus;
+use tercet_core::services::{DeviceId, Phase, ReplicaStatus};
+use tokio::sync::watch;
+
+pub struct Host {
+    pub shared: Arc<Shared>,
+    pub device: DeviceId,
+    pub containers: Containers,
+    pub images: Images,
+    pub prober: Prober,
+    pub counter: Arc<Mutex<Counter>>,
+    pub status: watch::Sender<DeviceStatus>,
+}
+
+impl Host {
+    pub fn new(shared: Arc<Shared>, device: DeviceId, containers: Containers) -> Result<Self, Error> {
+        Ok(Self {
+            images: Images::new(containers.images.clone(), &shared.state_dir),
+            prober: Prober::new()?,
+            counter: Arc::default(),
+            status: watch::Sender::default(),
+            shared,
+            device,
+            containers,
+        })
+    }
+
+    pub fn engine(&self) -> &Engine {
+        self.shared.engine.as_ref().expect("a device's agent does not start without an engine")
+    }
+
+    /// The containers of this device, by id, each with its service.
+    pub async fn own_containers(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        let mut own = BTreeMap::new();
+        for (id, service) in self.engine().services(&self.shared.id).await? {
+            if self.containers.owns(self.engine(), &self.device, &id, &service).await? {
+                own.insert(id, service);
+            }
+        }
+        Ok(own)
+    }
+
+    /// Reports the status of a replica, or that the device no longer has it.
+    pub fn publish(&self, service: &str, replica: Option<ReplicaStatus>) {
+        self.status.send_if_modified(|status| {
+            if status.replicas.get(service) == replica.as_ref() {
+                return false;
+            }
+            match replica {
+                Some(replica) => status.replicas.insert(service.to_owned(), replica),
+                None => status.replicas.remove(service),
+            };
+            self.update_heartbeat(&status.replicas);
+            true
+        });
+    }
+
+    /// Older nodes read only the heartbeat, which says of each replica whether it runs, and briefly why not.
+    fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
+        let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
+        let services: Vec<&str> = replicas.keys().map(String::as_str).collect();
+        for (lease, name) in report_keys(&services) {
+            let ReplicaStatus { phase, error, .. } = &replicas[name];
+            let ready = *phase == Phase::Healthy;
+            standing.insert(lease.clone(), Standing { lease: lease.clone(), epoch: 0, ready, owns: None });
+            let has_failed = matches!(phase, Phase::Unhealthy | Phase::Failed);
+            unready.extend(error.clone().filter(|_| has_failed).map(|why| (lease, why)));
+        }
+        self.shared.stands(standing, unready);
+    }
+}
+
+impl Containers {
+    /// `TENANT.NAME`, followed by `.DEVICE` on a shared engine. No part can contain a dot.
+    pub(super) fn name(&self, device: &DeviceId, service: &str) -> String {
+        let name = service.replace('/', ".");
+        if self.shares_engine { format!("{name}.{device}") } else { name }
+    }
+
+    /// Whether a container that carries this agent's label belongs to this device. The label names neither the agent's tenant nor
+    /// the device, so on a shared engine only the container's name tells.
+    pub(super) async fn owns(
+        &self,
+        engine: &Engine,
+        device: &DeviceId,
+        id: &str,
+        service: &str,
+    ) -> Result<bool, EngineError> {
+        if !self.shares_engine {
+            return Ok(true);
+        }
+        // The second name is from before the engine was declared shared.
+        for name in [self.name(device, service), service.replace('/', ".")] {
+            if engine.id_of(&name).await?.as_deref() == Some(id) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_device_on_a_shared_engine_owns_only_the_containers_with_its_name() {
+        use axum::{Json, http::StatusCode, http::Uri};
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        // Every container's id is its name.
+        let answer = async |uri: Uri| {
+            let name = uri.path().rsplit('/').nth(1).unwrap_or_default();
+            let status = if name == "shop.web" { StatusCode::NOT_FOUND } else { StatusCode::OK };
+            (status, Json(serde_json::json!({ "ApiVersion": "1.41", "Id": name })))
+        };
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+        let (engine, device) = (Engine::connect(&socket).await.unwrap(), DeviceId::new("a").unwrap());
+        let shared = Containers { images: None, shares_engine: true };
+        assert!(shared.owns(&engine, &device, "shop.web.a", "shop/web").await.unwrap());
+        assert!(!shared.owns(&engine, &device, "shop.web.b", "shop/web").await.unwrap());
+    }
+}

@@ -1,0 +1,222 @@
+//! Brings images onto a device's engine: from a registry, or from a folder of archives.
+//!
+//! An engine lets anyone run an image that it has. So the agent records which tenants have pulled an image that needed credentials, and
+//! any other tenant must pull it again, with credentials of its own.
+
+use super::archive;
+use super::engine::{Engine, Named};
+use super::socket::{Call, read};
+use reqwest::Method;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tercet_core::ids::TenantId;
+use tercet_core::wire::sha256;
+use tokio::sync::Mutex;
+
+/// How long an image may take to come.
+const FETCH: Duration = Duration::from_secs(1_800);
+/// The number of digits that engines show of an image's id.
+const SHORT_ID: usize = 12;
+
+pub struct Images {
+    /// Images are loaded from the archives here, and never pulled.
+    archives: Option<PathBuf>,
+    /// A file for each pull with credentials whose result is not recorded yet. It holds the image's name.
+    pulls: PathBuf,
+    /// A folder for each image that was pulled with credentials, by id, with a file for each tenant that may run it.
+    private: PathBuf,
+    /// Each load restores the tags that it moved, so two must not overlap.
+    loading: Mutex<()>,
+}
+
+impl Images {
+    pub fn new(archives: Option<PathBuf>, state_dir: &Path) -> Self {
+        let (pulls, private) = (state_dir.join(".pulls"), state_dir.join(".private-images"));
+        Self { archives, pulls, private, loading: Mutex::default() }
+    }
+
+    /// Makes sure that the engine has the image and that the tenant may run it. `auth` is the header with the registry's credentials.
+    pub async fn fetch(
+        &self,
+        engine: &Engine,
+        tenant: &TenantId,
+        image: &str,
+        auth: Option<&str>,
+    ) -> Result<(), String> {
+        let cached = engine.image_id(image).await?;
+        if let Some(id) = &cached
+            && self.is_allowed(engine, tenant, id).await?
+        {
+            return Ok(());
+        }
+        let fetched = match (&self.archives, &cached) {
+            (Some(_), Some(_)) => Err(format!("this device does not pull {image}")),
+            (Some(archives), None) => {
+                let _alone = self.loading.lock().await;
+                engine.load(image, archives).await
+            }
+            (None, _) => self.pull(engine, tenant, image, auth).await,
+        };
+        let advice = "the copy on this device was pulled with another tenant's credentials; set registry_secret";
+        fetched.map_err(|why| if cached.is_some() { format!("{why} ({advice})") } else { why })
+    }
+
+    async fn is_allowed(&self, engine: &Engine, tenant: &TenantId, id: &str) -> Result<bool, String> {
+        // Read before the records, because a pull writes its record before it removes its file.
+        let mut is_private = false;
+        for pull in files(&self.pulls)? {
+            if let Ok(image) = fs::read_to_string(pull) {
+                is_private |= engine.image_id(&image).await.is_ok_and(|pulled| pulled.as_deref() == Some(id));
+            }
+        }
+        let record = self.record(id);
+        Ok(record.join(tenant.as_str()).exists() || !(is_private || record.exists()))
+    }
+
+    async fn pull(&self, engine: &Engine, tenant: &TenantId, image: &str, auth: Option<&str>) -> Result<(), String> {
+        let pending = self.pulls.join(sha256(format!("{tenant} {image}").as_bytes()).to_string());
+        let was_pending = pending.exists();
+        if auth.is_some() {
+            self.prune(engine).await?;
+            write(&pending, image)?;
+        }
+        let pulled = engine.pull(image, auth).await;
+        let is_recorded = match &pulled {
+            Ok(id) if auth.is_some() || !self.is_allowed(engine, tenant, id).await? => {
+                write(&self.record(id).join(tenant.as_str()), "")?;
+                true
+            }
+            Ok(_) => false,
+            // An interrupted pull may have brought the image.
+            Err(_) => !was_pending || engine.image_id(image).await == Ok(None),
+        };
+        if is_recorded {
+            let _ = fs::remove_file(pending);
+        }
+        pulled.map(drop)
+    }
+
+    /// Removes the records of images that the engine no longer has.
+    async fn prune(&self, engine: &Engine) -> Result<(), String> {
+        for record in files(&self.private)? {
+            let id = format!("sha256:{}", record.file_name().unwrap_or_default().to_string_lossy());
+            if engine.image_id(&id).await?.is_none() {
+                let _ = fs::remove_dir_all(record);
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&self, id: &str) -> PathBuf {
+        self.private.join(id.trim_start_matches("sha256:"))
+    }
+}
+
+impl Engine {
+    /// `None` if the engine does not have the image.
+    pub(super) async fn image_id(&self, image: &str) -> Result<Option<String>, String> {
+        let image = reference(image);
+        let path: Vec<&str> = ["images"].into_iter().chain(image.split('/')).chain(["json"]).collect();
+        match self.socket.call(Call::new(Method::GET, &path)).await.and_then(read::<Named>) {
+            Ok(found) => Ok(Some(found.id)),
+            Err(error) if error.is_status(&[404]) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Returns the image's id.
+    pub(super) async fn pull(&self, image: &str, auth: Option<&str>) -> Result<String, String> {
+        // Without a tag all of them would be pulled.
+        let pull = Call::new(Method::POST, &["images", "create"]).query("fromImage", with_tag(image));
+        let pulled = self.socket.progress(pull.registry_auth(auth).within(FETCH)).await;
+        pulled.map_err(|why| format!("cannot pull {image}: {why}"))?;
+        self.image_id(image).await?.ok_or_else(|| format!("the pull of {image} did not complete; see the engine's log"))
+    }
+
+    /// Loads the newest archive of a folder that has the image. Every tag that the engine had keeps its image.
+    pub(super) async fn load(&self, image: &str, folder: &Path) -> Result<(), String> {
+        let (within, wanted) = (folder.to_owned(), with_tag(image));
+        let archives = tokio::task::spawn_blocking(move || archive::candidates(&within, &wanted)).await;
+        let archives = archives.map_err(std::io::Error::other).and_then(|archives| archives);
+        let mut why = format!("no archive in {} has its image {image}", folder.display());
+        if image.contains('@') {
+            why += "; most archives do not keep a registry's digest, so name the image by its tag or its id";
+        }
+        let mut failure = String::new();
+        for archive in archives.map_err(|error| format!("cannot read {}: {error}", folder.display()))? {
+            let before = self.tags().await?;
+            let load = Call::new(Method::POST, &["images", "load"]).archive(archive.clone()).within(FETCH);
+            if let Err(error) = self.socket.progress(load).await {
+                failure = format!("; cannot load {}: {error}", archive.display());
+            }
+            self.restore_tags(before).await?;
+            if self.image_id(image).await?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(why + &failure)
+    }
+
+    /// The id of each tag's image.
+    async fn tags(&self) -> Result<BTreeMap<String, String>, String> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Image {
+            id: String,
+            repo_tags: Option<Vec<String>>,
+        }
+        let listed = self.socket.call(Call::new(Method::GET, &["images", "json"])).await;
+        let mut tags = BTreeMap::new();
+        for Image { id, repo_tags } in listed.and_then(read::<Vec<Image>>).map_err(|error| error.to_string())? {
+            let named = repo_tags.into_iter().flatten().filter(|tag| !tag.contains("<none>"));
+            tags.extend(named.map(|tag| (tag, id.clone())));
+        }
+        Ok(tags)
+    }
+
+    async fn restore_tags(&self, before: BTreeMap<String, String>) -> Result<(), String> {
+        let now = self.tags().await?;
+        for (name, id) in before.iter().filter(|(name, id)| now.get(*name).is_some_and(|now| now != *id)) {
+            let Some((repository, tag)) = name.rsplit_once(':') else { continue };
+            let call = Call::new(Method::POST, &["images", id, "tag"]).query("repo", repository).query("tag", tag);
+            self.socket.call(call).await.map_err(|error| format!("cannot restore the tag {name}: {error}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// The name to give to an engine, which would take a short name such as `db` for the beginning of an image's id.
+pub fn reference(image: &str) -> String {
+    if is_hex(image) { with_tag(image) } else { image.to_owned() }
+}
+
+/// Adds `:latest` to a name that has neither a tag nor a digest, and is no id.
+fn with_tag(image: &str) -> String {
+    let is_id = is_hex(image) && image.len() >= SHORT_ID;
+    let has_tag = image.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    if is_id || has_tag { image.to_owned() } else { format!("{image}:latest") }
+}
+
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    match fs::read_dir(folder) {
+        Ok(files) => Ok(files.flatten().map(|file| file.path()).collect()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(format!("cannot read {}: {error}", folder.display())),
+    }
+}
+
+fn write(file: &Path, text: &str) -> Result<(), String> {
+    let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, text));
+    written.map_err(|error| format!("cannot write to {}: {error}", file.display()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,80 @@
+//! The routes through which a role's agents share the image that its leader deployed.
+
+use super::agents::MAX_AGENT_BODY_BYTES;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, read_json};
+use crate::http::routes::{Routes, routes};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use std::sync::Arc;
+use tercet_api::deployments::{DeploymentAnswer, DeploymentRequest};
+use tercet_api::schemas::Name;
+use tercet_core::agents::{self, Deployment};
+use tercet_core::command::Command;
+use tercet_core::ids::{LeaseId, TenantId};
+use tercet_core::rejection::{Code, Rejection};
+
+pub fn routes() -> Routes {
+    routes![deployment(Viewer): [UnknownLease], deploy(Operator): [BadSignature, UnknownLease]]
+}
+
+/// Returns the image that the role's leader last deployed, as this cloud knows it.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    responses((status = 200, body = DeploymentAnswer)),
+)]
+pub async fn deployment(
+    State(context): State<Arc<Context>>,
+    Params((tenant, lease)): Params<(TenantId, LeaseId)>,
+) -> Result<Json<DeploymentAnswer>, Problem> {
+    Ok(Json(DeploymentAnswer::new(stored(&context, &tenant, &lease)?)))
+}
+
+/// Records a deployment on this cloud. It makes agents run an image, so it also needs the MAC of an agent that may lead.
+#[utoipa::path(
+    post, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    request_body = DeploymentRequest,
+    responses((status = 200, body = DeploymentAnswer)),
+)]
+pub async fn deploy(
+    State(context): State<Arc<Context>>,
+    Params((tenant, lease)): Params<(TenantId, LeaseId)>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<DeploymentAnswer>, Problem> {
+    let DeploymentRequest { deployment, agent, mac, .. } = read_json(&headers, body, MAX_AGENT_BODY_BYTES).await?;
+    if deployment.image.len().max(deployment.replaces.len()) > Deployment::MAX_IMAGE_BYTES {
+        return Err(Problem::invalid(format!("an image name may have at most {} bytes", Deployment::MAX_IMAGE_BYTES)));
+    }
+    let sender = context.api.replica.read(|view| view.state.agent(view.records, &tenant, &agent))?;
+    let candidate = sender.map(|sender| sender.agent).filter(|sender| !sender.witness);
+    if !candidate.is_some_and(|sender| deployment.verifies(&context.fed, &tenant, &lease, &sender.secret, &mac)) {
+        let detail =
+            format!("tenant {tenant} has no agent {agent} that may lead and has this secret; check its key file");
+        return Err(Problem::new(Code::BadSignature, detail));
+    }
+    if deployment.is_later_than(stored(&context, &tenant, &lease)?.as_ref()) {
+        if !context.api.federation.all_nodes_know(Deployment::SINCE).await {
+            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+        }
+        let deploy = agents::Command::Deploy { tenant: tenant.clone(), lease: lease.clone(), deployment };
+        let proposed = context.submits.propose(None, Command::Agents(Box::new(deploy))).await;
+        let committed = proposed.map_err(|error| context.refused(error))?;
+        committed.reply?;
+        context.applied_up_to(committed.index).await;
+    }
+    Ok(Json(DeploymentAnswer::new(stored(&context, &tenant, &lease)?)))
+}
+
+fn stored(context: &Context, tenant: &TenantId, lease: &LeaseId) -> Result<Option<Deployment>, Problem> {
+    let replica = &context.api.replica;
+    if replica.read(|view| view.state.lease(view.records, tenant, lease))?.is_none() {
+        return Err(Rejection::UnknownLease { tenant: tenant.clone(), lease: lease.clone() }.into());
+    }
+    Ok(replica.read(|view| Deployment::of(view.records, tenant, lease))?)
+}

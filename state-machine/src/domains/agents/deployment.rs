@@ -1,0 +1,72 @@
+//! The image that a role's leader last deployed. Its agent sends it to each cloud, and the role's other agents read it, so a deployment
+//! survives a failover.
+
+use super::AgentSecret;
+use crate::base::ids::{FedId, Hash, LeaseId, TenantId};
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table, named};
+use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
+use serde::{Deserialize, Serialize};
+
+const DEPLOYMENTS: Table<Deployment> = Table::new(b'Y');
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deployment {
+    /// The fencing token of the leader that deployed it.
+    pub token: u64,
+    /// Orders the deployments of one tenure.
+    pub sequence: u64,
+    pub image: String,
+    /// The image in the leader's configuration. An agent that is configured with another one ignores the deployment.
+    pub replaces: String,
+}
+
+impl Record for Deployment {}
+
+impl Deployment {
+    /// The register rules of the first program that can store one.
+    pub const SINCE: u32 = 6;
+    pub const MAX_IMAGE_BYTES: usize = 255;
+
+    pub fn new(token: u64, sequence: u64, image: String, replaces: String) -> Self {
+        Self { token, sequence, image, replaces }
+    }
+
+    /// The latest deployment of a role.
+    pub fn of(records: &dyn Records, tenant: &TenantId, lease: &LeaseId) -> Result<Option<Self>, Broken> {
+        DEPLOYMENTS.get(records, &named(tenant, lease.as_str()))
+    }
+
+    pub fn is_later_than(&self, other: Option<&Self>) -> bool {
+        other.is_none_or(|other| (other.token, other.sequence) < (self.token, self.sequence))
+    }
+
+    /// Proves that an agent of the tenant sent it.
+    pub fn mac(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, secret: &AgentSecret) -> Hash {
+        hmac_sha256(&secret.0, &self.message(fed, tenant, lease))
+    }
+
+    pub fn verifies(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, secret: &AgentSecret, mac: &Hash) -> bool {
+        hmac_sha256_verifies(&secret.0, &self.message(fed, tenant, lease), mac)
+    }
+
+    pub(super) fn store(&self, records: &mut dyn RecordsMut, tenant: &TenantId, lease: &LeaseId) -> Result<(), Broken> {
+        if self.is_later_than(Self::of(records, tenant, lease)?.as_ref()) {
+            DEPLOYMENTS.put(records, &named(tenant, lease.as_str()), self);
+        }
+        Ok(())
+    }
+
+    fn message(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId) -> Vec<u8> {
+        Writer::new(domain::DEPLOYMENT)
+            .raw(&fed.0)
+            .lp(tenant.as_str().as_bytes())
+            .lp(lease.as_str().as_bytes())
+            .u64(self.token)
+            .u64(self.sequence)
+            .lp(self.image.as_bytes())
+            .lp(self.replaces.as_bytes())
+            .finish()
+    }
+}
