@@ -5,6 +5,7 @@
 mod copies;
 mod desk;
 mod serve;
+mod trim;
 mod upkeep;
 
 pub(super) use copies::take;

@@ -42,14 +42,14 @@ pub(super) fn answer_probe(shared: &Shared) -> Result<Served, Broken> {
 /// Logs [`Step::Upgrade`] if it is missing and all nodes of this cloud can apply it. Returns whether it is logged.
 pub(super) async fn upgrade(shared: &Shared, desk: &Desk) -> bool {
     shared.replica.read(|view| Ok(view.state.queues().is_upgraded())).unwrap_or(false)
-        || (all_can_upgrade(shared).await && desk.propose(shared, Step::Upgrade).await.is_ok())
+        || (all_can_apply(shared, UPGRADED_RULES).await && desk.propose(shared, Step::Upgrade).await.is_ok())
 }
 
 /// A node that does not answer may be an older one, and its absence is often why this leader was elected. So every node has to
 /// answer, unless the Raft log already holds entries that only upgraded nodes can apply.
-async fn all_can_upgrade(shared: &Shared) -> bool {
+pub(super) async fn all_can_apply(shared: &Shared, wanted: u32) -> bool {
     let link = shared.replica.read(|view| view.state.register().last_link(view.records));
-    if link.is_ok_and(|link| link.is_some_and(|link| link.rules >= UPGRADED_RULES)) {
+    if link.is_ok_and(|link| link.is_some_and(|link| link.rules >= wanted)) {
         return true;
     }
     let nodes = shared.directory.cloud_of(&shared.node).into_iter().flat_map(|cloud| &cloud.nodes);
@@ -58,7 +58,7 @@ async fn all_can_upgrade(shared: &Shared) -> bool {
         asked.push(timeout(PROBE_TIMEOUT, shared.peers.call(&other.node, Method::Rules, Bytes::new())));
     }
     let answers = join_all(asked).await;
-    answers.iter().all(|answer| matches!(answer, Ok(Ok(rules)) if rules[..] >= UPGRADED_RULES.to_be_bytes()[..]))
+    answers.iter().all(|answer| matches!(answer, Ok(Ok(rules)) if rules[..] >= wanted.to_be_bytes()[..]))
 }
 
 pub(super) async fn run(shared: &Shared, desk: &Desk) {
@@ -66,7 +66,8 @@ pub(super) async fn run(shared: &Shared, desk: &Desk) {
         sleep(PAUSE).await;
     }
     // These end only with the replica, which reports why.
-    let _ = tokio::join!(compare_clocks(shared, desk), drop_removed_targets(shared, desk));
+    let _ =
+        tokio::join!(compare_clocks(shared, desk), drop_removed_targets(shared, desk), super::trim::run(shared, desk));
 }
 
 /// Waits briefly while this node's clock shows downtime that is not confirmed yet, and that would pass a deadline in this queue (in
