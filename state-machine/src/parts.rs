@@ -260,8 +260,8 @@ kinds! {
     }
     // Those that are read from the register alone.
     {
-        services::DeviceSpec;
-        services::TierSpec;
+        services::DeviceDefinition;
+        services::TierDefinition;
         services::ServiceDefinition;
         services::PlacementSpec;
         services::MoveSpec;

@@ -1,14 +1,16 @@
-//! Keeps each service on live devices that satisfy its tier, and raises alerts where that fails.
+//! Keeps each service on live devices that satisfy its tier and have room for it, and raises alerts where that fails.
 
 use super::{Controller, Desired, Raised, Reconciling, Round};
-use crate::fleet::Reports;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::agents::Status;
 use tercet_core::alerts::{self, ALERT, SILENT, Severity};
-use tercet_core::services::kind::{MOVE, PLACEMENT};
-use tercet_core::services::{DeviceId, Fleet, Miss, PlacementSpec, Rule, Sight, Step};
+use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SURVEY, TIER};
+use tercet_core::services::{
+    Availability, DeviceId, FailedSearches, Fleet, NoPlace, Observed, PlacementSpec, Planner, ServiceSpec, Step,
+};
+use tokio::time::Instant;
 
 /// After so long other devices are tried in place of those on which a service does not come up.
 const MOVE_LIMIT_MS: u64 = 600_000;
@@ -16,16 +18,30 @@ const MOVE_LIMIT_MS: u64 = 600_000;
 const GRACE: Duration = Duration::from_secs(20);
 /// Devices that come up together are all there before the first three of them are chosen.
 const SETTLED: Duration = Duration::from_secs(1);
+/// The most services that get new devices in one round. The others wait until these are decided.
+const MAX_CHOICES: usize = 256;
+/// A choice reserves its devices, which changes later choices. If no other cloud agrees for this long, it stops doing so, or a service
+/// that the clouds see differently would block all that come after it.
+const DISPUTED_AFTER: Duration = Duration::from_secs(30);
 
 type Devices = BTreeSet<DeviceId>;
 
-/// A choice among many devices takes time, so it is made again only when something has changed.
+/// A choice among many devices takes time, so steps are computed again only when their inputs have changed.
 #[derive(Default)]
 pub struct Placement {
-    unusable: Devices,
-    /// These, and those without an agent: nobody starts a container there.
-    unattended: Devices,
-    steps: BTreeMap<String, ((Devices, bool), Step)>,
+    inputs: Inputs,
+    steps: BTreeMap<String, Result<Step, Box<NoPlace>>>,
+    failed: FailedSearches,
+    /// Since when each service has waited for another cloud to choose the same new devices.
+    waiting: BTreeMap<String, Instant>,
+}
+
+/// What steps depend on, beside the objects.
+#[derive(Default, PartialEq)]
+struct Inputs {
+    availability: Availability,
+    services: BTreeMap<String, Observed>,
+    disputed: BTreeSet<String>,
 }
 
 impl Controller for Placement {
@@ -36,66 +52,99 @@ impl Controller for Placement {
     fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
         Box::pin(self.place(round).map(Ok))
     }
+
+    fn forget_observations(&mut self) {
+        self.waiting.values_mut().for_each(|since| *since = Instant::now());
+    }
 }
 
 impl Placement {
     async fn place(&mut self, round: &mut Round<'_>) {
-        let (objects, fleet, reports) = (round.objects, &round.objects.fleet, round.reports);
+        let (objects, fleet) = (round.objects, &round.objects.fleet);
         round.is_active |= !fleet.devices.is_empty();
-        let unusable = unusable(round, reports);
-        if unusable != self.unusable || round.changed.iter().any(|id| Fleet::KINDS.contains(&id.kind.as_str())) {
-            let without_agent = fleet.devices.keys().filter(|device| !fleet.agents.contains_key(device));
-            *self = Self {
-                unattended: without_agent.chain(&unusable).cloned().collect(),
-                unusable,
-                steps: BTreeMap::new(),
-            };
+        raise_silent(round);
+        let disputed = self.waiting.iter().filter(|(_, since)| since.elapsed() >= DISPUTED_AFTER);
+        let inputs = Inputs {
+            availability: availability(round),
+            services: fleet
+                .services
+                .iter()
+                .map(|(name, service)| (name.clone(), observe(round, name, service)))
+                .collect(),
+            disputed: disputed.map(|(name, _)| name.clone()).collect(),
+        };
+        let has_changed = |kinds: &[&str]| round.changed.iter().any(|id| kinds.contains(&id.kind.as_str()));
+        if has_changed(&[DEVICE, GRID, SURVEY, TIER]) {
+            self.failed = FailedSearches::default();
         }
-        for (name, service) in &fleet.services {
-            let Ok(rule) = fleet.rule(service) else { continue };
-            let involved = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
-            let running: Devices = involved.filter(|it| reports.state(it, name, service).counts()).cloned().collect();
-            let is_overdue = objects.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
-            let seen = (running, is_overdue);
-            if self.steps.get(name).is_none_or(|(before, _)| *before != seen) {
-                let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
-                let sight = Sight { unusable: &self.unusable, running: &seen.0, is_overdue, is_by_hand };
-                // An image goes where agents are, if those devices can keep its tier.
-                let step = (service.image.is_some() && !is_by_hand && self.unattended.len() > self.unusable.len())
-                    .then(|| fleet.next_step(name, &rule, &Sight { unusable: &self.unattended, ..sight }))
-                    .filter(|step| !matches!(step, Step::Stuck(_) | Step::EndMove))
-                    .unwrap_or_else(|| fleet.next_step(name, &rule, &sight));
-                self.steps.insert(name.clone(), (seen, step));
-                tokio::task::yield_now().await;
+        if inputs != self.inputs || has_changed(&Fleet::KINDS) {
+            self.inputs = inputs;
+            self.plan(fleet).await;
+        }
+        for (name, observed) in &self.inputs.services {
+            if let Some(step) = self.steps.get(name) {
+                self.take(round, name, step);
             }
-            let ((running, _), step) = &self.steps[name];
-            self.take(round, name, step);
-            judge(round, name, &rule, running);
+            judge(round, name, &observed.running);
         }
         for id in objects.of(PLACEMENT).chain(objects.of(MOVE)).filter(|id| !fleet.services.contains_key(&id.name)) {
             round.desired.push(Desired::delete(&id.kind, &id.name, "the service is gone"));
         }
     }
 
-    fn take(&self, round: &mut Round<'_>, name: &str, step: &Step) {
+    /// Goes through the services in the same order in every cloud: those that are placed first, so that no failover waits for new ones.
+    async fn plan(&mut self, fleet: &Fleet) {
+        let Inputs { availability, services, disputed } = &self.inputs;
+        let mut planner = Planner::new(fleet, availability).remembering(std::mem::take(&mut self.failed));
+        let (mut before, waited) = (std::mem::take(&mut self.steps), std::mem::take(&mut self.waiting));
+        let (placed, new): (Vec<_>, Vec<_>) =
+            services.iter().partition(|(name, _)| fleet.placements.contains_key(*name));
+        let mut choices = 0;
+        for (name, observed) in placed.into_iter().chain(new) {
+            if choices >= MAX_CHOICES && planner.lacks_devices(name, observed) {
+                self.steps.extend(before.remove_entry(name).filter(|(_, step)| step.is_err()));
+                continue;
+            }
+            let step = planner.step(name, observed);
+            if let Ok(Step::Place(devices) | Step::Move(devices)) = &step
+                && fleet.moves.get(name) != Some(devices)
+            {
+                self.waiting.insert(name.clone(), waited.get(name).copied().unwrap_or_else(Instant::now));
+                if !disputed.contains(name) {
+                    planner.reserve(name, devices);
+                    choices += 1;
+                }
+            }
+            if step != Ok(Step::Stay) || !observed.avoid.is_empty() {
+                tokio::task::yield_now().await;
+            }
+            self.steps.insert(name.clone(), step);
+        }
+        self.failed = planner.into_failed_searches();
+    }
+
+    fn take(&self, round: &mut Round<'_>, name: &str, step: &Result<Step, Box<NoPlace>>) {
         let fleet = &round.objects.fleet;
-        let placed = fleet.placements.get(name);
+        let (placed, avoid) = (fleet.placements.get(name), &self.inputs.services[name].avoid);
         let put = |kind, devices: &Devices| {
-            let why = match placed.map(|placed| placed.intersection(&self.unusable).next()) {
+            let why = match placed.map(|placed| placed.intersection(&self.inputs.availability.unusable).next()) {
                 None => "its first placement".into(),
                 Some(Some(device)) if fleet.drained.contains(device) => format!("{device} is drained"),
                 Some(Some(device)) => format!("{device} is silent"),
+                Some(None) if placed.is_some_and(|placed| !placed.is_disjoint(avoid)) => {
+                    "a replica has to leave its device".into()
+                }
                 Some(None) => "other devices fit it better".into(),
             };
             Desired::put(kind, name, &PlacementSpec { devices: devices.clone() }, why)
         };
         match step {
-            Step::Stay => {}
-            Step::Place(devices) if placed.is_none() => round.desired.push(put(PLACEMENT, devices).after(SETTLED)),
-            Step::Place(devices) => round.desired.push(put(PLACEMENT, devices)),
-            Step::Move(devices) => round.desired.push(put(MOVE, devices)),
-            Step::EndMove => round.desired.push(Desired::delete(MOVE, name, "it is over")),
-            Step::Stuck(why) => {
+            Ok(Step::Stay | Step::Stuck(_)) => {}
+            Ok(Step::Place(devices)) if placed.is_none() => round.desired.push(put(PLACEMENT, devices).after(SETTLED)),
+            Ok(Step::Place(devices)) => round.desired.push(put(PLACEMENT, devices)),
+            Ok(Step::Move(devices)) => round.desired.push(put(MOVE, devices)),
+            Ok(Step::EndMove) => round.desired.push(Desired::delete(MOVE, name, "it is over")),
+            Err(why) => {
                 let labels = fleet.services[name].compliance_requirements.iter();
                 let says =
                     labels.fold(why.to_string(), |says, label| format!("{says}; the device must declare {label}"));
@@ -105,32 +154,53 @@ impl Placement {
     }
 }
 
-/// Devices that take nothing. One that fell silent stays so until its alert is resolved, which waits longer each time.
-fn unusable(round: &mut Round<'_>, reports: &Reports) -> Devices {
+fn observe(round: &Round<'_>, name: &str, service: &ServiceSpec) -> Observed {
+    let (objects, fleet) = (round.objects, &round.objects.fleet);
+    let involved = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
+    let mut observed = Observed::default();
+    observed.running.extend(involved.filter(|it| round.reports.state(it, name, service).counts()).cloned());
+    observed.is_overdue = objects.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
+    observed.is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
+    observed
+}
+
+/// A device that fell silent stays unusable until its alert is resolved, which waits longer each time.
+pub(super) fn availability(round: &Round<'_>) -> Availability {
+    let (fleet, reports) = (&round.objects.fleet, round.reports);
+    let is_silent =
+        |device: &&DeviceId| reports.status(device) != Some(Status::Alive) || has_silent_alert(round, device);
+    let unusable = fleet.agents.keys().filter(is_silent).chain(&fleet.drained).cloned().collect();
+    let without_engine = fleet.agents.keys().filter(|device| reports.cannot_run_containers(device).is_some());
+    Availability::new(unusable, without_engine.cloned().collect())
+}
+
+fn has_silent_alert(round: &Round<'_>, device: &DeviceId) -> bool {
+    round.objects.has(ALERT, &alerts::name(device.as_str(), SILENT))
+}
+
+fn raise_silent(round: &mut Round<'_>) {
     let fleet = &round.objects.fleet;
-    let mut unusable = fleet.drained.clone();
     for device in fleet.agents.keys().filter(|device| !fleet.drained.contains(*device)) {
-        let (status, has_alert) =
-            (reports.status(device), round.objects.has(ALERT, &alerts::name(device.as_str(), SILENT)));
+        let status = round.reports.status(device);
         // One that never reported is not there yet, unless this cloud forgot what it heard.
-        if status == Some(Status::Stale) || (has_alert && status != Some(Status::Alive)) {
+        if status == Some(Status::Stale) || (status != Some(Status::Alive) && has_silent_alert(round, device)) {
             let says = format!("no heartbeat from device {device}; start `tercet device run` there, or drain it");
             round.alerts.push(Raised::new(device.as_str(), SILENT, Severity::Medium, says));
         }
-        if has_alert || status != Some(Status::Alive) {
-            unusable.insert(device.clone());
-        }
     }
-    unusable
 }
 
-fn judge(round: &mut Round<'_>, name: &str, rule: &Rule, running: &Devices) {
+fn judge(round: &mut Round<'_>, name: &str, running: &Devices) {
     let fleet = &round.objects.fleet;
-    let Some(placed) = fleet.placements.get(name) else { return };
-    if !fleet.keeps(rule, placed) {
-        let judged = fleet.judge(rule, placed);
-        let missing: Vec<String> = judged.missing.iter().map(Miss::to_string).collect();
-        round.alerts.push(Raised::new(name, "diversity", judged.severity.unwrap_or(Severity::Low), missing.join("; ")));
+    let (Some(placed), Ok(requirements)) = (fleet.placements.get(name), fleet.requirements(&fleet.services[name]))
+    else {
+        return;
+    };
+    let devices = fleet.named(placed);
+    let unmet = requirements.unmet(&devices);
+    if !unmet.is_empty() {
+        let severity = requirements.judge(&devices).severity.unwrap_or(Severity::Low);
+        round.alerts.push(Raised::new(name, "diversity", severity, unmet.join("; ")));
     }
     let is_started = |device: &&DeviceId| fleet.services[name].image.is_none() || fleet.agents.contains_key(device);
     let (run, all) = (placed.intersection(running).filter(is_started).count(), placed.len());

@@ -103,6 +103,9 @@ pub(crate) trait Objects {
     /// The specs of all objects of a kind, by name. It scans the kind, so call it once for a change.
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Broken>;
 
+    /// The objects that refer to this one, in no particular order.
+    fn needing(&self, id: &ObjectId) -> Result<Vec<ObjectId>, Broken>;
+
     /// The rules under which the change is executed. A check that came with later rules must not run.
     #[allow(dead_code)]
     fn rules(&self) -> u32;

@@ -85,6 +85,13 @@ impl Objects for After<'_> {
         Ok(all)
     }
 
+    fn needing(&self, id: &ObjectId) -> Result<Vec<ObjectId>, Broken> {
+        let stored = super::needing(self.records, id, usize::MAX)?;
+        let staged = self.staged.iter().filter(|(_, staged)| staged.needs.objects.contains(id));
+        let unchanged = stored.into_iter().filter(|needer| !self.staged.contains_key(needer));
+        Ok(unchanged.chain(staged.map(|(needer, _)| needer.clone())).collect())
+    }
+
     fn rules(&self) -> u32 {
         self.rules
     }

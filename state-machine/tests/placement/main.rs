@@ -2,8 +2,10 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // A test may take time, and read files.
 
+mod examples;
 mod hard;
 mod plain;
+mod planner;
 mod pools;
 
 use plain::{Plain, for_each_set};

@@ -23,13 +23,21 @@ impl<'a> Plain<'a> {
         Self { rule, needed, confidence }
     }
 
+    /// With a custom tier's constraints on these attributes.
+    pub fn constrained(self, bounded: [bool; 4], confidence: u16) -> Self {
+        let needed = [0, 1, 2, 3].map(|at| self.needed[at] || bounded[at]);
+        Self { needed, confidence: self.confidence.max(confidence), ..self }
+    }
+
     pub fn is_sure(&self, toy: &Toy, at: usize) -> bool {
-        let proven = toy.verified[at] || self.rule.evidence == Evidence::Declared || self.rule.level < Level::Enhanced;
+        let proven = toy.verified[at] || self.rule.evidence == Evidence::Declared || self.needed == [false; 4];
         !toy.groups[at].is_empty() && toy.confidence[at] >= self.confidence && proven
     }
 
     pub fn admits(&self, toy: &Toy) -> bool {
-        (0..4).all(|at| !self.needed[at] || self.is_sure(toy, at)) && (self.rule.compliance.is_empty() || toy.complies)
+        let may_be_unknown = |at: usize| self.confidence == 0 && toy.groups[at].is_empty();
+        (0..4).all(|at| !self.needed[at] || self.is_sure(toy, at) || may_be_unknown(at))
+            && (self.rule.compliance.is_empty() || toy.complies)
     }
 
     /// Who shares nothing that is sure is in no group.

@@ -28,7 +28,7 @@ use tercet_core::records::Broken;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{SERVICE, TIER};
 use tercet_core::services::measured::{Course, DAY_MS, Sum};
-use tercet_core::services::{Device, DeviceId, LAG_MS, Standard, TierSpec};
+use tercet_core::services::{Device, DeviceId, LAG_MS, Standard, TierDefinition};
 use tercet_core::time::WallMillis;
 use tokio::time::timeout_at;
 
@@ -158,8 +158,8 @@ pub async fn tiers(
     let (own, next) = search.page(&context, TIER, |_| true)?;
     let mut tiers = BTreeMap::new();
     for name in ["bronze", "silver", "gold"].map(String::from).into_iter().chain(own) {
-        let own = context.api.replica.read(|view| spec::<TierSpec>(view.records, &ObjectId::new(TIER, &name)))?;
-        let tier = own.and_then(|own| own.tier().ok()).or(Standard::named(&name).map(Standard::tier));
+        let own = context.api.replica.read(|view| spec::<TierDefinition>(view.records, &ObjectId::new(TIER, &name)))?;
+        let tier = own.and_then(|own| own.spec().tier().ok()).or(Standard::named(&name).map(Standard::tier));
         tiers.extend(tier.map(|tier| (name, tier)));
     }
     Ok(Json(Tiers { tiers, next }))

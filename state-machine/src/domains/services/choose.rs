@@ -4,9 +4,11 @@
 use super::device::{Device, DeviceId};
 use super::level::{Limits, Rule};
 use super::obstacle::{Obstacle, explain};
+use super::requirements::Constraints;
 use super::search::{Effort, search};
 use super::sieve::Sieve;
 use std::collections::BTreeSet;
+use std::ops::Add;
 
 /// Enough steps for almost everything, and over within a blink. A step is a look at one device.
 pub const STEPS: u64 = 1_000_000;
@@ -34,17 +36,71 @@ pub struct Placement {
     pub optimal: bool,
 }
 
-/// The most diverse placement that keeps the rule; of several the cheapest, then the one with least moves, then the first by
-/// cost and name. Each device comes once. They are gone through again only if nothing fits.
+/// The price of choosing a device. Prices add up, and the fields compare in this order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Price {
+    /// Counts before clouds and diversity. The other fields count after them.
+    pub penalty: u32,
+    /// The number of other services on the device.
+    pub load: u64,
+    pub cost: u128,
+    /// 1 if the service is not on the device yet.
+    pub moves: u32,
+}
+
+impl Price {
+    pub fn of(device: &Device, is_there: bool) -> Self {
+        Self { cost: device.cost_milli.into(), moves: u32::from(!is_there), ..Self::default() }
+    }
+}
+
+impl Add for Price {
+    type Output = Self;
+    fn add(self, other: Self) -> Self {
+        Self {
+            penalty: self.penalty + other.penalty,
+            load: self.load + other.load,
+            cost: self.cost + other.cost,
+            moves: self.moves + other.moves,
+        }
+    }
+}
+
+/// The input of a search.
+#[derive(Clone, Copy)]
+pub(super) struct Problem<'a> {
+    pub rule: &'a Rule,
+    pub constraints: Constraints,
+    /// `None` for a device that must not be chosen.
+    pub price: &'a dyn Fn(&Device) -> Option<Price>,
+}
+
+/// The placement that keeps the rule and is best spread over clouds; of several the most diverse, the cheapest, the one with least
+/// moves, then the first by cost and name. Each device comes once. They are gone through again only if nothing fits.
+/// [`Planner`](super::Planner) also considers a custom tier's constraints, and the other services on each device.
 pub fn choose<'a, D>(devices: D, request: &Request<'_>) -> Result<Placement, Box<Obstacle>>
 where
     D: IntoIterator<Item = &'a Device> + Clone,
 {
-    let limits = Limits::new(request.rule, &request.rule.asked());
-    let effort = Effort { to_find: request.steps.max(STEPS).saturating_mul(PATIENCE), to_improve: request.steps };
-    match select(devices.clone(), &limits, request, effort) {
+    let price = |device: &Device| {
+        (!request.unusable.contains(&device.id)).then(|| Price::of(device, request.running.contains(&device.id)))
+    };
+    let problem = Problem { rule: request.rule, constraints: Constraints::default(), price: &price };
+    solve(devices.clone(), &problem, request.steps)
+        .map_err(|is_certain| Box::new(explain(devices, &problem, is_certain).obstacle))
+}
+
+/// The error says whether it is certain that no placement exists.
+pub(super) fn solve<'a>(
+    devices: impl IntoIterator<Item = &'a Device> + Clone,
+    problem: &Problem<'_>,
+    steps: u64,
+) -> Result<Placement, bool> {
+    let limits = Limits::of(problem.rule, &problem.constraints);
+    let effort = Effort { to_find: steps.max(STEPS).saturating_mul(PATIENCE), to_improve: steps };
+    match select(devices, &limits, problem, effort) {
         (Some(devices), optimal) => Ok(Placement { devices: names(&devices), optimal }),
-        (None, certain) => Err(Box::new(explain(devices, request, certain))),
+        (None, is_certain) => Err(is_certain),
     }
 }
 
@@ -52,10 +108,10 @@ where
 pub(super) fn select<'a>(
     devices: impl IntoIterator<Item = &'a Device> + Clone,
     limits: &Limits<'_>,
-    request: &Request<'_>,
+    problem: &Problem<'_>,
     effort: Effort,
 ) -> (Option<Vec<&'a Device>>, bool) {
-    let candidates = Sieve::new(limits, request.running, request.unusable).sift(devices).finish();
+    let candidates = Sieve::new(limits, problem.price).sift(devices).finish();
     let found = search(&candidates, limits, effort);
     let device = |at: usize| candidates[at].device;
     (found.picked.map(|picked| picked.into_iter().map(device).collect()), found.is_certain)

@@ -1,15 +1,16 @@
 //! The `device`, `tier`, `placement` and `move` kinds. A placement is accepted only if its devices, as they are at that point
 //! of the register, satisfy the service's tier.
 
+use super::capacity::{self, Resources};
 use super::classify::Sources;
 use super::device::{Device, DeviceId, Known, Label, Vendor};
-use super::kind;
-use super::level::Miss;
 use super::region::RegionTable;
+use super::requirements::{Constraints, Requirements};
 use super::service::ServiceDefinition;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
-use super::tier::{MAX_REPLICAS, Standard, Tier, TierSpec};
-use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
+use super::{ROLLOUTS_SINCE, bounds, kind};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Others, Writers, since_unless};
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, Rejection};
 use serde::de::{DeserializeOwned, Error as _};
@@ -24,7 +25,34 @@ const MAX_TEXT_BYTES: usize = 255;
 /// The version of the register's rules that brought these kinds.
 pub(super) const SINCE: u32 = 2;
 
-/// A machine that can run services.
+/// The spec of a device: a machine that can run services.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DeviceDefinition {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The agent that runs its containers and sends its heartbeats, as `TENANT/NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+    pub cloud: CloudId,
+    /// In thousandths of whatever the operator counts in.
+    #[serde(default)]
+    pub cost_milli: u64,
+    #[serde(default)]
+    pub declared: DeclaredFacts,
+    /// Nothing is placed on it any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
+    /// The memory that services may reserve. Unlimited if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The CPU that services may reserve, in thousandths of a core. Unlimited if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_milli: Option<u32>,
+}
+
+/// The fields that a device had up to register rules 5. [`DeviceDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeviceSpec {
@@ -109,6 +137,18 @@ impl DeviceSpec {
         device.compliance = compliance.clone();
         Ok(device)
     }
+}
+
+impl DeviceDefinition {
+    /// The part that programs up to register rules 5 can read.
+    pub fn spec(&self) -> DeviceSpec {
+        let Self { address, agent, cloud, cost_milli, declared, drained, .. } = self.clone();
+        DeviceSpec { address, agent, cloud, cost_milli, declared, drained }
+    }
+
+    pub fn capacity(&self) -> Resources {
+        Resources::new(self.memory_bytes, self.cpu_milli)
+    }
 
     fn reporter(&self) -> Result<Option<ObjectId>, String> {
         let Some(agent) = &self.agent else { return Ok(None) };
@@ -118,20 +158,35 @@ impl DeviceSpec {
     }
 }
 
-impl Declared for DeviceSpec {
+impl Declared for DeviceDefinition {
     const KIND: &'static str = kind::DEVICE;
     const SINCE: u32 = SINCE;
 
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<DeviceSpec>(spec, ROLLOUTS_SINCE)
+    }
+
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        self.device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
+        self.spec().device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
         short(self.address.as_deref())?;
+        bounds::check_resources(self.memory_bytes, self.cpu_milli)?;
         let (cloud, objects) = (Some(self.cloud.clone()), self.reporter()?.into_iter().collect());
         let writers = Writers::Delegate(ObjectId::new(kind::ENROLMENT, &id.name));
         let since = super::region::since(self.declared.country.as_deref(), self.declared.state.as_deref());
         Ok(Needs { cloud, objects, writers, since, ..Needs::default() })
     }
 
-    /// An enrolled device reports facts. The other fields decide whose services it gets.
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        for Edit { id, before, after } in edits {
+            let [before, after] = [before, after].map(|spec| spec.as_ref().map(Self::capacity).unwrap_or_default());
+            if after != before && after != Resources::default() {
+                capacity::check_capacity(id, after, objects)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// An enrolled device reports facts, including its capacity. The other fields decide whose services it gets.
     fn check_delegated(before: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
         let Some(after) = after else { return Err("delete a device".into()) };
         let settings = |it: &Self| (it.agent.clone(), it.cost_milli, it.declared.compliance.clone(), it.drained);
@@ -142,9 +197,13 @@ impl Declared for DeviceSpec {
     }
 }
 
-impl Declared for TierSpec {
+impl Declared for TierDefinition {
     const KIND: &'static str = kind::TIER;
     const SINCE: u32 = SINCE;
+
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<TierSpec>(spec, ROLLOUTS_SINCE)
+    }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         if Standard::named(&id.name).is_some() {
@@ -152,7 +211,7 @@ impl Declared for TierSpec {
         }
         DeviceId::new(&id.name)
             .map_err(|_| "a tier's name may contain only lowercase letters, digits and '-'".to_owned())?;
-        self.tier()?;
+        self.resolve()?;
         Ok(Needs::default())
     }
 }
@@ -173,7 +232,7 @@ impl Declared for PlacementSpec {
             return Err(format!("a service runs on at most {MAX_DEVICES} devices at once"));
         }
         // The service may go before its placement, and then nothing runs any more.
-        let objects = self.devices.iter().map(|device| ObjectId::new(DeviceSpec::KIND, device.as_str())).collect();
+        let objects = self.devices.iter().map(|device| ObjectId::new(kind::DEVICE, device.as_str())).collect();
         Ok(Needs {
             tenant: Some(id.in_tenant()?.0),
             objects,
@@ -185,22 +244,28 @@ impl Declared for PlacementSpec {
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
         let service: ServiceDefinition = find(others, &ObjectId::new(kind::SERVICE, &id.name))?;
         let tier = match Standard::named(&service.tier) {
-            Some(known) => Ok(known.tier()),
-            None => find::<TierSpec>(others, &ObjectId::new(TierSpec::KIND, &service.tier))?.tier(),
+            Some(known) => Ok((known.tier(), Constraints::default())),
+            None => find::<TierDefinition>(others, &ObjectId::new(kind::TIER, &service.tier))?.resolve(),
         };
         let grid = look::<GridSpec>(others, &ObjectId::new(kind::GRID, OWN_GRID))?;
         let grid = grid.map(|grid| grid.regions).unwrap_or_default();
         let mut devices = Vec::with_capacity(self.devices.len());
         for device in &self.devices {
-            let spec: DeviceSpec = find(others, &ObjectId::new(DeviceSpec::KIND, device.as_str()))?;
+            let spec = find::<DeviceDefinition>(others, &ObjectId::new(kind::DEVICE, device.as_str()))?.spec();
             let survey = look::<SurveySpec>(others, &ObjectId::new(kind::SURVEY, device.as_str()))?;
             devices.push(Sources { spec: &spec, survey: survey.as_ref(), grid: &grid }.device(device.clone()));
         }
         let devices = devices.into_iter().collect::<Result<Vec<Device>, String>>();
         match tier.and_then(|tier| Ok((tier, devices?))) {
-            Ok((tier, devices)) => keeps(&tier, service.compliance_requirements, &devices, id),
+            Ok(((tier, constraints), devices)) => {
+                keeps(&Requirements::new(tier.rule(service.compliance_requirements), constraints), &devices, id)
+            }
             Err(why) => refuse(Code::InvalidRequest, format!("{id}: {why}")),
         }
+    }
+
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        capacity::check_placed(edits.iter().filter_map(|edit| Some((edit.id, edit.after.as_ref()?))), objects)
     }
 }
 
@@ -219,14 +284,17 @@ impl Declared for MoveSpec {
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
         self.0.follows(id, others)
     }
+
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        capacity::check_placed(edits.iter().filter_map(|edit| Some((edit.id, &edit.after.as_ref()?.0))), objects)
+    }
 }
 
-fn keeps(tier: &Tier, compliance: BTreeSet<Label>, devices: &[Device], id: &ObjectId) -> Answer {
-    let judged = tier.rule(compliance).judge(&devices.iter().collect::<Vec<_>>());
-    if judged.missing.is_empty() || mutant!(PlacementNotJudged) {
+fn keeps(requirements: &Requirements, devices: &[Device], id: &ObjectId) -> Answer {
+    let missing = requirements.unmet(&devices.iter().collect::<Vec<_>>());
+    if missing.is_empty() || mutant!(PlacementNotJudged) {
         return Ok(());
     }
-    let missing: Vec<String> = judged.missing.iter().map(Miss::to_string).collect();
     refuse(Code::InvalidRequest, format!("{id} does not keep its tier: {}", missing.join("; ")))
 }
 

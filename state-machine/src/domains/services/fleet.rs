@@ -1,14 +1,16 @@
 //! The fleet: devices, tiers, services and their placements, loaded from a file or from the register.
 
+use super::capacity::Resources;
 use super::classify::{Reason, Sources};
-use super::declared::{DeviceSpec, MoveSpec, PlacementSpec};
+use super::declared::{DeviceDefinition, DeviceSpec, MoveSpec, PlacementSpec};
 use super::device::{Device, DeviceId};
 use super::kind::{DEVICE, GRID, MOVE, PLACEMENT, SERVICE, SURVEY, TIER};
 use super::level::{Judgement, Rule};
 use super::region::RegionTable;
+use super::requirements::{Constraints, Requirements};
 use super::service::{ServiceDefinition, ServiceSpec};
 use super::survey::{GridSpec, SurveySpec};
-use super::tier::{Standard, Tier, TierSpec};
+use super::tier::{Standard, Tier, TierDefinition};
 use crate::base::declared::{ObjectId, read_spec, set};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +29,8 @@ pub struct Fleet {
     /// Where services run, and where they are about to, by their names.
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
-    tiers: BTreeMap<String, Tier>,
+    capacities: BTreeMap<DeviceId, Resources>,
+    tiers: BTreeMap<String, (Tier, Constraints)>,
     grid: RegionTable,
 }
 
@@ -41,7 +44,9 @@ impl Fleet {
         let device = || DeviceId::new(&id.name).map_err(|error| error.to_string());
         match id.kind.as_str() {
             DEVICE => {
-                set(&mut self.declared, device()?, read_spec(spec)?);
+                let definition = read_spec::<DeviceDefinition>(spec)?;
+                set(&mut self.declared, device()?, definition.as_ref().map(DeviceDefinition::spec));
+                set(&mut self.capacities, device()?, definition.as_ref().map(DeviceDefinition::capacity));
                 self.classify(device()?)?;
             }
             SURVEY => {
@@ -52,9 +57,11 @@ impl Fleet {
                 self.grid = read_spec::<GridSpec>(spec)?.map(|grid| grid.regions).unwrap_or_default();
                 std::mem::take(&mut self.devices).into_keys().try_for_each(|device| self.classify(device))?;
             }
-            TIER => {
-                set(&mut self.tiers, name.to_lowercase(), read_spec::<TierSpec>(spec)?.map(|it| it.tier()).transpose()?)
-            }
+            TIER => set(
+                &mut self.tiers,
+                name.to_lowercase(),
+                read_spec::<TierDefinition>(spec)?.map(|it| it.resolve()).transpose()?,
+            ),
             SERVICE => {
                 let definition = read_spec::<ServiceDefinition>(spec)?;
                 set(&mut self.services, name.clone(), definition.as_ref().map(ServiceDefinition::spec));
@@ -68,16 +75,28 @@ impl Fleet {
     }
 
     pub fn tier(&self, service: &ServiceSpec) -> Result<Tier, String> {
-        let known =
-            self.tiers.get(&service.tier).copied().or_else(|| Standard::named(&service.tier).map(Standard::tier));
+        let known = self
+            .tiers
+            .get(&service.tier)
+            .map(|(tier, _)| *tier)
+            .or_else(|| Standard::named(&service.tier).map(Standard::tier));
         known.ok_or_else(|| {
             format!("there is no tier {:?}; use bronze, silver or gold, or add a [[tier]]", service.tier)
         })
     }
 
-    /// What the devices of a service have to keep.
+    /// What the level of a service's tier requires. [`Fleet::requirements`] adds the constraints of a custom tier.
     pub fn rule(&self, service: &ServiceSpec) -> Result<Rule, String> {
         Ok(self.tier(service)?.rule(service.compliance_requirements.clone()))
+    }
+
+    pub fn requirements(&self, service: &ServiceSpec) -> Result<Requirements, String> {
+        let constraints = self.tiers.get(&service.tier).map(|(_, constraints)| *constraints);
+        Ok(Requirements::new(self.rule(service)?, constraints.unwrap_or_default()))
+    }
+
+    pub fn capacity(&self, device: &DeviceId) -> Resources {
+        self.capacities.get(device).copied().unwrap_or_default()
     }
 
     pub fn named<'a>(&self, devices: impl IntoIterator<Item = &'a DeviceId>) -> Vec<&Device> {
@@ -89,7 +108,7 @@ impl Fleet {
     }
 
     pub fn keeps(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> bool {
-        rule.missing(&self.named(devices)).is_empty()
+        rule.missing(&Constraints::default(), &self.named(devices)).is_empty()
     }
 
     /// Why each field of a device is as it is.

@@ -3,6 +3,7 @@
 
 use super::device::{Device, Evidence, Known, Label, name};
 use super::groups::{Attribute, Group, Groups, UNKNOWN, different, largest};
+use super::requirements::Constraints;
 use crate::base::severity::Severity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -83,7 +84,10 @@ impl fmt::Display for Miss {
             }
             Demand::Remaining(of) => write!(f, "{has} devices remain when one {of} fails, but {needs} are required"),
             Demand::Together(of) => write!(f, "{has} devices share one {of}, but the limit is {needs}"),
-            Demand::Different(of) => write!(f, "the devices span only {has} of the {needs} required {of}s"),
+            Demand::Different(of) => {
+                let groups = if *of == Attribute::Country { "countries".into() } else { format!("{of}s") };
+                write!(f, "the devices span only {has} of the {needs} required {groups}")
+            }
             Demand::Places => write!(f, "all devices are in one location, but {needs} are required"),
             Demand::Replicas => write!(f, "{has} of the {needs} required machines are available"),
             Demand::Compliance => write!(f, "{has} of {needs} devices declare the required compliance labels"),
@@ -105,8 +109,8 @@ pub struct Rule {
 pub(super) type Asked = (Demand, u32);
 
 impl Rule {
-    /// What it asks, in the order of [`Demand`].
-    pub(super) fn asked(&self) -> Vec<Asked> {
+    /// What it asks together with a tier's constraints other than clouds, in the order of [`Demand`].
+    pub(super) fn asked(&self, constraints: &Constraints) -> Vec<Asked> {
         use Attribute::{Network, PowerRegion, Vendor};
         use Demand::{Compliance, Confidence, Different, Places, Remaining, Replicas, Together};
         let replicas = u32::from(self.replicas);
@@ -127,20 +131,35 @@ impl Rule {
         if self.level == Level::GoldStrict {
             asked.extend(Attribute::JUDGED.map(|attribute| (Remaining(attribute), replicas / 2 + 1)));
         }
-        if self.level >= Level::Enhanced && self.evidence == Evidence::Verified {
+        let of_level = asked.len();
+        for (attribute, spread) in constraints.by_attribute() {
+            asked.extend(spread.min_distinct.filter(|min| *min > 1).map(|min| (Different(attribute), u32::from(min))));
+            asked.extend(spread.max_devices.map(|max| (Together(attribute), u32::from(max))));
+        }
+        let needs_facts = self.level >= Level::Enhanced || asked.len() > of_level;
+        asked.extend(constraints.min_confidence_permille.map(|min| (Confidence, u32::from(min))));
+        if needs_facts && self.evidence == Evidence::Verified {
             asked.push((Demand::Evidence, replicas));
         }
         if !self.compliance.is_empty() {
             asked.push((Compliance, replicas));
         }
-        asked.sort_unstable();
+        // The stricter of two equal demands comes first, and stays.
+        asked.sort_unstable_by_key(|&(demand, amount)| {
+            (demand, if matches!(demand, Together(_)) { amount } else { !amount })
+        });
+        asked.dedup_by_key(|(demand, _)| *demand);
         asked
     }
 
     /// Judges a placement. It may have more devices than replicas are asked, as while a service moves. It is meant for the few of
     /// one service: time grows with the square of their number, so whoever takes placements from others bounds it.
     pub fn judge(&self, devices: &[&Device]) -> Judgement {
-        let limits = Limits::new(self, &self.asked());
+        self.judge_with(&Constraints::default(), devices)
+    }
+
+    pub(super) fn judge_with(&self, constraints: &Constraints, devices: &[&Device]) -> Judgement {
+        let limits = Limits::of(self, constraints);
         let groups: Vec<Groups> = devices.iter().map(|device| limits.groups(device)).collect();
         let of = |attribute: Attribute| -> Vec<Group> { groups.iter().map(|all| all[attribute as usize]).collect() };
         let reaches = |level: &Level| {
@@ -148,9 +167,9 @@ impl Rule {
             let evidence = self.evidence.min(level.evidence());
             let replicas = u8::try_from(devices.len()).unwrap_or(u8::MAX);
             let rule = Self { level: *level, replicas, evidence, compliance: BTreeSet::new() };
-            *level == Level::None || rule.missing(devices).is_empty()
+            *level == Level::None || rule.missing(&Constraints::default(), devices).is_empty()
         };
-        let missing = self.missing(devices);
+        let missing = self.missing(constraints, devices);
         let needed = devices.iter().flat_map(|device| limits.needed().map(move |attribute| device.fact(attribute)));
         Judgement {
             level: Level::ALL.into_iter().rev().find(reaches).unwrap_or(Level::None),
@@ -162,9 +181,9 @@ impl Rule {
         }
     }
 
-    pub(super) fn missing(&self, devices: &[&Device]) -> Vec<Miss> {
-        let asked = self.asked();
-        let limits = Limits::new(self, &asked);
+    pub(super) fn missing(&self, constraints: &Constraints, devices: &[&Device]) -> Vec<Miss> {
+        let asked = self.asked(constraints);
+        let limits = Limits::new(self, constraints, &asked);
         let groups: Vec<Groups> = devices.iter().map(|device| limits.groups(device)).collect();
         let of = |attribute: Attribute| -> Vec<Group> { groups.iter().map(|all| all[attribute as usize]).collect() };
         let facts = || devices.iter().flat_map(|device| limits.needed().map(move |attribute| device.fact(attribute)));
@@ -210,6 +229,9 @@ pub(super) struct Limits<'a> {
     pub different: [usize; 4],
     /// The fewest countries or power regions.
     pub places: usize,
+    /// The fewest clouds, and the most devices in one.
+    pub clouds: usize,
+    pub per_cloud: usize,
     needed: [bool; 4],
     confidence: u16,
     evidence: Evidence,
@@ -217,14 +239,20 @@ pub(super) struct Limits<'a> {
 }
 
 impl<'a> Limits<'a> {
-    /// The limits of this rule if it asked only this.
-    pub fn new(rule: &'a Rule, asked: &[Asked]) -> Self {
+    pub fn of(rule: &'a Rule, constraints: &Constraints) -> Self {
+        Self::new(rule, constraints, &rule.asked(constraints))
+    }
+
+    /// The limits of this rule if it asked only this, and the constraints on clouds.
+    pub fn new(rule: &'a Rule, constraints: &Constraints, asked: &[Asked]) -> Self {
         let replicas = asked.iter().find(|(demand, _)| *demand == Demand::Replicas).map_or(0, |asked| asked.1 as usize);
         let mut limits = Self {
             replicas,
             together: [replicas; 4],
             different: [0; 4],
             places: 0,
+            clouds: constraints.cloud.min_distinct.map_or(0, usize::from),
+            per_cloud: constraints.cloud.max_devices.map_or(replicas, usize::from),
             needed: [false; 4],
             confidence: 0,
             evidence: Evidence::Declared,
@@ -250,7 +278,7 @@ impl<'a> Limits<'a> {
             }
         }
         // Also where a demand was dropped: what a placement must let us know does not change with it.
-        for (demand, _) in rule.asked() {
+        for (demand, _) in rule.asked(constraints) {
             if let Demand::Remaining(of) | Demand::Together(of) | Demand::Different(of) = demand {
                 limits.needed[of as usize] = true;
             }
@@ -363,14 +391,20 @@ impl Loss {
 /// placement that keeps its rule never alarms, however alike its devices are where the tier does not care, and one that breaks
 /// it is at least a low one.
 fn severity(miss: &Miss) -> Severity {
-    let (part, whole) = if miss.has > miss.needs { (miss.needs, miss.has) } else { (miss.has, miss.needs) };
-    let share = part * 1000 / whole.max(1);
-    let thresholds = match miss.demand {
-        Demand::Remaining(Attribute::Network)
-        | Demand::Together(Attribute::Network)
-        | Demand::Different(Attribute::Network) => [100, 300, 500],
-        _ => [200, 400, 600],
-    };
+    use Attribute::Network;
+    match miss.demand {
+        // One network takes down a service that was promised three.
+        Demand::Different(Network) if miss.has <= 1 && miss.needs >= 3 => Severity::Critical,
+        Demand::Remaining(Network) | Demand::Together(Network) | Demand::Different(Network) => {
+            shortfall(miss.has, miss.needs, true)
+        }
+        _ => shortfall(miss.has, miss.needs, false),
+    }
+}
+
+pub(super) fn shortfall(has: u32, needs: u32, is_of_networks: bool) -> Severity {
+    let share = has.min(needs) * 1000 / has.max(needs).max(1);
+    let thresholds = if is_of_networks { [100, 300, 500] } else { [200, 400, 600] };
     let grades = [Severity::Critical, Severity::High, Severity::Medium];
     thresholds.iter().zip(grades).find(|(below, _)| share < **below).map_or(Severity::Low, |(_, grade)| grade)
 }

@@ -22,6 +22,8 @@ macro_rules! texts {
 }
 
 mod atlas;
+mod bounds;
+mod capacity;
 mod choose;
 mod classify;
 mod compliance;
@@ -35,8 +37,10 @@ mod level;
 pub mod measured;
 mod numbered;
 mod obstacle;
+mod planner;
 mod rebalance;
 mod region;
+mod requirements;
 mod revision;
 mod search;
 mod service;
@@ -67,21 +71,24 @@ pub mod kind {
 
 pub use crate::base::address::{Probe, Range};
 pub use crate::base::severity::Severity;
+pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
 pub use choose::{Placement, Request, STEPS, choose};
 pub use classify::Reason;
 pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};
 pub use container::{HealthCheck, Port, Protocol, Volume, is_mount_path};
 pub use countries::Country;
-pub use declared::{DeclaredFacts, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec};
+pub use declared::{DeclaredFacts, DeviceDefinition, DeviceSpec, MAX_DEVICES, MoveSpec, PlacementSpec};
 pub use device::{Device, DeviceId, Evidence, Known, Label, Vendor};
 pub use fleet::Fleet;
 pub use groups::Attribute;
 pub use level::{Demand, Judgement, Level, Loss, Miss, Rule, Score};
 pub(crate) use measured::apply;
 pub use measured::{Command, Fact};
-pub use obstacle::{Addition, Obstacle};
+pub use obstacle::{Addition, NoPlace, Obstacle};
+pub use planner::{Availability, FailedSearches, Observed, Planner};
 pub use rebalance::{Sight, Step};
 pub use region::{Place, Region, RegionTable, Regions, UnknownPlace};
+pub use requirements::{CloudLoss, CloudMiss, Constraints, Requirements, Spread};
 pub use revision::{Assignment, Phase, Prepared, ReplicaStatus, Revision, RevisionId};
 pub use service::{ServiceDefinition, ServiceSpec, standing_name};
 pub use spelling::{normalize_places, state_code};
@@ -89,4 +96,4 @@ pub use survey::{
     ATTESTATION_LIFE_MS, AttestationSpec, EnrolmentSpec, Field, Files, Finding, GridSpec, Hardware, HardwareRootSpec,
     NetworkSpec, OWN_GRID, SurveySpec, challenge,
 };
-pub use tier::{MAX_REPLICAS, Standard, Tier, TierSpec};
+pub use tier::{MAX_REPLICAS, Standard, Tier, TierDefinition, TierSpec};

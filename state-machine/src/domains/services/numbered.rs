@@ -1,5 +1,6 @@
 //! A compact representation for the search: candidates as small integers, with a count for each group.
 
+use super::choose::Price;
 use super::groups::Attribute;
 use super::level::Limits;
 use super::sieve::Candidate;
@@ -8,8 +9,9 @@ use std::collections::BTreeMap;
 /// A candidate whose groups and machine are numbered from 1. 0 stands for none.
 pub(super) struct Item {
     pub groups: [[u32; 2]; 4],
-    pub cost: u64,
-    pub moves: bool,
+    pub price: Price,
+    /// Numbered from 0.
+    pub cloud: usize,
     machine: usize,
 }
 
@@ -26,7 +28,7 @@ pub(super) fn numbered(candidates: &[Candidate<'_>]) -> Vec<Item> {
         });
         let next = machines.len() + 1;
         let machine = candidate.device.hardware.map_or(0, |machine| *machines.entry(machine).or_insert(next));
-        Item { groups, cost: candidate.device.cost_milli, moves: candidate.moves, machine }
+        Item { groups, price: candidate.price, cloud: candidate.cloud, machine }
     };
     candidates.iter().map(number).collect()
 }
@@ -36,6 +38,9 @@ pub(super) struct Tally {
     /// By attribute and number; first come those of which nothing is known.
     sizes: [Vec<usize>; 4],
     machines: Vec<usize>,
+    clouds: Vec<usize>,
+    /// Reused by [`Tally::cloud_outlook`]: each cloud's size, and how many more items it offers.
+    offers: Vec<(usize, usize)>,
     /// Whether any item has a choice of two groups.
     has_choices: [bool; 4],
     /// What [`Tally::outlook`] has seen, with the number of the look, so that nothing has to be cleared.
@@ -52,6 +57,8 @@ impl Tally {
         Self {
             sizes: [0, 1, 2, 3].map(|attribute| vec![0; most(attribute)]),
             machines: vec![0; machines],
+            clouds: vec![0; items.iter().map(|item| item.cloud + 1).max().unwrap_or(0)],
+            offers: Vec::new(),
             has_choices: [0, 1, 2, 3].map(|attribute| items.iter().any(|item| item.groups[attribute][1] != 0)),
             seen: [0, 1, 2, 3].map(|attribute| vec![(0, 0); most(attribute)]),
             looks: 0,
@@ -80,6 +87,33 @@ impl Tally {
             }
         }
         change(&mut self.machines[item.machine]);
+        change(&mut self.clouds[item.cloud]);
+    }
+
+    pub fn in_cloud_of(&self, item: &Item) -> usize {
+        self.clouds[item.cloud]
+    }
+
+    /// Adds `left` of these items, each to the smallest cloud that has one. Returns how many new pairs share a cloud and how many
+    /// clouds are new, which no other choice beats; `None` if the clouds lack room.
+    pub fn cloud_outlook<'i>(
+        &mut self,
+        items: impl Iterator<Item = &'i Item>,
+        left: usize,
+        most: usize,
+    ) -> Option<(usize, usize)> {
+        self.offers.clear();
+        self.offers.extend(self.clouds.iter().map(|size| (*size, 0)));
+        items.for_each(|item| self.offers[item.cloud].1 += 1);
+        let (mut pairs, mut new) = (0, 0);
+        for _ in 0..left {
+            let (size, offered) =
+                self.offers.iter_mut().filter(|(size, offered)| *offered > 0 && *size < most).min()?;
+            pairs += *size;
+            new += usize::from(*size == 0);
+            (*size, *offered) = (*size + 1, *offered - 1);
+        }
+        Some((pairs, new))
     }
 
     /// How many groups there are by attribute.
@@ -105,7 +139,9 @@ impl Tally {
                     [one, other] => size(one) < most && size(other) < most,
                 }
         };
-        (item.machine == 0 || self.machines[item.machine] == 0) && (0..4).all(has_room)
+        (item.machine == 0 || self.machines[item.machine] == 0)
+            && self.in_cloud_of(item) < limits.per_cloud
+            && (0..4).all(has_room)
     }
 
     /// At most how many of these items there is room for, and how many groups they may add.

@@ -1,17 +1,20 @@
 //! Explains why a service cannot be placed: which requirements cannot be met, the best placement without them, and
 //! which devices to add.
 
-use super::choose::{Request, names, select};
+use super::capacity::Exclusion;
+use super::choose::{Price, Problem, names, select};
 use super::countries::Country;
 use super::device::{Device, DeviceId, Known, Vendor};
 use super::groups::Attribute;
 use super::level::{Asked, Demand, Limits, Miss, Rule};
 use super::region::Region;
+use super::requirements::{CloudMiss, Constraints, Spread, cloud_sizes};
 use super::search::Effort;
 use super::sieve::Sieve;
-use crate::base::ids::Hash;
+use crate::base::ids::{CloudId, Hash};
 use serde::Serialize;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Why a service cannot be placed.
@@ -42,9 +45,45 @@ pub struct Addition {
     pub not_in_countries: Vec<Country>,
 }
 
+/// An [`Obstacle`], with what concerns clouds and the devices that have no room.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct NoPlace {
+    #[serde(flatten)]
+    pub obstacle: Obstacle,
+    /// The constraints on clouds that the nearest placement does not meet.
+    pub cloud_misses: Vec<CloudMiss>,
+    /// The clouds in which added devices do not help.
+    pub not_in_clouds: Vec<CloudId>,
+    /// How many live devices were ruled out, for each reason.
+    pub excluded: BTreeMap<Exclusion, usize>,
+}
+
+impl fmt::Display for NoPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.obstacle.write(f, &self.cloud_misses)?;
+        if !self.not_in_clouds.is_empty() {
+            let clouds: Vec<&str> = self.not_in_clouds.iter().map(CloudId::as_str).collect();
+            write!(f, ", not in cloud {}", clouds.join(" or "))?;
+        }
+        for (why, count) in &self.excluded {
+            write!(f, "; {why} on {count} device{}", if *count == 1 { "" } else { "s" })?;
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let misses: Vec<String> = self.in_the_way.iter().map(ToString::to_string).collect();
+        self.write(f, &[])
+    }
+}
+
+impl Obstacle {
+    fn write(&self, f: &mut fmt::Formatter<'_>, clouds: &[CloudMiss]) -> fmt::Result {
+        let misses = self.in_the_way.iter().map(ToString::to_string);
+        let misses: Vec<String> = misses.chain(clouds.iter().map(ToString::to_string)).collect();
         let found = if self.is_certain {
             "no placement meets the requirements"
         } else {
@@ -84,21 +123,28 @@ const EFFORT: Effort = Effort { to_find: 200_000, to_improve: 200_000 };
 
 pub(super) fn explain<'a>(
     devices: impl IntoIterator<Item = &'a Device> + Clone,
-    request: &Request<'_>,
+    problem: &Problem<'_>,
     is_certain: bool,
-) -> Obstacle {
-    let (rule, asked) = (request.rule, request.rule.asked());
-    let devices = for_any_rule(devices, request);
+) -> NoPlace {
+    let (rule, asked) = (problem.rule, problem.rule.asked(&problem.constraints));
+    let devices = for_any_rule(devices, problem);
+    // The search spreads over clouds as far as it can anyway, so their constraints are only checked afterwards.
+    let constraints = Constraints { cloud: Spread::default(), ..problem.constraints };
     let select = |asked: &[Option<Asked>], effort: Effort| {
         let asked: Vec<Asked> = asked.iter().flatten().copied().collect();
-        select(devices.iter().copied(), &Limits::new(rule, &asked), request, effort).0
+        select(devices.iter().copied(), &Limits::new(rule, &constraints, &asked), problem, effort).0
     };
     let fits = |asked: &[Option<Asked>]| select(asked, Effort { to_improve: 0, ..EFFORT }).is_some();
-    let add = addition(&devices, request);
+    let (add, not_in_clouds) = addition(&devices, problem).unzip();
+    let no_place = |in_the_way, nearest: &[&Device]| NoPlace {
+        obstacle: Obstacle { is_certain, in_the_way, nearest: names(nearest), add },
+        cloud_misses: problem.constraints.cloud_misses(nearest),
+        not_in_clouds: not_in_clouds.unwrap_or_default(),
+        excluded: BTreeMap::new(),
+    };
     let Some(mut nearest) = without_fewest(&asked, &fits) else {
         let needs = u32::from(rule.replicas);
-        let in_the_way = vec![Miss { demand: Demand::Replicas, has: 0, needs }];
-        return Obstacle { is_certain, in_the_way, nearest: Vec::new(), add };
+        return no_place(vec![Miss { demand: Demand::Replicas, has: 0, needs }], &[]);
     };
     // What was dropped comes back as far as it can be kept.
     let dropped: Vec<usize> = (0..asked.len()).filter(|index| nearest[*index].is_none()).collect();
@@ -111,24 +157,26 @@ pub(super) fn explain<'a>(
         }
     }
     let nearest = select(&nearest, EFFORT).unwrap_or_default();
-    Obstacle { is_certain, in_the_way: rule.missing(&nearest), nearest: names(&nearest), add }
+    no_place(rule.missing(&constraints, &nearest), &nearest)
 }
 
 /// The devices of which any placement can be made, whatever part of the rule it keeps.
-fn for_any_rule<'a>(devices: impl IntoIterator<Item = &'a Device> + Clone, request: &Request<'_>) -> Vec<&'a Device> {
-    let rule = request.rule;
-    // Confidence matters in tenths, since that is how it is loosened.
+fn for_any_rule<'a>(devices: impl IntoIterator<Item = &'a Device> + Clone, problem: &Problem<'_>) -> Vec<&'a Device> {
+    let Problem { rule, constraints, price } = *problem;
+    // Confidence matters in tenths below what is required, since that is how it is loosened.
+    let required = rule.asked(&constraints).into_iter().find(|(demand, _)| *demand == Demand::Confidence);
+    let offset = required.map_or(0, |(_, required)| required.next_multiple_of(100) - required);
     let grade = |device: &Device| {
         let fact = |attribute| {
             device
                 .fact(attribute)
-                .map_or(0, |fact| u32::from(fact.confidence / 100).min(10) << 1 | fact.evidence as u32)
+                .map_or(0, |fact| ((u32::from(fact.confidence) + offset) / 100).min(10) << 1 | fact.evidence as u32)
         };
         let facts = Attribute::JUDGED.into_iter().fold(0, |grade, attribute| grade << 5 | fact(attribute));
         facts << 1 | u32::from(rule.compliance.is_subset(&device.compliance))
     };
-    let limits = Limits::new(rule, &[(Demand::Replicas, u32::from(rule.replicas))]);
-    Sieve::new(&limits, request.running, request.unusable).graded(&grade).sift(devices).gathered()
+    let limits = Limits::new(rule, &constraints, &[(Demand::Replicas, u32::from(rule.replicas))]);
+    Sieve::new(&limits, price).graded(&grade).sift(devices).gathered()
 }
 
 /// What remains asked if as few demands as possible are dropped, so that something fits. Of several ways it is the one that
@@ -174,7 +222,7 @@ const FIRST_IMAGINED: u32 = u32::MAX - 64;
 /// A device that is better than any, since it shares nothing with others.
 fn imagined(slot: u8, vendor: Vendor, rule: &Rule) -> Device {
     let id = DeviceId::new(format!("new-{slot}-{vendor}")).expect("a name");
-    let mut device = Device::new(id, crate::base::ids::CloudId::new("new").expect("a name"));
+    let mut device = Device::new(id, CloudId::new(format!("new-{slot}")).expect("a name"));
     device.network = Some(Known::verified(FIRST_IMAGINED + u32::from(slot)));
     device.vendor = Some(Known::verified(vendor));
     // No name can have these bytes.
@@ -186,20 +234,27 @@ fn imagined(slot: u8, vendor: Vendor, rule: &Rule) -> Device {
     device
 }
 
-fn addition(devices: &[&Device], request: &Request<'_>) -> Option<Addition> {
-    let rule = request.rule;
-    let limits = Limits::new(rule, &rule.asked());
+fn is_imagined(device: &Device) -> bool {
+    device.country.is_some_and(|country| country.value.0[0] == b'?')
+}
+
+/// The devices to add, and the clouds in which they must not be.
+fn addition(devices: &[&Device], problem: &Problem<'_>) -> Option<(Addition, Vec<CloudId>)> {
+    let Problem { rule, constraints, .. } = *problem;
+    let limits = Limits::of(rule, &constraints);
+    let price =
+        |device: &Device| if is_imagined(device) { Some(Price::of(device, false)) } else { (problem.price)(device) };
+    let problem = Problem { rule, constraints, price: &price };
     (1..=rule.replicas).find_map(|count| {
         let new: Vec<Device> =
             (1..=count).flat_map(|slot| Vendor::ALL.map(|vendor| imagined(slot, vendor, rule))).collect();
-        let placement = select(devices.iter().copied().chain(&new), &limits, request, EFFORT).0?;
-        let is_new = |device: &&Device| device.network.is_some_and(|network| network.value >= FIRST_IMAGINED);
-        let (new, known): (Vec<&Device>, Vec<&Device>) = placement.into_iter().partition(is_new);
+        let placement = select(devices.iter().copied().chain(&new), &limits, &problem, EFFORT).0?;
+        let (new, known): (Vec<&Device>, Vec<&Device>) = placement.into_iter().partition(|device| is_imagined(device));
         let (first, others) = new.split_first()?;
         let others: Vec<&Device> = others.iter().chain(&known).copied().collect();
         let keeps = |device: &Device| {
             let all: Vec<&Device> = others.iter().copied().chain([device]).collect();
-            rule.missing(&all).is_empty()
+            rule.missing(&constraints, &all).is_empty()
         };
         let mut sample = (*first).clone();
         let countries = known.iter().filter_map(|device| Some(device.country?.value));
@@ -223,7 +278,11 @@ fn addition(devices: &[&Device], request: &Request<'_>) -> Option<Addition> {
             }
             _ => new.iter().filter_map(|device| Some(device.vendor?.value)).collect(),
         };
-        Some(Addition { count: new.len(), vendors, not_in_networks, not_in_power_regions, not_in_countries })
+        let sizes = cloud_sizes(&known);
+        let needs_new_clouds = sizes.len() + new.len() <= limits.clouds;
+        let full = sizes.into_iter().filter(|(_, size)| needs_new_clouds || *size >= limits.per_cloud);
+        let addition = Addition { count: new.len(), vendors, not_in_networks, not_in_power_regions, not_in_countries };
+        Some((addition, full.map(|(cloud, _)| cloud.clone()).collect()))
     })
 }
 

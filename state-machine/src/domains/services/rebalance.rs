@@ -3,14 +3,11 @@
 //! **catch up**; the placement is **switched** in one change; and devices that are no longer placed **remove** their
 //! containers. Every placement meets the rule, even if the old and new devices together would not.
 
-use super::choose::{Request, STEPS, choose};
-use super::device::{Device, DeviceId};
 use super::fleet::Fleet;
 use super::level::Rule;
-use super::obstacle::Obstacle;
-use std::collections::BTreeSet;
-
-type Devices = BTreeSet<DeviceId>;
+use super::obstacle::{NoPlace, Obstacle};
+use super::planner::{Availability, Devices, Observed, Planner, Task};
+use super::requirements::Requirements;
 
 /// What a cloud sees of a service, beside the register.
 #[derive(Debug, Clone, Copy)]
@@ -35,51 +32,90 @@ pub enum Step {
     Stuck(Box<Obstacle>),
 }
 
-impl Fleet {
-    pub fn next_step(&self, service: &str, rule: &Rule, sight: &Sight<'_>) -> Step {
-        let will_do = |devices: &Devices, may_be_more: bool| {
-            let is_enough = may_be_more || devices.len() <= usize::from(rule.replicas);
-            is_enough && devices.is_disjoint(sight.unusable) && self.keeps(rule, devices)
-        };
-        let Some(placed) = self.placements.get(service) else {
-            return self.mended(rule, &Devices::new(), sight.unusable).map_or_else(Step::Stuck, Step::Place);
-        };
-        let target = self.moves.get(service);
-        if will_do(placed, sight.is_by_hand) || mutant!(DeadDevicesStay) {
-            return target.map_or(Step::Stay, |_| Step::EndMove);
-        }
-        let Some(target) = target.filter(|target| will_do(target, false)) else {
-            return match self.mended(rule, placed, sight.unusable) {
-                Ok(devices) => Step::Move(devices),
-                Err(why) => target.map_or(Step::Stuck(why), |_| Step::EndMove),
-            };
-        };
-        let late: Devices = &(target - placed) - sight.running;
-        if late.is_empty() || mutant!(SwitchedBeforeCaughtUp) {
-            return Step::Place(target.clone());
-        }
-        if !sight.is_overdue {
-            return Step::Stay;
-        }
-        self.mended(rule, placed, &(sight.unusable | &late)).map_or(Step::Stay, Step::Move)
+impl Planner<'_> {
+    /// The next step for a service, or why it needs devices and gets none; never [`Step::Stuck`]. A move replaces as few replicas as
+    /// possible, and keeps those that run. The step reserves nothing: pass its devices to [`Planner::reserve`].
+    pub fn step(&mut self, name: &str, observed: &Observed) -> Result<Step, Box<NoPlace>> {
+        let Some((service, requirements)) = self.declared(name) else { return Ok(Step::Stay) };
+        let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
+        // An image goes where agents are, if those devices can meet its tier.
+        let prefers_agents = service.image.is_some()
+            && !observed.is_by_hand
+            && self.fleet.agents.len() < self.fleet.devices.len()
+            && self.attended >= usize::from(requirements.rule.replicas);
+        let attended = prefers_agents.then(|| self.advance(&Task { needs_agent: true, ..task })).flatten();
+        let step = attended.filter(|step| *step != Step::EndMove).or_else(|| self.advance(&task));
+        step.ok_or_else(|| self.explain(&task))
     }
 
-    /// Where one device is enough to keep the rule again, the cheapest such, and the others stay. Otherwise the best there is.
-    fn mended(&self, rule: &Rule, placed: &Devices, unusable: &Devices) -> Result<Devices, Box<Obstacle>> {
-        let staying = self.named(placed.difference(unusable));
-        if !staying.is_empty() && staying.len() + 1 == usize::from(rule.replicas) {
-            let mut best: Option<&Device> = None;
-            for device in self.devices.values().filter(|device| !unusable.contains(&device.id)) {
-                let is_cheaper = best.is_none_or(|best| device.cost_milli < best.cost_milli);
-                if is_cheaper && rule.missing(&[&staying[..], &[device]].concat()).is_empty() {
-                    best = Some(device);
-                }
-            }
-            if best.is_some() {
-                return Ok(staying.into_iter().chain(best).map(|device| device.id.clone()).collect());
-            }
+    /// Whether the service has neither a placement that it can keep nor a move that will do. This takes no search.
+    pub fn lacks_devices(&self, name: &str, observed: &Observed) -> bool {
+        let Some((service, requirements)) = self.declared(name) else { return false };
+        let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
+        let may_stay =
+            |placed: &Devices| placed.is_disjoint(&observed.avoid) && self.will_do(&task, placed, observed.is_by_hand);
+        !self.fleet.placements.get(name).is_some_and(may_stay)
+            && !self.fleet.moves.get(name).is_some_and(|target| self.will_do(&task, target, false))
+    }
+
+    /// `None` if the service needs devices and gets none.
+    fn advance(&mut self, task: &Task<'_>) -> Option<Step> {
+        let (fleet, observed) = (self.fleet, task.observed);
+        let Some(placed) = fleet.placements.get(task.name) else { return self.devices(task).map(Step::Place) };
+        let target = fleet.moves.get(task.name);
+        let rest = target.map_or(Step::Stay, |_| Step::EndMove);
+        let avoided = |devices: &Devices| devices.intersection(&observed.avoid).count();
+        let may_stay = self.will_do(task, placed, observed.is_by_hand) || mutant!(DeadDevicesStay);
+        if may_stay && avoided(placed) == 0 {
+            return Some(rest);
         }
-        let request = Request { rule, running: placed, unusable, steps: STEPS };
-        Ok(choose(self.devices.values(), &request)?.devices.into_iter().collect())
+        let helps = |devices: &Devices| !may_stay || avoided(&(devices & placed)) < avoided(placed);
+        let Some(target) = target.filter(|target| self.will_do(task, target, false) && helps(target)) else {
+            return match self.devices(task).filter(helps) {
+                Some(devices) => Some(Step::Move(devices)),
+                None => (may_stay || target.is_some()).then_some(rest),
+            };
+        };
+        let late: Devices = &(target - placed) - &observed.running;
+        if late.is_empty() || mutant!(SwitchedBeforeCaughtUp) {
+            return Some(Step::Place(target.clone()));
+        }
+        if !observed.is_overdue && late.iter().all(|device| self.exclusion(task, device).is_none()) {
+            return Some(Step::Stay);
+        }
+        let mut retry = observed.clone();
+        retry.avoid.extend(late.into_iter().filter(|_| observed.is_overdue));
+        Some(self.devices(&Task { observed: &retry, ..*task }).filter(helps).map_or(Step::Stay, Step::Move))
+    }
+
+    fn will_do(&self, task: &Task<'_>, devices: &Devices, may_be_more: bool) -> bool {
+        (may_be_more || devices.len() <= usize::from(task.requirements.rule.replicas))
+            && devices.iter().all(|device| self.is_usable(task, device))
+            && task.requirements.are_met_by(&self.fleet.named(devices))
+    }
+
+    fn devices(&mut self, task: &Task<'_>) -> Option<Devices> {
+        Some(self.find(task)?.devices.into_iter().collect())
+    }
+}
+
+impl Fleet {
+    /// The next step for one service under a given rule. For many services, use one [`Planner`].
+    pub fn next_step(&self, service: &str, rule: &Rule, sight: &Sight<'_>) -> Step {
+        let Sight { unusable, running, is_overdue, is_by_hand } = *sight;
+        let availability = Availability::new(unusable.clone(), Devices::new());
+        let observed = Observed { running: running.clone(), is_overdue, is_by_hand, ..Observed::default() };
+        let mut planner = Planner::new(self, &availability);
+        let constraints = planner.declared(service).map(|(_, declared)| declared.constraints).unwrap_or_default();
+        let (requirements, undeclared) = (Requirements::new(rule.clone(), constraints), Default::default());
+        let task = Task {
+            name: service,
+            service: self.definitions.get(service).unwrap_or(&undeclared),
+            requirements: &requirements,
+            observed: &observed,
+            needs_agent: false,
+            is_minimal: true,
+        };
+        planner.advance(&task).unwrap_or_else(|| Step::Stuck(Box::new(planner.explain(&task).obstacle)))
     }
 }

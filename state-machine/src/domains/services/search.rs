@@ -2,6 +2,7 @@
 //! trying scarce devices first, which quickly shows when none exists. It then enumerates placements in rank order and
 //! prunes those that cannot beat the best so far. Ties go to the first one found, so the result is deterministic.
 
+use super::choose::Price;
 use super::groups::{Attribute, Group, different};
 use super::level::{Limits, points};
 use super::numbered::{Item, Tally, numbered};
@@ -24,22 +25,24 @@ pub(super) struct Found {
     pub is_certain: bool,
 }
 
-/// More is better: diversity, then cost, then how many replicas stay where they are.
-type Worth = (u32, Reverse<u128>, u32);
+/// More is better: a low penalty, few pairs of devices that share a cloud, diversity, then the rest of the price.
+type Worth = (Reverse<u32>, Reverse<usize>, u32, Reverse<Price>);
 
 /// What the picked ones come to.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
     /// Known groups by attribute.
     different: [usize; 4],
-    cost: u128,
-    stay: u32,
+    clouds: usize,
+    pairs_in_one_cloud: usize,
+    price: Price,
 }
 
 impl Sum {
     fn worth(&self) -> Worth {
         // Devices of which nothing is known are in one group at least.
-        (points(|attribute| self.different[attribute as usize].max(1)), Reverse(self.cost), self.stay)
+        let diversity = points(|attribute| self.different[attribute as usize].max(1));
+        (Reverse(self.price.penalty), Reverse(self.pairs_in_one_cloud), diversity, Reverse(self.price))
     }
 }
 
@@ -65,8 +68,8 @@ struct Search<'a> {
     limits: &'a Limits<'a>,
     /// Whether anything will do.
     is_first: bool,
-    /// What all items come to: the most different groups, and who stays.
-    all: Sum,
+    /// The number of groups among all items, by attribute.
+    groups: [usize; 4],
     picked: Vec<usize>,
     /// How many of the picked are in each group.
     used: Tally,
@@ -82,11 +85,10 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(items: &'a [Item], limits: &'a Limits<'a>, effort: u64) -> Self {
         let used = Tally::empty(items);
-        let stay = items.iter().filter(|item| !item.moves).count() as u32;
-        let all = Sum { different: used.groups(), cost: 0, stay };
+        let groups = used.groups();
         let (picked, lists) = (Vec::new(), vec![Vec::new(); limits.replicas + 1]);
         let (is_first, is_own, is_over) = (true, false, false);
-        Self { items, limits, is_first, all, picked, used, best: None, is_own, effort, is_over, lists }
+        Self { items, limits, is_first, groups, picked, used, best: None, is_own, effort, is_over, lists }
     }
 
     /// Tries all placements of the picked ones with some of these, which all fit beside them.
@@ -101,9 +103,10 @@ impl<'a> Search<'a> {
             if self.is_over || (self.is_first && self.best.is_some()) {
                 return;
             }
-            let cheapest = fitting[at..at + left].iter().map(|index| u128::from(self.items[*index].cost)).sum::<u128>();
-            // Costs only grow from here on.
-            if !self.is_better(Sum { cost: sum.cost + cheapest, ..most }.worth()) {
+            let cheapest =
+                fitting[at..at + left].iter().fold(sum.price, |price, index| price + self.items[*index].price);
+            // Prices only grow from here on.
+            if !self.is_better(Sum { price: cheapest, ..most }.worth()) {
                 return;
             }
             let index = fitting[at];
@@ -141,7 +144,7 @@ impl<'a> Search<'a> {
 
     fn complete(&mut self, sum: &Sum, last: Option<usize>) {
         let worth = sum.worth();
-        if self.is_enough(&sum.different) && self.is_better(worth) {
+        if self.is_enough(sum) && self.is_better(worth) {
             let mut picked: Vec<usize> = self.picked.iter().copied().chain(last).collect();
             picked.sort_unstable();
             self.best = Some((worth, picked));
@@ -149,9 +152,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn is_enough(&self, different: &[usize; 4]) -> bool {
+    fn is_enough(&self, Sum { different, clouds, .. }: &Sum) -> bool {
         let places = different[Attribute::Country as usize].max(different[Attribute::PowerRegion as usize]);
-        different.iter().zip(self.limits.different).all(|(has, needs)| *has >= needs) && places >= self.limits.places
+        different.iter().zip(self.limits.different).all(|(has, needs)| *has >= needs)
+            && places >= self.limits.places
+            && *clouds >= self.limits.clouds
     }
 
     fn with(&self, index: usize, mut sum: Sum) -> Sum {
@@ -167,25 +172,28 @@ impl<'a> Search<'a> {
                 *count = different(&groups().map(|group| group.map(u64::from)).collect::<Vec<Group>>());
             }
         }
-        sum.cost += u128::from(item.cost);
-        sum.stay += u32::from(!item.moves);
+        sum.clouds += usize::from(self.used.in_cloud_of(item) == 0);
+        sum.pairs_in_one_cloud += self.used.in_cloud_of(item);
+        sum.price = sum.price + item.price;
         sum
     }
 
-    /// The most that can come of it with `left` of these, but for the costs. Nothing if no placement can.
+    /// The most that can come of it with `left` of these, but for the price. Nothing if no placement can.
     fn outlook(&mut self, fitting: &[usize], left: usize, sum: &Sum) -> Option<Sum> {
-        let mut most = Sum { stay: (sum.stay + left as u32).min(self.all.stay), ..*sum };
+        let items = fitting.iter().map(|index| &self.items[*index]);
+        let (pairs, clouds) = self.used.cloud_outlook(items, left, self.limits.per_cloud)?;
+        let mut most = Sum { clouds: sum.clouds + clouds, pairs_in_one_cloud: sum.pairs_in_one_cloud + pairs, ..*sum };
         for (attribute, count) in most.different.iter_mut().enumerate() {
             let groups = fitting.iter().map(|index| &self.items[*index]);
             let (room, new) = self.used.outlook(groups, attribute, self.limits.together[attribute]);
             if room < left {
                 return None;
             }
-            *count = (*count + new.min(left)).min(self.all.different[attribute]);
+            *count = (*count + new.min(left)).min(self.groups[attribute]);
         }
         let is_single = |attribute: Attribute| self.limits.together[attribute as usize] == 1;
         let must_match = self.is_first && is_single(Attribute::Network) && is_single(Attribute::PowerRegion);
-        let may_succeed = self.is_enough(&most.different) && (!must_match || self.can_match(fitting, left));
+        let may_succeed = self.is_enough(&most) && (!must_match || self.can_match(fitting, left));
         may_succeed.then_some(most)
     }
 
@@ -201,7 +209,7 @@ impl<'a> Search<'a> {
         }
         pairs.sort_unstable();
         pairs.dedup();
-        let mut holders = vec![None; self.all.different[Attribute::Network as usize] + 1];
+        let mut holders = vec![None; self.groups[Attribute::Network as usize] + 1];
         let mut regions = pairs.chunk_by(|a, b| a.0 == b.0).map(|pairs| pairs[0].0);
         let mut matched = 0;
         while matched < wanted {

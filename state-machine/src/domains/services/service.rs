@@ -3,8 +3,8 @@
 use super::container::{HealthCheck, Port, Volume};
 use super::declared::{SINCE, refuse, short};
 use super::device::Label;
-use super::tier::{Standard, TierSpec};
-use super::{ROLLOUTS_SINCE, kind, survey};
+use super::tier::Standard;
+use super::{ROLLOUTS_SINCE, bounds, capacity, kind, survey};
 use crate::base::address::Probe;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, since_unless};
 use crate::base::ids::{HolderId, LeaseId};
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_ARGUMENTS: usize = 64;
 
 /// The spec of a service: a container that runs on several devices at once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ServiceDefinition {
@@ -138,6 +138,10 @@ impl ServiceDefinition {
         let probe = if let Some(HealthCheck::Http(probe)) = probe { Some(probe) } else { None };
         ServiceSpec { command, compliance_requirements, env, image, network, probe, role, tier }
     }
+
+    pub(super) fn reserves_anything(&self) -> bool {
+        !self.ports.is_empty() || self.memory_bytes.is_some() || self.cpu_milli.is_some()
+    }
 }
 
 /// Under which name a device's agent reports a service: by its hash, if its own is too long.
@@ -162,14 +166,15 @@ impl Declared for ServiceDefinition {
         if self.command.len().max(self.env.len()) > MAX_ARGUMENTS {
             return Err(format!("command and env may have at most {MAX_ARGUMENTS} entries each"));
         }
-        let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(TierSpec::KIND, &self.tier));
+        bounds::check(self)?;
+        let own = Standard::named(&self.tier).is_none().then(|| ObjectId::new(kind::TIER, &self.tier));
         let role = self.spec().lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
         let since = if role.is_some() { survey::SINCE } else { SINCE };
         let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
         Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
     }
 
-    fn validate(edits: &[Edit<'_, Self>], _: &dyn Objects) -> Answer {
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         let is_name = |network: &str| network.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
         for Edit { id, before, after } in edits {
             let [stored, network] = [before, after].map(|spec| spec.as_ref().and_then(|spec| spec.network.as_deref()));
@@ -178,7 +183,8 @@ impl Declared for ServiceDefinition {
                 return refuse(Code::InvalidRequest, format!("{id}: network {network:?} is not allowed; {advice}"));
             }
         }
-        Ok(())
+        let reserving = edits.iter().filter(|edit| edit.after.as_ref().is_some_and(Self::reserves_anything));
+        capacity::check_updated(reserving.map(|edit| edit.id), objects)
     }
 
     /// A container outside its own network namespace reaches other tenants, so an administrator approves every version of it.

@@ -4,12 +4,13 @@
 //! groups in some attributes and, in each remaining attribute, a group that no other device of the placement has. If
 //! the substitutes share no group in those remaining attributes, the rest of the placement can rule out only a bounded
 //! number of them. With one more substitute than that bound, the device is never needed. This is tried for every subset
-//! of attributes.
+//! of attributes. A substitute is always in the same cloud.
 
+use super::choose::Price;
 use super::device::{Device, DeviceId, Vendor};
 use super::groups::{Attribute, Group, Groups, UNKNOWN, meet};
 use super::level::Limits;
-use crate::base::ids::Hash;
+use crate::base::ids::{CloudId, Hash};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many devices are gathered before they are thinned out for the first time.
@@ -23,17 +24,18 @@ const SAMPLE: usize = 101;
 pub(super) struct Candidate<'a> {
     pub device: &'a Device,
     pub groups: Groups,
-    /// The service does not run there now.
-    pub moves: bool,
-    grade: u32,
+    pub price: Price,
+    /// The number of its cloud, from 0.
+    pub cloud: usize,
+    /// Devices of different grades never stand in for each other. It includes the cloud.
+    grade: u64,
 }
 
-/// Cheap ones first, then those where the service runs, then by name.
-type Rank<'a> = (u64, bool, &'a DeviceId);
+type Rank<'a> = (Price, &'a DeviceId);
 
 impl<'a> Candidate<'a> {
     fn rank(&self) -> Rank<'a> {
-        (self.device.cost_milli, self.moves, &self.device.id)
+        (self.price, &self.device.id)
     }
 
     fn class(&self) -> Class {
@@ -42,7 +44,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-type Class = (u64, Group, u32);
+type Class = (u64, Group, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -56,8 +58,9 @@ enum Stage {
 
 pub(super) struct Sieve<'a, 'b> {
     limits: &'b Limits<'b>,
-    running: &'b BTreeSet<DeviceId>,
-    unusable: &'b BTreeSet<DeviceId>,
+    price: &'b dyn Fn(&Device) -> Option<Price>,
+    /// In the order in which they were met.
+    clouds: Vec<&'a CloudId>,
     /// Tells devices apart that a looser rule would tell apart. Without it, only what the rule admits is let in.
     grade: Option<&'b dyn Fn(&Device) -> u32>,
     kept: Vec<Candidate<'a>>,
@@ -67,8 +70,8 @@ pub(super) struct Sieve<'a, 'b> {
 }
 
 impl<'a, 'b> Sieve<'a, 'b> {
-    pub fn new(limits: &'b Limits<'b>, running: &'b BTreeSet<DeviceId>, unusable: &'b BTreeSet<DeviceId>) -> Self {
-        Self { limits, running, unusable, grade: None, kept: Vec::new(), cuts: Cuts::new(), room: ROOM }
+    pub fn new(limits: &'b Limits<'b>, price: &'b dyn Fn(&Device) -> Option<Price>) -> Self {
+        Self { limits, price, clouds: Vec::new(), grade: None, kept: Vec::new(), cuts: Cuts::new(), room: ROOM }
     }
 
     pub fn graded(self, grade: &'b dyn Fn(&Device) -> u32) -> Self {
@@ -85,22 +88,21 @@ impl<'a, 'b> Sieve<'a, 'b> {
     }
 
     fn push(&mut self, device: &'a Device) {
-        let grade = self.grade.map_or(0, |grade| grade(device));
+        let Some(price) = (self.price)(device) else { return };
+        let cloud = self.clouds.iter().position(|cloud| **cloud == device.cloud).unwrap_or(self.clouds.len());
+        if cloud == self.clouds.len() {
+            self.clouds.push(&device.cloud);
+        }
+        let grade = (cloud as u64) << 32 | u64::from(self.grade.map_or(0, |grade| grade(device)));
         let group = |attribute| self.limits.group(device, attribute);
         let class = class(group(Attribute::Vendor), group(Attribute::PowerRegion), group(Attribute::Country), grade);
-        // Most devices go here, so nothing else is looked at before.
-        let cut = self.cuts.get(&class);
-        if cut.is_some_and(|cut| cut.0 < device.cost_milli) {
-            return;
-        }
-        let moves = !self.running.contains(&device.id);
-        if cut.is_some_and(|cut| *cut < (device.cost_milli, moves, &device.id))
+        // Most devices go here, so their other facts are not looked at before.
+        if self.cuts.get(&class).is_some_and(|cut| *cut < (price, &device.id))
             || (self.grade.is_none() && !self.limits.admits(device))
-            || self.unusable.contains(&device.id)
         {
             return;
         }
-        self.kept.push(Candidate { device, groups: self.limits.groups(device), moves, grade });
+        self.kept.push(Candidate { device, groups: self.limits.groups(device), price, cloud, grade });
         if self.kept.len() >= self.room {
             self.thin(Stage::Passing);
             // Where nothing can go, the next time is later.
@@ -125,7 +127,7 @@ impl<'a, 'b> Sieve<'a, 'b> {
         self.kept.sort_unstable_by(|a, b| a.rank().cmp(&b.rank()));
         let is_shared = if stage == Stage::Last { shared_machines(&self.kept) } else { BTreeSet::new() };
         let ways = self.ways(stage);
-        let mut stand_ins: BTreeMap<(u8, Groups, u32), Vec<Candidate<'a>>> = BTreeMap::new();
+        let mut stand_ins: BTreeMap<(u8, Groups, u64), Vec<Candidate<'a>>> = BTreeMap::new();
         for candidate in std::mem::take(&mut self.kept) {
             let key = |way: &Way| (way.same, way.same_groups(&candidate.groups), candidate.grade);
             let enough = |way: &&Way| stand_ins.get(&key(way)).is_some_and(|found| found.len() >= way.enough);
@@ -174,7 +176,7 @@ impl<'a, 'b> Sieve<'a, 'b> {
 }
 
 /// All that matters of a device but its network, of which there are too many.
-fn class(vendor: Group, power: Group, country: Group, grade: u32) -> Class {
+fn class(vendor: Group, power: Group, country: Group, grade: u64) -> Class {
     (country[0] << 8 | vendor[0], power, grade)
 }
 
@@ -190,7 +192,7 @@ impl<'a> Cuts<'a> {
 
     fn place(class: &Class) -> usize {
         // The golden ratio spreads what is close to each other.
-        let mixed = (class.0 ^ class.1[0].rotate_left(8) ^ u64::from(class.2)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (class.0 ^ class.1[0].rotate_left(8) ^ class.2).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed >> (u64::BITS - Self::BITS)) as usize
     }
 

@@ -200,7 +200,7 @@ const PARTS_OF_GB: [(&str, &str); 4] = [
 mod tests {
     use super::*;
     use crate::base::declared::{Declared, ObjectId};
-    use crate::domains::services::{DeviceId, DeviceSpec, GridSpec, NetworkSpec};
+    use crate::domains::services::{DeviceDefinition, DeviceId, GridSpec, NetworkSpec};
     use serde::Deserialize;
     use serde_json::json;
 
@@ -211,8 +211,8 @@ mod tests {
 
     fn region(country: &str, state: &str) -> Result<String, String> {
         let spec = normal(DEVICE, json!({ "cloud": "aws", "declared": { "country": country, "state": state } }));
-        let spec: DeviceSpec = serde_json::from_value(spec).expect("a device");
-        let device = spec.device(DeviceId::new("one").expect("a name"))?;
+        let spec: DeviceDefinition = serde_json::from_value(spec).expect("a device");
+        let device = spec.spec().device(DeviceId::new("one").expect("a name"))?;
         Ok(device.power_region.map_or("none".into(), |region| region.value.to_string()))
     }
 
@@ -262,7 +262,7 @@ mod tests {
         let since = |kind: &str, spec: Value| {
             let id = ObjectId::new(kind, "own");
             let needs = match kind {
-                DEVICE => DeviceSpec::deserialize(&spec).expect("a device").needs(&id),
+                DEVICE => DeviceDefinition::deserialize(&spec).expect("a device").needs(&id),
                 NETWORK => NetworkSpec::deserialize(&spec).expect("a network").needs(&id),
                 _ => GridSpec::deserialize(&spec).expect("a grid").needs(&id),
             };

@@ -1,8 +1,10 @@
 //! Tiers: the SLA of a service, and the requirements that follow for its placement. Three tiers are built in; a custom
 //! tier extends one of them and overrides some values.
 
-use super::device::{Evidence, Label};
+use super::device::{Evidence, Label, Vendor};
 use super::level::{Level, Rule};
+use super::requirements::{Constraints, Spread};
+use crate::base::genesis::CLOUDS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -77,7 +79,7 @@ impl Tier {
     }
 }
 
-/// An own tier in the register.
+/// The fields that a custom tier had up to register rules 5. [`TierDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TierSpec {
@@ -97,6 +99,89 @@ pub struct TierSpec {
     pub evidence: Option<Evidence>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_milli: Option<u32>,
+}
+
+/// The spec of a custom tier.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TierDefinition {
+    /// The built-in tier that provides the defaults.
+    pub like: Standard,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub p95_ms: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uptime_ppm: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub errors_ppm: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<Level>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<Evidence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_milli: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_networks: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_vendors: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_power_regions: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_countries: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_clouds: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_network: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_vendor: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_power_region: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_country: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_per_cloud: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_confidence_permille: Option<u16>,
+}
+
+impl TierDefinition {
+    /// The part that programs up to register rules 5 can read.
+    pub fn spec(&self) -> TierSpec {
+        let Self { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli, .. } = *self;
+        TierSpec { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli }
+    }
+
+    /// The whole tier and its constraints. Refuses a constraint that no devices could meet.
+    pub fn resolve(&self) -> Result<(Tier, Constraints), String> {
+        let tier = self.spec().tier()?;
+        let spread = |min_distinct, max_devices| Spread { min_distinct, max_devices };
+        let constraints = Constraints {
+            network: spread(self.min_networks, self.max_per_network),
+            vendor: spread(self.min_vendors, self.max_per_vendor),
+            power_region: spread(self.min_power_regions, self.max_per_power_region),
+            country: spread(self.min_countries, self.max_per_country),
+            cloud: spread(self.min_clouds, self.max_per_cloud),
+            min_confidence_permille: self.min_confidence_permille,
+        };
+        let replicas = usize::from(tier.replicas);
+        let existing = [replicas, Vendor::ALL.len(), replicas, replicas, CLOUDS];
+        for ((min_field, max_field, spread), existing) in constraints.by_field().into_iter().zip(existing) {
+            let most = existing.min(replicas);
+            if spread.min_distinct.is_some_and(|min| !(1..=most).contains(&usize::from(min))) {
+                return Err(format!("with replicas = {replicas}, {min_field} must be between 1 and {most}"));
+            }
+            let least = replicas.div_ceil(most);
+            if spread.max_devices.is_some_and(|max| usize::from(max) < least) {
+                return Err(format!("with replicas = {replicas}, {max_field} must be at least {least}"));
+            }
+        }
+        if self.min_confidence_permille.is_some_and(|permille| permille > 1000) {
+            return Err("min_confidence must be between 0 and 1, such as 0.9".into());
+        }
+        Ok((tier, constraints))
+    }
 }
 
 impl TierSpec {

@@ -20,6 +20,7 @@ use tercet_core::wire::sha256;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet device enrol nyc-1 --in aws --out nyc-1
+  tercet device enrol nyc-1 --in aws --out nyc-1 --memory 14GiB --cpu 4
 
 Declares the device, its agent, and the account device-NAME. With the folder's context.toml, the machine may report the facts of its own \
 [[device]] with `tercet apply`, attest it and run it. Only a cluster administrator may change its agent, cost, compliance or drain state. \
@@ -34,13 +35,20 @@ pub struct Enrol {
     /// A new folder for the machine's context and credentials
     #[arg(long, value_name = "FOLDER")]
     out: PathBuf,
+    /// The memory that services may reserve, such as 14GiB; `tercet device detect` measures it on the machine [default: unlimited]
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// The number of cores that services may reserve [default: unlimited]
+    #[arg(long, value_name = "CORES")]
+    cpu: Option<String>,
     #[command(flatten)]
     tenant: TenantArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
-pub async fn run(globals: &Globals, Enrol { device, home, out, tenant, change }: &Enrol) -> Result<(), Failure> {
+pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
+    let Enrol { device, home, out, memory, cpu, tenant, change } = command;
     let cluster = Cluster::of(globals)?;
     if out.exists() {
         return Err(Failure::new(REFUSED, format!("{} already exists; name a new folder", out.display())));
@@ -48,10 +56,14 @@ pub async fn run(globals: &Globals, Enrol { device, home, out, tenant, change }:
     let tenant = tenant.tenant(&cluster.context)?;
     let (account, agent, token) = (format!("device-{device}"), format!("{tenant}/{device}"), new_token());
     check_names(&cluster, device, &account, &agent).await?;
+    let mut machine = json!({ "cloud": home, "agent": agent });
+    for (field, value) in [("memory", memory), ("cpu", cpu)] {
+        value.iter().for_each(|value| machine[field] = json!(value));
+    }
     let objects = [
         (ObjectId::new(ACCOUNT, &account), json!({ "tokens": { "device": { "hash": sha256(token.as_bytes()) } } })),
         (ObjectId::new(AGENT, &agent), json!({ "witness": true })),
-        (ObjectId::new(DEVICE, device.as_str()), json!({ "cloud": home, "agent": agent })),
+        (ObjectId::new(DEVICE, device.as_str()), machine),
         (ObjectId::new(ENROLMENT, device.as_str()), json!({ "account": account })),
     ];
     let put = cluster.put(change, objects).await;

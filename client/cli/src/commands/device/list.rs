@@ -8,7 +8,7 @@ use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
-use tercet_core::services::Device;
+use tercet_core::services::{Availability, Device, Planner, format_bytes, format_cores};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -26,9 +26,12 @@ pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
         let placed = fleet.placements.iter().filter(|(_, devices)| devices.contains(&device.id));
         placed.map(|(name, _)| name.as_str()).collect()
     };
+    let availability = Availability::default();
+    let planner = Planner::new(&fleet, &availability);
     if globals.is_json() {
         let shown = fleet.devices.values().map(|device| {
             json!({ "device": device, "status": reports.status(&fleet, &device.id), "services": services(device),
+                "capacity": fleet.capacity(&device.id), "reserved": planner.reserved(&device.id),
                 "drained": fleet.drained.contains(&device.id), "testRoot": fleet.has_test_root(&device.id) })
         });
         return output::json(&json!({ "devices": shown.collect::<Vec<_>>() }));
@@ -42,7 +45,24 @@ pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
     let rows = fleet.devices.values().map(|device| {
         let status = reports.status(&fleet, &device.id);
         let drained = if fleet.drained.contains(&device.id) { ", drained" } else { "" };
-        vec![device.id.to_string(), device.cloud.to_string(), format!("{status}{drained}"), services(device).join(", ")]
+        let (reserved, capacity) = (planner.reserved(&device.id), fleet.capacity(&device.id));
+        vec![
+            device.id.to_string(),
+            device.cloud.to_string(),
+            format!("{status}{drained}"),
+            share(reserved.memory_bytes, capacity.memory_bytes, format_bytes),
+            share(reserved.cpu_milli, capacity.cpu_milli, format_cores),
+            services(device).join(", "),
+        ]
     });
-    output::print(&output::table(&["DEVICE", "CLOUD", "STATUS", "SERVICES"], rows))
+    output::print(&output::table(&["DEVICE", "CLOUD", "STATUS", "MEMORY", "CPU", "SERVICES"], rows))
+}
+
+/// What services reserve, and of how much.
+fn share(reserved: Option<u64>, capacity: Option<u64>, format: fn(u64) -> String) -> String {
+    match (reserved.unwrap_or(0), capacity) {
+        (0, None) => "-".into(),
+        (reserved, None) => format(reserved),
+        (reserved, Some(capacity)) => format!("{} of {}", format(reserved), format(capacity)),
+    }
 }

@@ -1,10 +1,13 @@
 //! `tercet device`: machines that run services.
 
+mod detect;
 mod drain;
 mod enrol;
 mod explain;
 mod hardware;
+mod ipinfo;
 mod list;
+mod lookup;
 mod run;
 
 use crate::exit::Failure;
@@ -23,6 +26,10 @@ pub enum Command {
     /// Create credentials with which a machine can register and run only its own device
     #[command(alias = "enroll")]
     Enrol(enrol::Enrol),
+    /// Declare this machine's memory and CPU as a device's capacity
+    Detect(detect::Detect),
+    /// Look up the devices' addresses at ipinfo.io, and print networks to apply
+    Lookup(lookup::Lookup),
     /// Move all services away from a device
     Drain(drain::Drain),
     /// Submit an attestation report from a device's trusted hardware
@@ -39,6 +46,8 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Run(command) => run::run(globals, command).await,
         Command::Explain(command) => explain::run(globals, &command).await,
         Command::Enrol(command) => enrol::run(globals, &command).await,
+        Command::Detect(command) => detect::run(globals, &command).await,
+        Command::Lookup(command) => lookup::run(globals, &command).await,
         Command::Drain(command) => drain::run(globals, &command).await,
         Command::Attest(command) => hardware::attest(globals, &command).await,
         Command::Pin(command) => hardware::pin(globals, &command).await,

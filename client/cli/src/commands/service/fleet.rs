@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
-use tercet_core::services::{DeviceId, Fleet};
+use tercet_core::services::{Device, DeviceId, Fleet};
 
 /// Reads a file, or stdin if it is called `-`. What else it declares does not matter.
 pub fn read(path: &Path) -> Result<Fleet, Failure> {
@@ -32,12 +32,22 @@ pub fn of(objects: Vec<Object>) -> Result<Fleet, Failure> {
     Ok(fleet)
 }
 
-/// Devices that take nothing: these, and those that are drained.
-pub fn without(fleet: &Fleet, devices: &[DeviceId]) -> Result<BTreeSet<DeviceId>, Failure> {
-    if let Some(unknown) = devices.iter().find(|device| !fleet.devices.contains_key(device)) {
-        return Err(Failure::usage(format!("there is no device {unknown}; check the name given to --without")));
+/// The devices that take nothing: the drained ones, and those that `--without` names directly or by their cloud.
+pub fn without(fleet: &Fleet, names: &[String]) -> Result<BTreeSet<DeviceId>, Failure> {
+    let mut unusable = fleet.drained.clone();
+    for name in names.iter().map(|name| name.trim().to_lowercase()) {
+        let named = fleet.devices.values().find(|device| device.id.as_str() == name);
+        let in_cloud = || fleet.devices.values().filter(|device| device.cloud.as_str() == name).collect();
+        let devices: Vec<&Device> = named.map_or_else(in_cloud, |device| vec![device]);
+        if devices.is_empty() {
+            let why = format!(
+                "there is no device {name:?}, and none in a cloud of that name; check the name given to --without"
+            );
+            return Err(Failure::usage(why));
+        }
+        unusable.extend(devices.into_iter().map(|device| device.id.clone()));
     }
-    Ok(fleet.drained.iter().chain(devices).cloned().collect())
+    Ok(unusable)
 }
 
 /// What the clouds have of all this, with what was deleted if asked.

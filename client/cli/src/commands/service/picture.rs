@@ -1,7 +1,7 @@
 //! Formats a placement: its devices, the failures that it survives, and its diversity score.
 
 use crate::output::{self, Colour, paint};
-use tercet_core::services::{Demand, Device, Evidence, Judgement, Miss, Obstacle, Score};
+use tercet_core::services::{CloudLoss, Demand, Device, Evidence, Judgement, Miss, NoPlace, Score};
 
 /// A table of the devices, each with what `state` says of it, and the losses below.
 pub fn of(
@@ -26,6 +26,9 @@ pub fn of(
     let mut header = vec!["DEVICE", "CLOUD", "NETWORK", "HARDWARE", "POWER REGION", "COUNTRY"];
     header.extend(state.map(|_| "STATE"));
     let mut text = output::table(&header, devices.iter().map(row)) + "\n";
+    for CloudLoss { cloud, remaining, .. } in CloudLoss::of(devices) {
+        text += &format!("without cloud {cloud}: {remaining} of {} remain\n", devices.len());
+    }
     for loss in judged.losses.iter().filter(|loss| loss.group.is_some()) {
         let group = tercet_core::quote::escape(loss.group.as_deref().unwrap_or_default());
         text += &format!("without {} {group}: {} of {} remain\n", loss.attribute, loss.remaining, devices.len());
@@ -60,8 +63,9 @@ pub fn verdict(judged: &Judgement, test_root: bool) -> String {
 }
 
 /// Why there is no placement, with what helps where nothing but verified facts is missing.
-pub fn of_none(why: &Obstacle) -> String {
-    let advice = match why.in_the_way.iter().all(|miss| miss.demand == Demand::Evidence) {
+pub fn of_none(why: &NoPlace) -> String {
+    let lacks_only_evidence = why.obstacle.in_the_way.iter().all(|miss| miss.demand == Demand::Evidence);
+    let advice = match lacks_only_evidence && why.cloud_misses.is_empty() {
         true => {
             "\nto accept unverified device facts, use a [[tier]] with `like = \"gold\"` and `evidence = \"declared\"`"
         }

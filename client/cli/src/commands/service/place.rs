@@ -17,7 +17,7 @@ use std::time::Duration;
 use tercet_api::objects::Object;
 use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
-use tercet_core::services::{DeviceId, Fleet, Request, STEPS, choose};
+use tercet_core::services::{Availability, DeviceId, Fleet, Observed, Planner};
 
 /// How often it looks whether anything changed.
 const LOOK: Duration = Duration::from_secs(1);
@@ -27,17 +27,18 @@ const LOOK: Duration = Duration::from_secs(1);
   tercet service place --plan
   tercet service place
   tercet service place shop/checkout --without nyc-1 --why 'its disk is replaced'
+  tercet service place --without aws
   tercet service place --watch            # always the best devices
 
-The clouds move a service only when they must. This command moves it to the most diverse and cheapest devices available. It \
-skips drained devices, and devices whose agent two clouds consider stale.")]
+The clouds move a service only when they must. This command moves it to the best devices that have room: in distinct \
+clouds, then the most diverse, the least loaded and the cheapest. It skips drained devices, and devices whose agent two clouds consider stale.")]
 pub struct Place {
     /// Only this service
     #[arg(value_name = "SERVICE")]
     service: Option<String>,
-    /// Exclude this device for this run; can be repeated
-    #[arg(long, value_name = "DEVICE")]
-    without: Vec<DeviceId>,
+    /// Exclude this device, or all devices of this cloud, for this run; can be repeated
+    #[arg(long, value_name = "DEVICE|CLOUD", value_delimiter = ',')]
+    without: Vec<String>,
     /// Keep running, and place again after every change
     #[arg(long, conflicts_with = "plan")]
     watch: bool,
@@ -145,22 +146,27 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
     }
     let is_wanted = |name: &str| wanted.as_ref().is_none_or(|wanted| wanted.name == name);
     let (mut steps, mut unchanged, mut obstacles) = (Vec::new(), 0, Vec::new());
+    let availability = Availability::new(unusable, BTreeSet::new());
+    let mut planner = Planner::new(fleet, &availability);
     for (name, service) in fleet.services.iter().filter(|(name, _)| is_wanted(name)) {
         let running = fleet.placements.get(name).cloned().unwrap_or_default();
-        let rule = fleet.rule(service).map_err(Failure::usage)?;
-        let request = Request { rule: &rule, running: &running, unusable: &unusable, steps: STEPS };
-        match choose(fleet.devices.values(), &request) {
+        let requirements = fleet.requirements(service).map_err(Failure::usage)?;
+        let Some(best) = planner.best(name, &Observed::default()) else { continue };
+        match best {
             Ok(chosen) => {
                 let mut devices: BTreeSet<DeviceId> = chosen.devices.into_iter().collect();
                 if command.watch {
                     let alive = running.difference(&dead).cloned().collect();
                     let runs = |device: &DeviceId| service.image.is_none() || reports.runs(fleet, device, name);
-                    devices = gently(&running, &alive, devices, runs, |devices| fleet.keeps(&rule, devices));
+                    devices = gently(&running, &alive, devices, runs, |devices| {
+                        requirements.are_met_by(&fleet.named(devices))
+                    });
                 }
                 if devices == running {
                     unchanged += 1;
                     continue;
                 }
+                planner.reassign(name, &devices);
                 let spec = json!({ "devices": devices }).as_object().cloned();
                 steps.extend(step(name, there.get(name), spec));
             }

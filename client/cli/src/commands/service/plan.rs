@@ -9,15 +9,19 @@ use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use tercet_core::services::{Device, DeviceId, Fleet, Judgement, Obstacle, Request, STEPS, ServiceSpec, choose};
+use tercet_core::services::{
+    Availability, CloudLoss, Device, Fleet, Judgement, NoPlace, Observed, Planner, ServiceSpec,
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet service plan -f shop.toml
   tercet service plan -f shop.toml --service shop/checkout --without nyc-1
+  tercet service plan -f shop.toml --without aws
   tercet service plan -f shop.toml -o json
 
-The file declares devices and services (docs/services.md). The command works offline and changes nothing.")]
+The file declares devices and services (docs/services.md). Services are placed in the order of their names, and each \
+reserves its ports, memory and CPU. The command works offline and changes nothing.")]
 pub struct Plan {
     /// The file, in TOML or JSON; `-` for stdin
     #[arg(short, long, value_name = "FILE")]
@@ -25,20 +29,16 @@ pub struct Plan {
     /// Only this service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Plan without this device; can be repeated
-    #[arg(long, value_name = "DEVICE")]
-    without: Vec<DeviceId>,
+    /// Plan without this device, or without all devices of this cloud; can be repeated
+    #[arg(long, value_name = "DEVICE|CLOUD", value_delimiter = ',')]
+    without: Vec<String>,
 }
 
-type Placed<'a> = Result<(Vec<&'a Device>, Judgement, bool), Box<Obstacle>>;
+type Placed<'a> = Result<(Vec<&'a Device>, Judgement, bool), Box<NoPlace>>;
 
 pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
     let fleet = fleet::read(&command.file)?;
-    let is_wanted = |name: &String| command.service.as_ref().is_none_or(|wanted| wanted == name);
-    let services = fleet.services.iter().filter(|(name, _)| is_wanted(name));
-    let without = fleet::without(&fleet, &command.without)?;
-    let placed = services.map(|(name, service)| Ok((name, service, place(&fleet, service, &without)?)));
-    let placed: Vec<(&String, &ServiceSpec, Placed<'_>)> = placed.collect::<Result<_, Failure>>()?;
+    let placed = place(&fleet, command)?;
     if placed.is_empty() {
         return Err(Failure::usage(
             "the file declares no matching service; add a `[[service]]` with a name and a tier",
@@ -48,6 +48,7 @@ pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
         let shown = placed.iter().map(|(name, service, placed)| match placed {
             Ok((devices, judged, optimal)) => {
                 json!({ "name": name, "tier": service.tier, "optimal": optimal, "judgement": judged,
+                "cloudLosses": CloudLoss::of(devices),
                 "devices": devices.iter().map(|device| &device.id).collect::<Vec<_>>() })
             }
             Err(why) => json!({ "name": name, "tier": service.tier, "obstacle": why }),
@@ -73,12 +74,26 @@ pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
     }
 }
 
-fn place<'a>(fleet: &'a Fleet, service: &ServiceSpec, without: &BTreeSet<DeviceId>) -> Result<Placed<'a>, Failure> {
-    let rule = fleet.rule(service).map_err(Failure::usage)?;
-    let request = Request { rule: &rule, running: &BTreeSet::new(), unusable: without, steps: STEPS };
-    Ok(choose(fleet.devices.values(), &request).map(|placement| {
-        let chosen = fleet.named(&placement.devices);
-        let judged = rule.judge(&chosen);
-        (chosen, judged, placement.optimal)
-    }))
+/// The wanted services. The others are placed too, because they take room.
+fn place<'a>(fleet: &'a Fleet, command: &Plan) -> Result<Vec<(&'a String, &'a ServiceSpec, Placed<'a>)>, Failure> {
+    let availability = Availability::new(fleet::without(fleet, &command.without)?, BTreeSet::new());
+    let (mut planner, mut all) = (Planner::new(fleet, &availability), Vec::new());
+    for (name, service) in &fleet.services {
+        let best = planner.best(name, &Observed::default());
+        if let Some(Ok(placement)) = &best {
+            planner.reassign(name, &placement.devices.iter().cloned().collect());
+        }
+        if command.service.as_ref().is_some_and(|wanted| wanted != name) {
+            continue;
+        }
+        let requirements = fleet.requirements(service).map_err(Failure::usage)?;
+        let Some(best) = best else { continue };
+        let placed = best.map(|placement| {
+            let chosen = fleet.named(&placement.devices);
+            let judged = requirements.judge(&chosen);
+            (chosen, judged, placement.optimal)
+        });
+        all.push((name, service, placed));
+    }
+    Ok(all)
 }

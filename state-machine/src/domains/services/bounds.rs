@@ -1,0 +1,99 @@
+//! Bounds on a service's ports, volumes, limits and rollout settings. These fields all need register rules 6, so nothing here refuses a
+//! spec that earlier rules accepted.
+
+use super::container::Protocol;
+use super::service::ServiceDefinition;
+use super::tier::MAX_REPLICAS;
+use std::collections::BTreeSet;
+
+const MAX_PORTS: usize = 32;
+const MAX_VOLUMES: usize = 16;
+/// Docker starts no container with less.
+const MIN_MEMORY_BYTES: u64 = 6 << 20;
+const MAX_MEMORY_BYTES: u64 = 1 << 50;
+const MIN_CPU_MILLI: u32 = 10;
+const MAX_CPU_MILLI: u32 = 65_536_000;
+const HOUR_MS: u64 = 3_600_000;
+/// The agent mounts a role's grant here.
+const RESERVED_PATH: &str = "/run/tercet";
+
+pub(super) fn check(service: &ServiceDefinition) -> Result<(), String> {
+    check_resources(service.memory_bytes, service.cpu_milli)?;
+    check_ports(service)?;
+    check_volumes(service)?;
+    check_rollout(service)
+}
+
+/// For a service's limits and for a device's capacity.
+pub(super) fn check_resources(memory_bytes: Option<u64>, cpu_milli: Option<u32>) -> Result<(), String> {
+    if memory_bytes.is_some_and(|bytes| !(MIN_MEMORY_BYTES..=MAX_MEMORY_BYTES).contains(&bytes)) {
+        return Err("memory must be between 6MiB and 1024TiB; write it with a unit, such as \"256MiB\"".into());
+    }
+    if cpu_milli.is_some_and(|milli| !(MIN_CPU_MILLI..=MAX_CPU_MILLI).contains(&milli)) {
+        return Err("cpu is a number of cores, and must be between 0.01 and 65536".into());
+    }
+    Ok(())
+}
+
+fn check_ports(ServiceDefinition { ports, network, probe, .. }: &ServiceDefinition) -> Result<(), String> {
+    if ports.is_empty() {
+        return Ok(());
+    }
+    if ports.len() > MAX_PORTS {
+        return Err(format!("a service may publish at most {MAX_PORTS} ports"));
+    }
+    if let Some(network) = network.as_ref().filter(|it| ["host", "none"].iter().any(|of| it.eq_ignore_ascii_case(of))) {
+        return Err(format!("ports cannot be published with network {network:?}; remove `ports` or `network`"));
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(port) = ports.iter().find(|port| !seen.insert((port.device, port.protocol))) {
+        return Err(format!("device port {} is published twice; remove one of the two", port.device));
+    }
+    let is_published = |probed: u16| ports.iter().any(|it| it.container == probed && it.protocol == Protocol::Tcp);
+    match probe.as_ref().map(|probe| probe.port()).filter(|probed| !is_published(*probed)) {
+        Some(probed) => Err(format!(
+            "the probe checks container port {probed}, which is not published over TCP; add it to `ports`, or probe the \
+             container's side of a mapping (8080 in \"80:8080\")"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_volumes(ServiceDefinition { volumes, secret_files, .. }: &ServiceDefinition) -> Result<(), String> {
+    if volumes.len() > MAX_VOLUMES {
+        return Err(format!("a service may have at most {MAX_VOLUMES} volumes"));
+    }
+    let mut seen: BTreeSet<&str> = secret_files.keys().map(String::as_str).collect();
+    for path in volumes.iter().map(|volume| volume.path.as_str()) {
+        if !seen.insert(path) {
+            return Err(format!("{path:?} is mounted twice; give each volume and secret file its own path"));
+        }
+        if path.strip_prefix(RESERVED_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+            return Err(format!("{RESERVED_PATH} is reserved for Tercet's own files; mount the volume elsewhere"));
+        }
+    }
+    Ok(())
+}
+
+fn check_rollout(service: &ServiceDefinition) -> Result<(), String> {
+    if service.parallel.is_some_and(|parallel| !(1..=MAX_REPLICAS).contains(&parallel)) {
+        return Err(format!("parallel must be between 1 and {MAX_REPLICAS}"));
+    }
+    for (field, millis, max_hours) in [
+        ("start_grace", service.start_grace_ms, 1),
+        ("stop_grace", service.stop_grace_ms, 1),
+        ("min_healthy", service.min_healthy_ms, 1),
+        ("deadline", service.deadline_ms, 24),
+    ] {
+        if millis.is_some_and(|millis| millis > max_hours * HOUR_MS) {
+            return Err(format!("{field} must be at most {max_hours}h"));
+        }
+    }
+    match service.deadline_ms {
+        Some(deadline) if deadline < 1_000 => Err("deadline must be at least 1s".into()),
+        Some(deadline) if service.min_healthy_ms.is_some_and(|healthy| healthy >= deadline) => {
+            Err("deadline must be longer than min_healthy, or every rollout would revert".into())
+        }
+        _ => Ok(()),
+    }
+}
