@@ -109,6 +109,8 @@ impl Drop for Engine {
                 let _ = docker(&self.socket(), &["rm", "-f", id]);
             }
         }
+        // A network is a bridge on this machine, which would outlive the daemon.
+        let _ = docker(&self.socket(), &["network", "prune", "-f"]);
         let _ = self.daemon.stop();
         // It leaves the network of the host mounted, and the folder could not be removed.
         let _ = Command::new("umount").arg(self.folder.path().join("exec").join("netns").join("default")).output();

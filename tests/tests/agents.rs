@@ -162,17 +162,7 @@ impl Agents {
 
     /// A request to an agent itself: status and body.
     fn ask(&self, at: usize, method: &str, path: &str, body: &str) -> (u16, String) {
-        let token = std::fs::read_to_string(self.cluster.data_dir().join("admin.token")).unwrap();
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {}\r\nconnection: close\r\n\
-             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-            token.trim(),
-            body.len()
-        );
-        // A deployment waits until the former container has drained.
-        let answer = exchange(self.listen[at], &head, LIMIT).expect("the agent answers");
-        let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-        (status, answer.split_once("\r\n\r\n").map_or_else(String::new, |(_, body)| body.to_owned()))
+        ask(&self.cluster, self.listen[at], method, path, body)
     }
 
     fn outputs(&self) -> String {
@@ -190,6 +180,20 @@ impl Agents {
         let changes = history["changes"].as_array().expect("a list").iter().rev();
         changes.filter_map(|change| change["what"].get("acquired").cloned()).collect()
     }
+}
+
+fn ask(cluster: &Cluster, port: u16, method: &str, path: &str, body: &str) -> (u16, String) {
+    let token = std::fs::read_to_string(cluster.data_dir().join("admin.token")).unwrap();
+    let head = format!(
+        "{method} {path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {}\r\nconnection: close\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        token.trim(),
+        body.len()
+    );
+    // A deployment waits until the former container has drained.
+    let answer = exchange(port, &head, LIMIT).expect("the agent answers");
+    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+    (status, answer.split_once("\r\n\r\n").map_or_else(String::new, |(_, body)| body.to_owned()))
 }
 
 /// Writes a context that leads to every node through a link of its own.
@@ -397,4 +401,69 @@ fn a_planned_handover_under_load_fails_no_request() {
     assert!(served.iter().all(|count| *count > 0));
     let because: Vec<_> = agents.history().iter().map(|acquired| acquired["because"].clone()).collect();
     assert_eq!(because, ["first", "released", "released", "released"]);
+}
+
+#[test]
+fn a_deployment_lasts_and_a_leader_on_the_same_engine_adopts_the_container() {
+    let Some([shared, other]) = Engine::some::<2>() else { return };
+    let cluster = Cluster::small();
+    let (cli, ports) = (cluster.cli(), free_ports(5));
+    cli.json(&["role", "create", "primary", "--scope", "global", "--lease", &format!("{LEASE:?}")]);
+    // An engine also finds a container by the beginning of its id, which must not count as its name.
+    let container = shared.docker(&["create", "--name", "stranger", engine::IMAGE]).unwrap()[..2].to_owned();
+    let run = |at: usize, engine: &Engine, port: u16| {
+        cli.json(&["agent", "create", &name(at), "--stale", "20s"]);
+        let config = format!(
+            "id = {:?}\nengine = {:?}\nstate_dir = \"state-{at}\"\nlisten = \"127.0.0.1:{}\"\n\
+             [[role]]\nname = \"primary\"\ndrain = \"4s\"\non_demote = [\"touch\", {:?}]\n\
+             [role.container]\nname = {container:?}\nimage = {:?}\nnetwork = \"host\"\n\
+             env = [\"ADDRESS=127.0.0.1:{port}\", \"NAME=web\"]\n",
+            name(at),
+            engine.socket(),
+            ports[at],
+            cluster.scratch().join(format!("demoted-{at}")),
+            engine::IMAGE,
+        );
+        let file = cluster.scratch().join(format!("agent-{at}.toml"));
+        std::fs::write(&file, config).unwrap();
+        cli.start(&["agent", "run", file.to_str().unwrap()])
+    };
+    let until_served = |port: u16, by: usize, agent: &Process| {
+        eventually("the leader's container serves with its token", LIMIT, || {
+            let (shown, answer) = (cli.json(&["role", "show", "primary"]), get(port));
+            let serves = answer == Ok(format!("web {}", shown["fencingToken"]));
+            check(serves && shown["holderIdentity"] == name(by), || format!("{answer:?} {shown} {}", agent.output()))
+        });
+    };
+    let inspect = |engine: &Engine| {
+        engine.docker(&["inspect", "-f", "{{.Config.Image}} {{.State.StartedAt}}", &container]).unwrap()
+    };
+    for engine in [&shared, &other] {
+        engine.docker(&["tag", engine::IMAGE, "tercet-test:2"]).unwrap();
+    }
+    let first = run(0, &shared, ports[3]);
+    until_served(ports[3], 0, &first);
+    let (status, answer) =
+        ask(&cluster, ports[0], "POST", "/deploy", r#"{"role": "primary", "image": "tercet-test:2"}"#);
+    assert!(status == 200 && answer.contains(r#""recorded":true"#), "{status} {answer}");
+    let deployed = inspect(&shared);
+
+    let mut second = run(1, &shared, ports[3]);
+    eventually("the second agent is ready", LIMIT, || {
+        let listed = cli.json(&["agent", "list"]);
+        check(listed["agents"][1]["standing"][0]["ready"] == true, || format!("{listed} {}", second.output()))
+    });
+    cli.json(&["role", "handover", "primary", "--to", &name(1)]);
+    eventually("the former leader is done", LIMIT, || {
+        check(cluster.scratch().join("demoted-0").exists(), || first.output())
+    });
+    until_served(ports[3], 1, &second);
+    assert_eq!(inspect(&shared), deployed, "it was restarted");
+
+    drop(first);
+    let third = run(2, &other, ports[4]);
+    second.stop();
+    assert!(shared.running().is_empty(), "an adopted container ends with its new owner's role");
+    until_served(ports[4], 2, &third);
+    assert!(inspect(&other).starts_with("tercet-test:2 "), "{}", third.output());
 }

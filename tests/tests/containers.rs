@@ -1,0 +1,210 @@
+//! A device's agent beside a real engine: ports, limits, volumes, probes, restarts, updates and image archives.
+
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tercet_tests::process::Process;
+use tercet_tests::wait::check;
+use tercet_tests::{CLOUDS, Cluster, Engine, eventually};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const BUSYBOX: &str = "/usr/bin/busybox";
+const ADDRESS: &str = "127.0.0.7";
+const CONTAINER: &str = "shop.web";
+/// Serves `$VERSION`, and notes in its volume when it starts and when it is asked to stop.
+const SERVE: &str = "trap 'echo stopped $VERSION >> /data/log; exit 0' TERM; echo started $VERSION >> /data/log; \
+                     echo $VERSION > /www/index.html; httpd -f -p 8080 -h /www & wait";
+
+/// One device with one loopback address. It loads missing images from archives, so it never asks a registry.
+struct Device {
+    agent: Option<Process>,
+    cluster: Cluster,
+    engine: Engine,
+}
+
+impl Device {
+    fn start() -> Option<Self> {
+        if !Path::new(BUSYBOX).exists() {
+            eprintln!("skipped: no static busybox here; .ci/setup installs it");
+            return None;
+        }
+        let [engine] = Engine::some::<1>()?;
+        let mut device = Self { agent: None, cluster: Cluster::small(), engine };
+        for folder in ["images", "root/bin", "root/www"] {
+            std::fs::create_dir_all(device.path(folder)).unwrap();
+        }
+        std::fs::copy(BUSYBOX, device.path("root/bin/busybox")).unwrap();
+        for program in ["sh", "httpd", "cat", "rm", "sleep"] {
+            std::os::unix::fs::symlink("busybox", device.path(&format!("root/bin/{program}"))).unwrap();
+        }
+        let mut tar = Command::new("tar");
+        assert!(
+            tar.args(["-C", &device.path("root"), "-cf", &device.path("root.tar"), "."]).status().unwrap().success()
+        );
+        device.import("web:1", "VOLUME /anonymous");
+        device.apply(&format!(
+            "tenant = [{{ name = 'shop' }}]\nagent = [{{ name = 'shop/one', witness = true }}]\n\
+             device = [{{ name = 'one', cloud = 'aws', agent = 'shop/one', address = '{ADDRESS}' }}]"
+        ));
+        device.run_agent("60s");
+        Some(device)
+    }
+
+    fn run_agent(&mut self, timeout: &str) {
+        if let Some(mut agent) = self.agent.take() {
+            assert!(agent.stop().success(), "{}", agent.output());
+        }
+        let (socket, images) = (self.engine.socket(), self.path("images"));
+        let arguments =
+            ["--timeout", timeout, "device", "run", "one", "--engine", socket.to_str().unwrap(), "--images", &images];
+        self.agent = Some(self.cluster.cli().start(&arguments));
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.cluster.scratch().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn docker(&self, arguments: &[&str]) -> String {
+        self.engine.docker(arguments).unwrap().trim().to_owned()
+    }
+
+    /// Returns the image's id.
+    fn import(&self, image: &str, instruction: &str) -> String {
+        self.docker(&["import", "-c", instruction, &self.path("root.tar"), image])
+    }
+
+    fn inspect(&self, name: &str) -> Value {
+        serde_json::from_str::<Value>(&self.docker(&["inspect", name])).unwrap()[0].take()
+    }
+
+    fn apply(&self, text: &str) {
+        std::fs::write(self.path("file.toml"), text).unwrap();
+        self.cluster.cli().run(&["apply", "-f", &self.path("file.toml")]).ok();
+    }
+
+    fn declare(&self, name: &str, image: &str, script: &str, fields: &str) {
+        self.apply(&format!(
+            "[[service]]\nname = 'shop/{name}'\ntier = 'bronze'\nimage = '{image}'\nmin_healthy = '1s'\n\
+             command = ['/bin/sh', '-c', {script:?}]\n{fields}"
+        ));
+    }
+
+    /// Waits until the clouds show such a status of the replica.
+    fn until(&self, service: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        eventually(what, LIMIT, || {
+            let mut shown = self.cluster.cli().json(&["service", "show", &format!("shop/{service}")]);
+            let status = shown["services"][0]["replicas"]["one"].take();
+            check(holds(&status), || format!("{status}\n{}", self.output())).map(|()| status)
+        })
+    }
+
+    fn until_served(&self, port: u16, version: &str) {
+        eventually("the service answers on the device's address", LIMIT, || {
+            let answer = get(ADDRESS, port).unwrap_or_else(|error| error.to_string());
+            check(answer.trim_end().ends_with(version), || format!("{answer}\n{}", self.output()))
+        });
+    }
+
+    fn output(&self) -> String {
+        self.agent.as_ref().map(Process::output).unwrap_or_default()
+    }
+}
+
+fn get(address: &str, port: u16) -> std::io::Result<String> {
+    let (mut stream, mut answer) = (TcpStream::connect((address, port))?, String::new());
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    stream.read_to_string(&mut answer).map(|_| answer)
+}
+
+fn has_error(status: &Value, text: &str) -> bool {
+    status["error"].as_str().is_some_and(|error| error.contains(text))
+}
+
+#[test]
+fn a_web_service_is_published_restarted_updated_and_kept_running_without_the_clouds() {
+    let Some(mut device) = Device::start() else { return };
+    device.docker(&["network", "create", "shop"]);
+    let occupant = TcpListener::bind((ADDRESS, 0)).unwrap();
+    let port = occupant.local_addr().unwrap().port();
+    let fields = |version: &str| {
+        format!(
+            "network = 'shop'\nports = ['{port}:8080']\nprobe = 'http://:8080/'\nmemory = '64MiB'\ncpu = 0.5\n\
+             volumes = ['data:/data']\nenv = ['VERSION={version}']"
+        )
+    };
+    device.declare("web", "web:1", SERVE, &fields("v1"));
+    let unused = TcpListener::bind((ADDRESS, 0)).unwrap().local_addr().unwrap().port();
+    let mute = format!("network = 'shop'\nports = ['{unused}:8080']\nstart_grace = '1s'\nstop_grace = '1s'");
+    device.declare("mute", "web:1", "sleep 999", &mute);
+    device.declare("hungry", "web:1", "x=a; while :; do x=$x$x; done", "network = 'none'\nmemory = '16MiB'");
+
+    let blocked = device.until("web", "a port that another process has is reported", |it| it["phase"] == "failed");
+    assert!(has_error(&blocked, "address already in use"), "{blocked}");
+    drop(occupant);
+    device.until("web", "it starts once the port is free", |it| it["phase"] == "healthy" && it["version"] == 1);
+    device.until_served(port, "v1");
+    assert!(get("127.0.0.8", port).is_err(), "it is published on the device's address only");
+    let limits = device.inspect(CONTAINER)["HostConfig"].take();
+    let limits = json!([limits["Memory"], limits["CpuQuota"], limits["LogConfig"]["Config"]["max-size"]]);
+    assert_eq!(limits, json!([64 << 20, 50_000, "10m"]));
+
+    device.until("mute", "the engine's proxy does not answer for it", |it| {
+        it["phase"] == "unhealthy" && has_error(it, "nothing listens")
+    });
+    device
+        .until("hungry", "the OOM kill is reported", |it| it["oomKilled"] == true && it["restarts"].as_u64() > Some(0));
+    assert!(device.cluster.cli().run(&["service", "show", "shop/hungry"]).text().contains("137 (out of memory)"));
+    for service in ["shop/mute", "shop/hungry"] {
+        device.cluster.cli().run(&["delete", "service", service]).ok();
+    }
+
+    device.docker(&["exec", CONTAINER, "rm", "/www/index.html"]);
+    let restarted = device.until("web", "it is restarted", |it| it["restarts"] == 1 && it["phase"] == "healthy");
+    assert!(has_error(&restarted, &format!("http://{ADDRESS}:{port}/ answers 404")), "{restarted}");
+
+    let started = device.inspect(CONTAINER)["State"]["StartedAt"].take();
+    device.run_agent("60s");
+    device.until("web", "the new agent adopts it", |it| it["restarts"] == 0 && it["phase"] == "healthy");
+    device.declare("web", "web:typo", SERVE, &fields("v3"));
+    eventually("the image is missed", LIMIT, || check(device.output().contains("no archive"), || device.output()));
+    device.until("web", "the old container counts as what it is", |it| it["phase"] == "healthy");
+    assert_eq!(device.inspect(CONTAINER)["State"]["StartedAt"], started);
+
+    device.declare("web", "web:1", SERVE, &fields("v2"));
+    device.until_served(port, "v2");
+    assert_eq!(
+        device.docker(&["exec", CONTAINER, "cat", "/data/log"]),
+        "started v1\nstopped v1\n".repeat(2) + "started v2"
+    );
+    eventually("only the named volume and the running container's anonymous one remain", LIMIT, || {
+        let volumes = device.docker(&["volume", "ls", "-q"]);
+        check(volumes.lines().count() == 2 && volumes.contains("tercet.shop.web.data"), || volumes)
+    });
+
+    for cloud in CLOUDS {
+        device.cluster.kill_cloud(cloud);
+    }
+    device.run_agent("1s");
+    device.docker(&["kill", CONTAINER]);
+    device.until_served(port, "v2");
+}
+
+#[test]
+fn an_image_from_an_archive_moves_no_other_tag() {
+    let Some(device) = Device::start() else { return };
+    device.import("app:latest", "ENV V=1");
+    device.import("wanted:1", "ENV V=wanted");
+    device.docker(&["save", "-o", &device.path("images/both.tar"), "app:latest", "wanted:1"]);
+    device.docker(&["rmi", "wanted:1"]);
+    let newer = device.import("app:latest", "ENV V=2");
+    device.declare("wanted", "wanted:1", "sleep 999", "network = 'none'");
+    device.declare("pinned", &format!("wanted@sha256:{}", "ab".repeat(32)), "sleep 999", "network = 'none'");
+    device.until("wanted", "it is loaded", |it| it["phase"] == "healthy");
+    device
+        .until("pinned", "the digest is explained", |it| it["phase"] == "failed" && has_error(it, "its tag or its id"));
+    assert_eq!(device.inspect("app:latest")["Id"], newer);
+}
