@@ -17,6 +17,7 @@ pub mod certificates;
 pub mod cgroup;
 pub mod client;
 pub mod clock;
+mod compliance;
 pub mod contents;
 pub mod context;
 mod credentials;

@@ -81,7 +81,7 @@ impl Client {
     }
 }
 
-fn of_service(method: Method, service: &str, end: &[&str]) -> Result<Call, Error> {
+pub(crate) fn of_service(method: Method, service: &str, end: &[&str]) -> Result<Call, Error> {
     let (tenant, name) = service.split_once('/').ok_or_else(|| Error::Invalid(format!("write TENANT/{service}")))?;
     Ok(Call::new(method, &[&["v1", "tenants", tenant, "services", name], end].concat()))
 }

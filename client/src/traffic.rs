@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::http::Call;
 use std::time::Duration;
 use tercet_api::health::Health;
-use tercet_api::traffic::HostRoutes;
+use tercet_api::traffic::{HostRoutes, WeightedRoutes};
 use tercet_core::ids::CloudId;
 use tercet_core::services::Range;
 
@@ -14,6 +14,16 @@ const LOOK: Duration = Duration::from_secs(1);
 impl Client {
     /// One host or all, for clients in a range or for any.
     pub async fn routes(&self, route: &Route, host: Option<&str>, from: Option<Range>) -> Result<HostRoutes, Error> {
+        Ok(self.weighted_routes(route, host, from).await?.routes)
+    }
+
+    /// The same, with the weights that the adaptive policy has set.
+    pub async fn weighted_routes(
+        &self,
+        route: &Route,
+        host: Option<&str>,
+        from: Option<Range>,
+    ) -> Result<WeightedRoutes, Error> {
         let call = Call::get(&["v1", "routes"]).query_unless_empty("host", host.unwrap_or_default());
         self.send(route, &call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await?.json()
     }

@@ -1,4 +1,4 @@
-//! This node's cache of the committed zones, endpoints, routes and outages, from which the API and the DNS server answer. The node's own
+//! This node's cache of the committed zones, endpoints, routes, outages and weights, from which the API and the DNS server answer. The node's own
 //! observations never enter it.
 
 use crate::object_cache::ObjectCache;
@@ -21,7 +21,7 @@ pub struct Committed {
 pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
     let (replica, (tell, told)) = (replica.clone(), watch::channel(Arc::default()));
     tokio::spawn(async move {
-        let (mut objects, mut agreed) = (ObjectCache::new(Traffic::KINDS), replica.agreed());
+        let (mut objects, mut agreed) = (ObjectCache::new(Traffic::ALL_KINDS.iter().copied()), replica.agreed());
         while let Ok(changed) = objects.follow(&replica).await {
             if !changed.is_empty() {
                 let down = objects.traffic.outages.iter().filter(|(_, health)| **health == Health::Down);

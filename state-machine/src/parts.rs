@@ -275,10 +275,11 @@ kinds! {
         alerts::AlertSpec;
         alerts::AcknowledgementSpec;
         alerts::SilenceSpec;
-        traffic::ZoneSpec;
+        traffic::ZoneDefinition;
         traffic::EndpointSpec;
-        traffic::RouteSpec;
+        traffic::RouteDefinition;
         traffic::OutageSpec;
+        traffic::WeightSpec;
         queues::QueueSpec;
         queues::HomeSpec;
     }

@@ -9,6 +9,7 @@
 pub mod agents;
 pub mod alerts;
 pub mod clouds;
+pub mod compliance;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;

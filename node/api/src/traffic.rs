@@ -1,6 +1,7 @@
 //! DNS routing: the endpoints that each host resolves to.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tercet_core::services::Range;
 use tercet_core::traffic::{RouteSpec, Share, Traffic};
 
@@ -31,6 +32,43 @@ pub struct HostRoute {
     /// Each with `endpoint`, `cloud`, `address`, `country`, `health`, `permille` and `leftOut`.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
     pub shares: Vec<Share>,
+}
+
+/// Each host's endpoints with their shares, and the weights that the adaptive policy has set.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct WeightedRoutes {
+    #[serde(flatten)]
+    pub routes: HostRoutes,
+    /// The hosts with the adaptive policy, each with those of its endpoints whose weight is reduced.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub adaptive: BTreeMap<String, Vec<ReducedWeight>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ReducedWeight {
+    pub endpoint: String,
+    /// How often the clouds have halved its declared weight.
+    pub halvings: u8,
+    /// The reason for the latest step, with the figures of the cloud that proposed it. Only administrators and the route's tenant
+    /// get it.
+    pub why: Option<String>,
+}
+
+impl WeightedRoutes {
+    /// Adds the weights, without their reasons.
+    pub fn of(traffic: &Traffic, routes: HostRoutes) -> Self {
+        let weight = |share: &Share| {
+            let halvings = traffic.halvings(&share.endpoint);
+            (halvings > 0).then(|| ReducedWeight { endpoint: share.endpoint.clone(), halvings, why: None })
+        };
+        let hosts = routes.hosts.iter().filter(|host| traffic.adaptive_hosts().contains(&host.host));
+        let adaptive = hosts.map(|host| (host.host.clone(), host.shares.iter().filter_map(weight).collect())).collect();
+        Self { routes, adaptive }
+    }
 }
 
 impl HostRoutes {

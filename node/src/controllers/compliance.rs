@@ -1,5 +1,5 @@
 //! Compares measurements with each service's tier (its SLA): raises burn-rate alerts, issues credits after each month, and records the
-//! diversity score over time.
+//! diversity score over time. Probes and reported requests both raise alerts; only probes decide credits.
 
 use super::{Controller, Desired, Raised, Reconciling, Round};
 use std::collections::BTreeMap;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use tercet_core::command::Command;
 use tercet_core::records::Broken;
 use tercet_core::services::kind::{CREDIT, PLACEMENT, SERVICE};
+use tercet_core::services::measured::reported::Requests;
 use tercet_core::services::measured::{self, Course, DAY_MS, MAX_LATE_MINUTES, MINUTE_MS};
 use tercet_core::services::{Burn, CreditSpec, LAG_MS, Month};
 use tercet_core::time::WallMillis;
@@ -64,13 +65,13 @@ impl Compliance {
         let (Ok(tier), Ok(rule)) = (fleet.tier(service), fleet.rule(service)) else { return Ok(None) };
         let course = round.replica.read(|view| Course::of(view.records, name))?;
         for (promise, burn) in round.replica.read(|view| course.burning(view.records, &tier, before(LAG_MS)))? {
-            let (Burn { long_minutes, short_minutes, rate_tenths: rate, severity }, what) = (burn, promise.as_str());
-            let says = format!(
-                "the {what} budget is burning more than {}.{} times too fast over both {long_minutes} and {short_minutes} minutes; see `tercet service compliance`",
-                rate / 10,
-                rate % 10
-            );
-            self.alerts.push(Raised::new(name, what, severity, says).after(GRACE));
+            let what = promise.as_str();
+            self.alerts.push(burn_alert(name, what, &format!("the {what} budget"), burn));
+        }
+        for (promise, burn) in round.replica.read(|view| Requests::burning(view.records, name, &tier, round.now))? {
+            let what = promise.as_str();
+            let budget = format!("the {what} budget of reported requests");
+            self.alerts.push(burn_alert(name, &format!("request-{what}"), &budget, burn));
         }
         let counted = before(MAX_LATE_MINUTES * MINUTE_MS);
         if let Some(month) = Month::before(counted).filter(|month| counted.0 < month.end.0 + CREDIT_WINDOW_MS)
@@ -84,6 +85,16 @@ impl Compliance {
         let news = score.filter(|score| course.scores.last().is_none_or(|(_, last)| last != score));
         Ok(news.map(|score| measured::Command::Score { service: name.into(), at: round.now, score }))
     }
+}
+
+fn burn_alert(service: &str, what: &str, budget: &str, burn: Burn) -> Raised {
+    let Burn { long_minutes, short_minutes, rate_tenths: rate, severity } = burn;
+    let says = format!(
+        "{budget} is burning more than {}.{} times too fast over both {long_minutes} and {short_minutes} minutes; see `tercet service compliance`",
+        rate / 10,
+        rate % 10
+    );
+    Raised::new(service, what, severity, says).after(GRACE)
 }
 
 /// What is kept of services that are gone, or of which nobody will count any more.

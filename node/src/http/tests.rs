@@ -2,6 +2,7 @@
 
 mod access;
 mod agents;
+mod compliance;
 mod contents;
 mod declaring;
 mod deployments;
@@ -17,6 +18,7 @@ mod rights;
 mod services;
 mod sockets;
 mod submitting;
+mod tenant_routes;
 mod traffic;
 mod watching;
 

@@ -14,6 +14,7 @@ use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::time::WallMillis;
+use crate::domains::traffic::grants;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -131,6 +132,9 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
     }
     if at.rules >= VALIDATED_SINCE {
         let edits: Vec<_> = staged.iter().map(|(id, staged)| staged.edit(id)).collect();
+        if at.rules >= grants::SINCE && !author.administrates {
+            grants::validate(&edits, &after)?;
+        }
         for edits in edits.chunk_by(|a, b| a.id.kind == b.id.kind) {
             at.kinds.validate(&edits[0].id.kind, edits, &after)?;
         }
@@ -265,7 +269,7 @@ fn check_references(
     for (_, needer) in NEEDED.starting(records, &key_of_need(id, None), None, limit)? {
         let still = staged.get(&needer).is_none_or(|staged| staged.needs.objects.contains(id));
         if still {
-            let detail = match author.sees(&needer) {
+            let detail = match author.sees(&needer) || !author.granted(records, &needer)?.is_empty() {
                 true => format!("{needer} needs {id}; change or delete that first, or in the same file"),
                 false => format!("{id} is in use by an object outside your tenants; ask a cluster administrator"),
             };

@@ -17,6 +17,7 @@ use crate::base::rejection::{Answer, Code};
 use crate::domains::agents::AgentSpec;
 use crate::domains::services::kind::{ATTESTATION, DEVICE, ENROLMENT};
 use crate::domains::tenants::TenantSpec;
+use crate::domains::traffic::{ROUTE, grants};
 use std::collections::BTreeSet;
 
 const ADMINISTRATOR: &str = "a cluster administrator";
@@ -69,6 +70,10 @@ impl Author {
             return Ok(());
         }
         let id = edit.id;
+        let granted = self.granted(records, id)?;
+        if !granted.is_empty() {
+            return grants::authorize(edit, &granted);
+        }
         let is_in_scope = self.covers(id, Right::Operator)
             || [DEVICE, ATTESTATION].contains(&id.kind.as_str())
                 && self.is_delegate(records, &ObjectId::new(ENROLMENT, &id.name))?;
@@ -108,6 +113,8 @@ impl Author {
             }
             _ if self.administrates || mutant!(RightsNotChecked) => true,
             (Writers::Delegate(by), _) if self.is_delegate(records, by)? => true,
+            // `authorize` has checked whose route it is.
+            _ if !self.granted(records, id)?.is_empty() => true,
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
         if !may_write {
@@ -120,6 +127,15 @@ impl Author {
             ),
             None => Ok(()),
         }
+    }
+
+    /// For a route, the tenants that the author administers and to which its zone is granted. Grants exist from rules 6 on.
+    pub fn granted(&self, records: &dyn Records, id: &ObjectId) -> Result<BTreeSet<TenantId>, Broken> {
+        if id.kind != ROUTE {
+            return Ok(BTreeSet::new());
+        }
+        let spec = |zone: &ObjectId| Ok(OBJECTS.get(records, &key(zone))?.and_then(|zone| zone.spec));
+        Ok(grants::grantees(&id.name, spec)?.into_iter().filter(|it| self.has(it, Right::TenantAdmin)).collect())
     }
 
     fn has(&self, tenant: &TenantId, right: Right) -> bool {

@@ -14,6 +14,8 @@ const CHANGES: usize = 16;
 const AUTHORS: [(&str, &str); 4] =
     [("viewer", "viewer"), ("operator", "operator"), ("admin", "tenant-admin"), ("rack", "")];
 const OWNERS: [&str; 6] = ["ann", "banker", "viewer", "operator", "admin", "rack"];
+/// The only host of the shared zone that nobody else uses.
+const FREE_HOST: &str = "www.apps.example";
 
 struct Random(u64);
 
@@ -36,7 +38,18 @@ fn cluster(has_hidden_objects: bool) -> Cluster {
         ("agent", "shop/rack-1", agent()),
         ("device", "rack-1", json!({"cloud": "aws", "agent": "shop/rack-1", "costMilli": 5})),
         ("enrolment", "rack-1", json!({"account": "rack"})),
+        ("service", "shop/web", json!({"tier": "bronze"})),
+        ("endpoint", "lb", json!({"host": "lb.apps.example", "cloud": "aws", "address": "10.0.0.9"})),
     ];
+    // That a host of a shared zone is taken is public in the DNS. Whose it is differs between the clusters.
+    let (neighbour, service) = if has_hidden_objects { ("bank", "bank/web") } else { ("other", "other/web") };
+    let records = json!([{"name": "mail", "type": "TXT", "value": "x"}]);
+    all.extend((!has_hidden_objects).then(|| ("tenant", neighbour, tenant())));
+    all.extend([
+        ("service", service, json!({"tier": "bronze"})),
+        ("zone", "apps.example", json!({"tenants": ["shop", neighbour], "records": records})),
+        ("route", "taken.apps.example", json!({"service": service})),
+    ]);
     all.extend(AUTHORS.map(|(name, right)| ("account", name, account(&[name], &[name], &rights(right)))));
     cluster.must("ann", &all);
     if has_hidden_objects {
@@ -76,6 +89,15 @@ fn operation(random: &mut Random, (author, right): (&'static str, &str)) -> Put<
         "declared": {"compliance": random.pick(&[&[][..], &[], &[], &["PCI-DSS"]])},
     });
     let network = random.pick(&["bridge", "bridge", "host", "container:bank.x"]);
+    let host = random.pick(&[
+        FREE_HOST,
+        FREE_HOST,
+        "taken.apps.example",
+        "lb.apps.example",
+        "mail.apps.example",
+        "ns.apps.example",
+    ]);
+    let route = json!({"service": random.pick(&["shop/web", "shop/web", name]), "policy": "adaptive"});
     let all = [
         ("account", author, credentials.clone()),
         ("account", random.pick(&[author, other, "spy"]), credentials),
@@ -95,6 +117,10 @@ fn operation(random: &mut Random, (author, right): (&'static str, &str)) -> Put<
         ("enrolment", device, json!({"account": author})),
         ("zone", "a.example", json!({})),
         ("route", "x.a.example", json!({"service": name})),
+        ("zone", "apps.example", json!({"tenants": ["shop"]})),
+        ("route", host, route.clone()),
+        ("route", host, route),
+        ("weight", "lb", json!({"halvings": 4})),
         ("endpoint", "x", json!({"host": "x.a.example", "cloud": "aws", "address": "10.0.0.1"})),
     ];
     // Half of the operations are of a kind that this author can write, so that the state moves on.
@@ -102,7 +128,7 @@ fn operation(random: &mut Random, (author, right): (&'static str, &str)) -> Put<
         "viewer" => &["account"],
         "operator" => &["account", "silence"],
         "rack" => &["account", "device", "attestation"],
-        _ => &["account", "tenant", "agent", "role", "queue", "service", "placement"],
+        _ => &["account", "tenant", "agent", "role", "queue", "service", "placement", "route"],
     };
     let is_any = random.pick(&[true, false]);
     let all: Vec<_> = all.into_iter().filter(|(kind, ..)| is_any || near.contains(kind)).collect();
@@ -131,13 +157,18 @@ fn is_allowed(author: &str, id: &ObjectId, before: Option<&[u8]>, after: Option<
         "role" => in_shop && parse(after).is_none_or(|role| role["ledger"] == "shop"),
         "service" => in_shop && network().is_none_or(|network| network == "bridge"),
         "queue" => in_shop,
+        "route" => {
+            let is_own = |route: Value| route["service"].as_str().is_some_and(|service| service.starts_with("shop/"));
+            (author, id.name.as_str()) == ("admin", FREE_HOST)
+                && [before, after].into_iter().filter_map(parse).all(is_own)
+        }
         _ => false,
     }
 }
 
 #[test]
 fn delegated_rights_take_and_reveal_nothing_of_another_account_or_tenant() {
-    let mut writers = BTreeSet::new();
+    let (mut writers, mut kinds) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..SEEDS {
         let (mut random, mut clusters) = (Random(seed), [cluster(true), cluster(false)]);
         let set_up = clusters[0].0.clouds.clouds["gcp"].1.register().head().results.height;
@@ -154,10 +185,12 @@ fn delegated_rights_take_and_reveal_nothing_of_another_account_or_tenant() {
                     "seed {seed}: {author} changed {id}"
                 );
                 writers.insert(author);
+                kinds.insert(id.kind.clone());
             }
         }
     }
     assert_eq!(writers.len(), AUTHORS.len(), "some changes of every author are accepted: {writers:?}");
+    assert!(kinds.contains("route"), "some routes are accepted: {kinds:?}");
 }
 
 /// Makes the same random changes on both clusters, and compares the answers.

@@ -6,6 +6,7 @@ mod clouds;
 mod cluster;
 mod credentials;
 mod followed;
+mod grants;
 mod isolation;
 mod limits;
 mod measured;
@@ -15,6 +16,7 @@ mod replay;
 mod rights;
 mod traffic;
 mod upgrade;
+mod weights;
 
 use clouds::{Clouds, NAMES, id};
 use proptest::prelude::*;

@@ -2,13 +2,13 @@
 
 use super::Type::{Choice, Duration, Integer, List, Map, Name, Table, Text};
 use super::{Field, Kind, Scope, Type};
-use tercet_core::traffic::{self, EndpointSpec, OutageSpec, RouteSpec, ZoneSpec};
+use tercet_core::traffic::{self, EndpointSpec, OutageSpec, RouteDefinition, WeightSpec, ZoneDefinition};
 
-pub const KINDS: &[Kind] = &[ZONE, ENDPOINT, ROUTE, OUTAGE];
+pub const KINDS: &[Kind] = &[ZONE, ENDPOINT, ROUTE, OUTAGE, WEIGHT];
 
 const HEALTH: Type = Choice(&["up", "busy", "returning", "down"]);
 
-const ZONE: Kind = Kind::of::<ZoneSpec>(traffic::ZONE, Scope::Cluster, "A DNS zone that the nodes answer for.")
+const ZONE: Kind = Kind::of::<ZoneDefinition>(traffic::ZONE, Scope::Cluster, "A DNS zone that the nodes answer for.")
     .fields(&[
         Field::new("port", Integer, "The port on which nodes answer; 0 if only other name servers do.").default("53"),
         Field::new("ttl", Duration, "The TTL of its answers.").default("5s"),
@@ -17,6 +17,7 @@ const ZONE: Kind = Kind::of::<ZoneSpec>(traffic::ZONE, Scope::Cluster, "A DNS zo
         Field::new("return_after", Duration, "How long it must be healthy before it returns.").default("5m"),
         Field::new("name_servers", List(&Name), "The host names in its NS records."),
         Field::new("records", List(&Table(RECORD)), "Static records."),
+        Field::new("tenants", List(&Name), "The tenants that may route hosts in it to their own services."),
     ])
     .on_create("nodes answer DNS queries for it, and the clouds monitor each other")
     .on_delete("nodes stop answering DNS queries for it");
@@ -40,15 +41,16 @@ const ENDPOINT: Kind =
     ]);
 
 const ROUTE: Kind =
-    Kind::of::<RouteSpec>(traffic::ROUTE, Scope::Cluster, "The routing policy of the host of the same name.").fields(
-        &[
+    Kind::of::<RouteDefinition>(traffic::ROUTE, Scope::Cluster, "The routing policy of the host of the same name.")
+        .fields(&[
             Field::new("service", Name, "Makes each replica of this service an endpoint, as TENANT/NAME."),
+            Field::new("policy", Choice(&["static", "adaptive"]), "Whether slow and loaded endpoints lose weight.")
+                .default("static"),
             Field::new("countries", List(&Text), "Answer only with endpoints in these countries.").example("DE"),
             Field::new("pin", Name, "Send all traffic to this cloud, even while it is down."),
             Field::new("shift", Table(SHIFT), "Send a share of the traffic to one cloud."),
             Field::new("frozen", Map(&HEALTH), "The health of each endpoint when `tercet route freeze` ran."),
-        ],
-    );
+        ]);
 
 const SHIFT: &[Field] = &[
     Field::new("to", Name, "The cloud.").required(),
@@ -58,4 +60,9 @@ const SHIFT: &[Field] = &[
 const OUTAGE: Kind =
     Kind::of::<OutageSpec>(traffic::OUTAGE, Scope::Cluster, "A cloud or endpoint that is not fully up.")
         .fields(&[Field::new("health", HEALTH, "Its state, as two clouds observed it.").required()])
+        .by_clouds();
+
+const WEIGHT: Kind =
+    Kind::of::<WeightSpec>(traffic::WEIGHT, Scope::Cluster, "The reduced weight of the endpoint of the same name.")
+        .fields(&[Field::new("halvings", Integer, "How often the adaptive policy has halved it.").required()])
         .by_clouds();

@@ -5,6 +5,7 @@ pub mod alerts;
 pub mod batch;
 pub mod certificates;
 pub mod clouds;
+pub mod compliance;
 pub mod contents;
 pub mod decisions;
 pub mod deployments;
@@ -38,6 +39,7 @@ pub fn routes() -> Routes {
         .and(batch::routes())
         .and(certificates::routes())
         .and(clouds::routes())
+        .and(compliance::routes())
         .and(contents::routes())
         .and(decisions::routes())
         .and(deployments::routes())

@@ -3,6 +3,7 @@
 
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::metrics::{Measure, Number};
+use super::traffic::own_route_versions;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;
@@ -32,6 +33,7 @@ use tercet_core::register::change::{Change, secret_content};
 use tercet_core::register::objects::Object;
 use tercet_core::register::{self, Progress};
 use tercet_core::rejection::Code;
+use tercet_core::traffic::ROUTE;
 use tokio::time::{Instant, timeout_at};
 use utoipa::IntoParams;
 
@@ -256,7 +258,7 @@ pub async fn list(
             let page = register::objects(view.records, search.kind.as_deref(), after.as_ref(), limit + 1)?;
             let is_last = page.len() <= limit;
             for (id, object) in page {
-                if found.len() <= limit && caller.sees(&id) && (search.deleted || object.spec.is_some()) {
+                if found.len() <= limit && (search.deleted || object.spec.is_some()) && sees(&view, &caller, &id)? {
                     found.push(shown(&view, &mut whys, &id, object)?);
                 }
                 after = Some(id);
@@ -309,9 +311,13 @@ pub async fn history(
 ) -> Result<Json<Objects>, Problem> {
     let (id, limit) = (expect_seen(&context, &caller, ObjectId::new(kind, name))?, page_size(search.limit)?);
     let found = context.api.replica.read(|view| {
-        let versions = register::history(view.records, &id, limit)?.into_iter();
+        let versions = match id.kind == ROUTE && !caller.sees(&id) {
+            true => own_route_versions(&view, &caller, &id, limit)?,
+            false => register::history(view.records, &id, limit)?,
+        };
         let mut whys = Whys::new();
-        let objects = versions.map(|object| shown(&view, &mut whys, &id, object)).collect::<Result<Vec<_>, _>>()?;
+        let objects =
+            versions.into_iter().map(|object| shown(&view, &mut whys, &id, object)).collect::<Result<Vec<_>, _>>()?;
         Ok(Objects { objects, height: height(&view), next: None })
     })?;
     if found.objects.is_empty() { Err(unknown(&id)) } else { Ok(Json(found)) }
@@ -319,7 +325,12 @@ pub async fn history(
 
 /// What somebody may not see is not there for them.
 pub fn expect_seen(context: &Context, caller: &Caller, id: ObjectId) -> Result<ObjectId, Problem> {
-    if caller.sees(&id) || caller.is_enrolled(context, &id)? { Ok(id) } else { Err(unknown(&id)) }
+    let is_seen = context.api.replica.read(|view| sees(&view, caller, &id))?;
+    if is_seen || caller.is_enrolled(context, &id)? { Ok(id) } else { Err(unknown(&id)) }
+}
+
+fn sees(view: &View<'_>, caller: &Caller, id: &ObjectId) -> Result<bool, Broken> {
+    Ok(caller.sees(id) || !own_route_versions(view, caller, id, 1)?.is_empty())
 }
 
 fn page_size(limit: Option<usize>) -> Result<usize, Problem> {

@@ -6,6 +6,7 @@ use crate::http::error::Problem;
 use crate::http::request::Search;
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::raft::View;
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
@@ -14,12 +15,16 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use std::sync::Arc;
-use tercet_api::traffic::{DEGRADED_HEADER, HostRoutes};
+use tercet_api::traffic::{DEGRADED_HEADER, HostRoutes, WeightedRoutes};
+use tercet_core::accounts::Right;
+use tercet_core::declared::ObjectId;
 use tercet_core::ids::CloudId;
 use tercet_core::mutant;
+use tercet_core::records::Broken;
+use tercet_core::register::{self, objects::Object};
 use tercet_core::rejection::Code;
 use tercet_core::services::Range;
-use tercet_core::traffic::Health;
+use tercet_core::traffic::{Health, ROUTE, WEIGHT, grantees, routed_tenant};
 use utoipa::IntoParams;
 
 pub fn routes() -> Routes {
@@ -48,33 +53,68 @@ pub struct RouteSearch {
     from: Option<Range>,
 }
 
-/// Lists each host's endpoints with their share of the DNS answers.
-#[utoipa::path(get, path = "/v1/routes", tag = "traffic", params(RouteSearch), responses((status = 200, body = HostRoutes)))]
+/// Lists each host's endpoints with their share of the DNS answers. Without `host`, an account gets the routes of its own tenants.
+#[utoipa::path(get, path = "/v1/routes", tag = "traffic", params(RouteSearch), responses((status = 200, body = WeightedRoutes)))]
 pub async fn list(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Search(RouteSearch { host, from }): Search<RouteSearch>,
-) -> Result<Json<HostRoutes>, Problem> {
-    // Whoever knows a host's name can ask the DNS as well.
+) -> Result<Json<WeightedRoutes>, Problem> {
     let administrates = matches!(caller, Caller::Administrator(_));
-    if host.is_none() && !administrates {
-        return Err(Problem::new(Code::Forbidden, "only administrators may list all hosts; name one host"));
-    }
     let committed = context.committed.borrow().clone();
+    let is_own =
+        |host: &str| administrates || committed.traffic.owner(host).is_some_and(|it| caller.may(it, Right::Viewer));
     let mut traffic = std::borrow::Cow::Borrowed(&committed.traffic);
     if mutant!(MinorityAnswersForItself) {
         let unheard = context.api.federation.peers().into_iter().filter(|peer| !peer.connected);
         traffic.to_mut().outages.extend(unheard.map(|peer| (peer.cloud.to_string(), Health::Down)));
     }
     let mut routes = HostRoutes::of(&traffic, committed.height, host.as_deref(), from);
+    // Whoever knows a host's name can ask the DNS as well, so a named host is shown to every account.
+    if host.is_none() && !administrates {
+        routes.hosts.retain(|host| is_own(&host.host));
+        if routes.hosts.is_empty() {
+            let detail = "your tenants have no routes, and only administrators may list all hosts; name one host";
+            return Err(Problem::new(Code::Forbidden, detail));
+        }
+    }
     if let Some(host) = host.filter(|_| routes.hosts.is_empty()) {
         return Err(Problem::new(
             Code::NotFound,
             format!("host {host:?} has no endpoint or route in any zone; check the name, or declare an endpoint"),
         ));
     }
-    routes.hosts.iter_mut().filter(|_| !administrates).for_each(|host| host.route.service = None);
+    routes.hosts.iter_mut().filter(|host| !is_own(&host.host)).for_each(|host| host.route.service = None);
+    let mut routes = WeightedRoutes::of(&traffic, routes);
+    for weight in routes.adaptive.iter_mut().filter(|(host, _)| is_own(host)).flat_map(|(_, weights)| weights) {
+        weight.why = context.api.replica.read(|view| {
+            let object = register::object(view.records, &ObjectId::new(WEIGHT, &weight.endpoint))?;
+            object.map_or(Ok(None), |object| register::why(view.state, view.records, &object.change))
+        })?;
+    }
     Ok(Json(routes))
+}
+
+/// The versions of a route since it last came to one of the caller's tenants, newest first. It is empty for any other object, and
+/// while the zone is not granted to that tenant. A route's name has no tenant, so [`Caller::sees`] cannot decide this.
+pub fn own_route_versions(
+    view: &View<'_>,
+    caller: &Caller,
+    id: &ObjectId,
+    limit: usize,
+) -> Result<Vec<Object>, Broken> {
+    if id.kind != ROUTE {
+        return Ok(Vec::new());
+    }
+    let granted = grantees(&id.name, |zone| Ok(register::object(view.records, zone)?.and_then(|zone| zone.spec)))?;
+    let is_own =
+        |spec: &[u8]| routed_tenant(spec).is_some_and(|it| granted.contains(&it) && caller.may(&it, Right::Viewer));
+    let mut versions = register::history(view.records, id, limit + 1)?;
+    // A deletion belongs to the owner of the version before it.
+    let specs = (0..versions.len()).map(|at| versions[at..].iter().find_map(|version| version.spec.as_deref()));
+    let own = specs.take_while(|spec| spec.is_some_and(is_own)).count();
+    versions.truncate(own.min(limit));
+    Ok(versions)
 }
 
 /// Every answer says which cloud is down.

@@ -132,7 +132,7 @@ async fn nobody_reads_or_changes_what_they_may_not() {
         let answer = tokio::time::timeout(Duration::from_secs(100), answer).await.expect("it is answered").unwrap();
         let status = answer.status();
         assert_ne!(status, StatusCode::UNAUTHORIZED, "{method} {named}");
-        let reads = method == "GET" || path.ends_with("/levels");
+        let reads = method == "GET" || ["/levels", "/validate_sla_compliance"].iter().any(|end| path.ends_with(end));
         let administers =
             method == "PUT" && ["{tenant}", "/leases/{name}", "/agents/{agent}"].iter().any(|end| path.ends_with(end));
         let needed = if reads {

@@ -2,6 +2,7 @@
 //! raises an alert, and exceeding the budget in a month earns a credit.
 
 use super::kind;
+use super::measured::reported::Requests;
 use super::measured::{Course, Sum};
 use super::survey::SINCE;
 use super::tier::Tier;
@@ -80,11 +81,7 @@ impl Budget {
 
 impl Sum {
     pub fn p95_ms(&self) -> Option<u16> {
-        let mut faster = 0;
-        self.counts.latency_ms.iter().find_map(|(took, count)| {
-            faster += count;
-            (faster * 100 >= self.counts.good * 95).then_some(*took)
-        })
+        p95_ms(&self.counts.latency_ms, self.counts.good)
     }
 
     pub fn uptime_ppm(&self) -> Option<u64> {
@@ -108,9 +105,8 @@ impl Sum {
 
     fn budget(&self, promise: Promise, tier: &Tier) -> Budget {
         let counts = &self.counts;
-        let slow = counts.latency_ms.iter().filter(|(took, _)| u32::from(**took) > tier.p95_ms);
         let (events, bad, allowed_ppm) = match promise {
-            Promise::Latency => (counts.good, slow.map(|(_, count)| count).sum(), MILLION / 20),
+            Promise::Latency => (counts.good, slower(&counts.latency_ms, tier), MILLION / 20),
             Promise::Uptime => (self.slots, self.slots - self.up, MILLION - u64::from(tier.uptime_ppm)),
             Promise::Errors => (counts.total, counts.total - counts.good, u64::from(tier.errors_ppm)),
         };
@@ -126,20 +122,80 @@ impl Course {
         tier: &Tier,
         end: WallMillis,
     ) -> Result<BTreeMap<Promise, Burn>, Broken> {
-        let mut burning = BTreeMap::new();
-        for burn in BURNS {
-            let short = self.minutes(records, burn.short_minutes, end)?;
-            let goes_on =
-                |it: &Promise| short.budget(*it, tier).is_beyond(burn.rate_tenths) || mutant!(OneWindowAlarms);
-            for promise in Promise::ALL.into_iter().filter(goes_on) {
-                let long = self.minutes(records, burn.long_minutes, end)?.budget(promise, tier);
-                if long.is_telling() && long.is_beyond(burn.rate_tenths) {
-                    burning.entry(promise).or_insert(burn);
-                }
+        burning(|minutes| self.minutes(records, minutes, end), |sum: &Sum, promise| sum.budget(promise, tier))
+    }
+}
+
+impl Requests {
+    /// The upper bound of the bucket that holds the 95th percentile.
+    pub fn p95_ms(&self) -> Option<u16> {
+        p95_ms(&self.latency_ms, self.latency_ms.values().sum())
+    }
+
+    /// Rounded up, so that it exceeds a target exactly if the target is missed.
+    pub fn errors_ppm(&self) -> Option<u64> {
+        let scaled = u128::from(self.errors) * u128::from(MILLION);
+        (self.total > 0).then(|| scaled.div_ceil(self.total.into()) as u64)
+    }
+
+    pub fn broken(&self, tier: &Tier) -> Vec<Promise> {
+        Promise::ALL.into_iter().filter(|promise| self.budget(*promise, tier).is_beyond(10)).collect()
+    }
+
+    /// The promises whose budgets a service's reported requests use up too fast, each at its worst.
+    pub fn burning(
+        records: &dyn Records,
+        service: &str,
+        tier: &Tier,
+        end: WallMillis,
+    ) -> Result<BTreeMap<Promise, Burn>, Broken> {
+        if !Self::exist(records, service)? {
+            return Ok(BTreeMap::new());
+        }
+        burning(|minutes| Self::of_minutes(records, service, minutes, end), |sum: &Self, it| sum.budget(it, tier))
+    }
+
+    fn budget(&self, promise: Promise, tier: &Tier) -> Budget {
+        let (events, bad, allowed_ppm) = match promise {
+            Promise::Latency => (self.latency_ms.values().sum(), slower(&self.latency_ms, tier), MILLION / 20),
+            // A service that is down reports nothing, so only probes measure uptime.
+            Promise::Uptime => (0, 0, 0),
+            Promise::Errors => (self.total, self.errors, u64::from(tier.errors_ppm)),
+        };
+        Budget { events, bad, allowed_ppm }
+    }
+}
+
+/// `window` adds up the latest so many minutes.
+fn burning<W>(
+    window: impl Fn(u64) -> Result<W, Broken>,
+    budget: impl Fn(&W, Promise) -> Budget,
+) -> Result<BTreeMap<Promise, Burn>, Broken> {
+    let mut burning = BTreeMap::new();
+    for burn in BURNS {
+        let short = window(burn.short_minutes)?;
+        let goes_on = |it: &Promise| budget(&short, *it).is_beyond(burn.rate_tenths) || mutant!(OneWindowAlarms);
+        for promise in Promise::ALL.into_iter().filter(goes_on) {
+            let long = budget(&window(burn.long_minutes)?, promise);
+            if long.is_telling() && long.is_beyond(burn.rate_tenths) {
+                burning.entry(promise).or_insert(burn);
             }
         }
-        Ok(burning)
     }
+    Ok(burning)
+}
+
+fn p95_ms(latency_ms: &BTreeMap<u16, u64>, total: u64) -> Option<u16> {
+    let mut faster = 0;
+    latency_ms.iter().find_map(|(took, count)| {
+        faster += count;
+        (faster * 100 >= total * 95).then_some(*took)
+    })
+}
+
+/// How many of them missed the tier's latency target.
+fn slower(latency_ms: &BTreeMap<u16, u64>, tier: &Tier) -> u64 {
+    latency_ms.iter().filter(|(took, _)| u32::from(**took) > tier.p95_ms).map(|(_, count)| count).sum()
 }
 
 /// A month of UTC.

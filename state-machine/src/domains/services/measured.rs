@@ -2,15 +2,18 @@
 //! register. A device resends each minute's full counts, so duplicate, late and reordered reports are counted once.
 //! Rows are reused in a ring, so storage is bounded.
 
+pub mod reported;
+
 use super::declared::MAX_DEVICES;
 use super::device::DeviceId;
 use super::status::StatusReport;
-use crate::base::ids::TenantId;
+use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::table::{Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
+use reported::Requests;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -48,6 +51,8 @@ pub enum Command {
     Forget { service: String },
     /// The status of a device's replicas has changed.
     Status { device: DeviceId, report: StatusReport },
+    /// One source of a service served these requests in this minute since 1970.
+    Report { service: String, source: HolderId, minute: u32, requests: Requests },
 }
 
 /// Counts are no news. What follows from them is told as alerts.
@@ -141,8 +146,15 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             COURSES.remove(records, service.as_bytes());
             forget(&MINUTES, records, service)?;
             forget(&DAYS, records, service)?;
+            reported::forget(records, service)?;
         }
         Command::Status { device, report } => report.store(records, device)?,
+        Command::Report { service, source, minute, requests } => {
+            reported::store(records, service, source, *minute, requests)?;
+            // The controller finds the rows of a deleted service by its course.
+            let course = Course::of(records, service)?;
+            COURSES.put(records, service.as_bytes(), &course);
+        }
     }
     Ok(())
 }
@@ -186,13 +198,18 @@ fn key(service: &str, place: u64) -> Vec<u8> {
     [service.as_bytes(), &[0], &place.to_be_bytes()].concat()
 }
 
+/// The upper bound of the histogram bucket that holds this latency.
+fn bucket(took_ms: u16) -> u16 {
+    let width = 1 << (u16::BITS - took_ms.leading_zeros()).saturating_sub(10);
+    took_ms.checked_next_multiple_of(width).unwrap_or(u16::MAX)
+}
+
 impl Counts {
     /// One more probe, with how long it took if it was good.
     pub fn probed(&mut self, took_ms: Option<u16>) {
         self.total += 1;
         let Some(took) = took_ms else { return };
-        let width = 1 << (u16::BITS - took.leading_zeros()).saturating_sub(10);
-        *self.latency_ms.entry(took.checked_next_multiple_of(width).unwrap_or(u16::MAX)).or_default() += 1;
+        *self.latency_ms.entry(bucket(took)).or_default() += 1;
         self.good += 1;
     }
 

@@ -1,15 +1,21 @@
-//! Computes each endpoint's share of a host's traffic. Endpoints are filtered in this order: data residency, a pin, health, proximity.
-//! Only residency and a weight of 0 can leave a host without answers: if all endpoints are down, all are answered.
+//! Computes each endpoint's share of a host's traffic. Endpoints are filtered in this order: data residency, a pin, health, proximity,
+//! latency. Only residency and a weight of 0 can leave a host without answers: if all endpoints are down, all are answered.
 
-use super::declared::{EndpointSpec, RouteSpec, Shift, ZoneSpec, zones_around};
+use super::declared::{
+    EndpointSpec, Policy, RouteDefinition, RouteSpec, Shift, ZoneDefinition, ZoneSpec, zones_around,
+};
+use super::grants::tenant_of;
 use super::outage::{Health, OutageSpec, Subject, Timing};
-use super::{ENDPOINT, OUTAGE, ROUTE, ZONE};
+use super::weights::{self, Adjustment, MAX_HALVINGS, Measured, Samples, WeightSpec};
+use super::{ENDPOINT, OUTAGE, ROUTE, WEIGHT, ZONE};
 use crate::base::address::Range;
 use crate::base::declared::{ObjectId, read_spec, set};
-use crate::base::ids::CloudId;
+use crate::base::ids::{CloudId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+
+const TOO_SLOW: &str = "it is far slower than the others";
 
 /// All that answers follow from.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +26,12 @@ pub struct Traffic {
     pub outages: BTreeMap<String, Health>,
     /// Hosts, each with the name of an endpoint.
     served: BTreeSet<(String, String)>,
+    /// The hosts with the adaptive policy.
+    adaptive: BTreeSet<String>,
+    /// By endpoint.
+    weights: BTreeMap<String, WeightSpec>,
+    /// By zone.
+    grants: BTreeMap<String, BTreeSet<TenantId>>,
 }
 
 /// One endpoint of a host.
@@ -38,14 +50,27 @@ pub struct Share {
 }
 
 impl Traffic {
+    /// The kinds that decide which endpoints are healthy.
     pub const KINDS: [&str; 4] = [ZONE, ENDPOINT, ROUTE, OUTAGE];
+    /// Every kind that [`Self::put`] takes.
+    pub const ALL_KINDS: &[&str] = &[ZONE, ENDPOINT, ROUTE, OUTAGE, WEIGHT];
 
     /// Takes an object as it is now, or that it is gone. Other kinds do not matter.
     pub fn put(&mut self, id: &ObjectId, spec: Option<&[u8]>) -> Result<(), String> {
         let name = id.name.clone();
         match id.kind.as_str() {
-            ZONE => set(&mut self.zones, name, read_spec(spec)?),
-            ROUTE => set(&mut self.routes, name, read_spec(spec)?),
+            ZONE => {
+                let zone = read_spec::<ZoneDefinition>(spec)?;
+                set(&mut self.grants, name.clone(), zone.as_ref().map(|zone| zone.tenants.clone()));
+                set(&mut self.zones, name, zone.map(ZoneSpec::from));
+            }
+            ROUTE => {
+                let route = read_spec::<RouteDefinition>(spec)?;
+                self.adaptive.remove(&name);
+                self.adaptive.extend(route.as_ref().filter(|it| it.policy == Policy::Adaptive).map(|_| name.clone()));
+                set(&mut self.routes, name, route.map(RouteSpec::from));
+            }
+            WEIGHT => set(&mut self.weights, name, read_spec(spec)?),
             OUTAGE => set(&mut self.outages, name, read_spec::<OutageSpec>(spec)?.map(|outage| outage.health)),
             ENDPOINT => {
                 let endpoint = read_spec::<EndpointSpec>(spec)?;
@@ -73,6 +98,40 @@ impl Traffic {
     pub fn endpoints_of(&self, host: &str) -> impl Iterator<Item = (&String, &EndpointSpec)> {
         let served = self.served.range((host.to_owned(), String::new())..).take_while(move |(of, _)| of == host);
         served.filter_map(|(_, name)| self.endpoints.get_key_value(name))
+    }
+
+    /// The tenant to which a host's route belongs: that of its service, while the zone is granted to it.
+    pub fn owner(&self, host: &str) -> Option<&TenantId> {
+        let tenant = tenant_of(self.routes.get(host)?.service.as_ref()?)?;
+        self.grants.get(self.zone_of(host)?)?.get(&tenant)
+    }
+
+    /// The hosts whose route has the adaptive policy.
+    pub fn adaptive_hosts(&self) -> &BTreeSet<String> {
+        &self.adaptive
+    }
+
+    /// How often the clouds have halved an endpoint's weight. It is 0 unless its host has the adaptive policy.
+    pub fn halvings(&self, endpoint: &str) -> u8 {
+        let is_adaptive =
+            |_: &&WeightSpec| self.endpoints.get(endpoint).is_some_and(|it| self.adaptive.contains(&it.host));
+        self.weights.get(endpoint).filter(is_adaptive).map_or(0, |weight| weight.halvings.min(MAX_HALVINGS))
+    }
+
+    /// The steps that a cloud with these samples, by endpoint, wants a host's weights to take. A frozen host takes none.
+    pub fn adjustments(&self, host: &str, samples: &BTreeMap<String, Samples>) -> Vec<Adjustment> {
+        if !self.adaptive.contains(host) || self.routes.get(host).is_some_and(|route| route.frozen.is_some()) {
+            return Vec::new();
+        }
+        let measure = |Share { endpoint, permille, .. }: Share| {
+            let (latency_ms, load) = samples.get(&endpoint)?.medians()?;
+            let halvings = self.halvings(&endpoint);
+            Some(Measured { endpoint, halvings, share_permille: permille.into(), latency_ms, load })
+        };
+        let is_eligible = |share: &Share| share.left_out.as_deref().is_none_or(|why| why == TOO_SLOW);
+        weights::adjustments(&Vec::from_iter(
+            self.shares(host, None).into_iter().filter(is_eligible).filter_map(measure),
+        ))
     }
 
     pub fn health(&self, subject: &Subject) -> Health {
@@ -114,6 +173,7 @@ impl Traffic {
                 let nearness =
                     |it: &Share| around.iter().rposition(|range| self.endpoints[&it.endpoint].near.contains(range));
                 keep_nearest(&mut shares, nearness);
+                keep_fast(&mut shares, |share| self.halvings(&share.endpoint) < MAX_HALVINGS);
             }
         }
         self.divide(&mut shares, route.shift.as_ref());
@@ -134,7 +194,10 @@ impl Traffic {
     }
 
     fn divide(&self, shares: &mut [Share], shift: Option<&Shift>) {
-        let weight = |it: &Share| u64::from(self.endpoints[&it.endpoint].weight) << u8::from(it.health != Health::Busy);
+        let weight = |it: &Share| {
+            let doublings = MAX_HALVINGS - self.halvings(&it.endpoint) + u8::from(it.health != Health::Busy);
+            u64::from(self.endpoints[&it.endpoint].weight) << doublings
+        };
         let (shifted, others): (Vec<_>, Vec<_>) = shares
             .iter_mut()
             .filter(|share| share.left_out.is_none())
@@ -152,7 +215,6 @@ impl Traffic {
 
 /// Keeps the nearest endpoints of each address family, because an IPv4-only client cannot use a near IPv6 endpoint. A CNAME serves both.
 fn keep_nearest(shares: &mut [Share], nearness: impl Fn(&Share) -> Option<usize>) {
-    let family = |share: &Share| share.address.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     let mut nearest = BTreeMap::<Option<bool>, Option<usize>>::new();
     for share in shares.iter().filter(|share| share.left_out.is_none()) {
         let best = nearest.entry(family(share)).or_default();
@@ -166,6 +228,21 @@ fn keep_nearest(shares: &mut [Share], nearness: impl Fn(&Share) -> Option<usize>
             share.left_out = Some("another one is nearer".into());
         }
     }
+}
+
+/// Leaves out a slow endpoint only if a fast one of its address family remains.
+fn keep_fast(shares: &mut [Share], is_fast: impl Fn(&Share) -> bool) {
+    let served: BTreeSet<_> = shares.iter().filter(|it| it.left_out.is_none() && is_fast(it)).map(family).collect();
+    for share in shares.iter_mut().filter(|share| share.left_out.is_none()) {
+        if !is_fast(share) && served.contains(&family(share)) {
+            share.left_out = Some(TOO_SLOW.into());
+        }
+    }
+}
+
+/// Whether the address is IPv4; `None` for a host name.
+fn family(share: &Share) -> Option<bool> {
+    share.address.parse::<IpAddr>().ok().map(|address| address.is_ipv4())
 }
 
 /// ISO 3166 reserves `UK` for the United Kingdom, whose code is `GB`.

@@ -1,11 +1,11 @@
-//! The declared kinds of traffic steering: zones, endpoints and routes. Only cluster administrators may change them, because all
-//! tenants share one DNS namespace.
+//! The declared kinds of traffic steering: zones, endpoints and routes. All tenants share one DNS namespace, so
+//! only cluster administrators may change them, except for routes in a zone that is granted to a tenant (`grants.rs`).
 
 use super::outage::Health;
-use super::{ENDPOINT, ROUTE, SINCE, ZONE, validate};
+use super::{ENDPOINT, POLICIES_SINCE, ROUTE, SINCE, ZONE, validate};
 use crate::base::address::{Probe, Range};
-use crate::base::declared::{Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers};
-use crate::base::ids::CloudId;
+use crate::base::declared::{Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers, since_unless};
+use crate::base::ids::{CloudId, TenantId};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::time::DAY_MS;
 use serde::de::Error as _;
@@ -15,8 +15,30 @@ use std::net::IpAddr;
 
 const MAX_ENDPOINT_BYTES: usize = 100;
 const MAX_NEAR: usize = 256;
+const MAX_GRANTS: usize = 256;
 
 /// A zone of the DNS that nodes answer for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ZoneDefinition {
+    /// How long two clouds must see an endpoint or a cloud fail before it leaves the answers.
+    pub down_after_ms: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub name_servers: Vec<String>,
+    /// The port on which nodes answer, on their client address; 0 if only other name servers do.
+    pub port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub records: Vec<RecordSpec>,
+    /// How long it must be healthy before it returns the first time.
+    pub return_after_ms: u64,
+    pub ttl_ms: u64,
+    /// The tenants whose administrators may route hosts in this zone to their own services.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub tenants: BTreeSet<TenantId>,
+}
+
+/// The fields that a zone had up to register rules 5. [`ZoneDefinition`] has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ZoneSpec {
@@ -68,7 +90,43 @@ pub struct EndpointSpec {
     pub weight: u16,
 }
 
-/// What people say of the host of the same name. No controller changes it.
+/// The routing settings of the host of the same name. No controller changes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct RouteDefinition {
+    /// Only endpoints in these countries are answered, whatever fails.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub countries: BTreeSet<String>,
+    /// The health of its endpoints when it was frozen, which overrides outages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub frozen: Option<BTreeMap<String, Health>>,
+    /// All traffic goes to this cloud, even while it is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin: Option<CloudId>,
+    /// Each replica of this service is an endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shift: Option<Shift>,
+    /// How its endpoints share the traffic.
+    #[serde(skip_serializing_if = "Policy::is_static")]
+    pub policy: Policy,
+}
+
+/// How a host's endpoints share its traffic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Policy {
+    /// By their declared weights.
+    #[default]
+    Static,
+    /// The clouds reduce the weights of slow and loaded endpoints.
+    Adaptive,
+}
+
+/// The fields that a route had up to register rules 5. [`RouteDefinition`] has all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct RouteSpec {
@@ -103,6 +161,32 @@ impl Default for ZoneSpec {
     }
 }
 
+impl Default for ZoneDefinition {
+    fn default() -> Self {
+        let ZoneSpec { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms } = ZoneSpec::default();
+        Self { down_after_ms, name_servers, port, records, return_after_ms, tenants: BTreeSet::new(), ttl_ms }
+    }
+}
+
+impl From<ZoneDefinition> for ZoneSpec {
+    fn from(zone: ZoneDefinition) -> Self {
+        let ZoneDefinition { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms, .. } = zone;
+        Self { down_after_ms, name_servers, port, records, return_after_ms, ttl_ms }
+    }
+}
+
+impl From<RouteDefinition> for RouteSpec {
+    fn from(RouteDefinition { countries, frozen, pin, service, shift, .. }: RouteDefinition) -> Self {
+        Self { countries, frozen, pin, service, shift }
+    }
+}
+
+impl Policy {
+    fn is_static(&self) -> bool {
+        *self == Self::Static
+    }
+}
+
 impl RecordSpec {
     pub fn name_in(&self, zone: &str) -> String {
         match self.name.trim_end_matches('.') {
@@ -125,16 +209,24 @@ impl EndpointSpec {
     }
 }
 
-impl Declared for ZoneSpec {
+impl Declared for ZoneDefinition {
     const KIND: &'static str = ZONE;
     const SINCE: u32 = SINCE;
+
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<ZoneSpec>(spec, POLICIES_SINCE)
+    }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         self.name_servers.iter().chain([&id.name]).try_for_each(|name| check_host(name))?;
         if [self.ttl_ms, self.down_after_ms, self.return_after_ms].iter().any(|ms| !(1_000..=DAY_MS).contains(ms)) {
             return Err("ttl, down_after and return_after must be between one second and one day".into());
         }
-        Ok(Needs::default())
+        if self.tenants.len() > MAX_GRANTS {
+            return Err(format!("a zone may be granted to at most {MAX_GRANTS} tenants; use several zones"));
+        }
+        let objects = self.tenants.iter().map(|tenant| ObjectId::new("tenant", tenant.as_str())).collect();
+        Ok(Needs { objects, ..Needs::default() })
     }
 
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
@@ -176,9 +268,13 @@ impl Declared for EndpointSpec {
     }
 }
 
-impl Declared for RouteSpec {
+impl Declared for RouteDefinition {
     const KIND: &'static str = ROUTE;
     const SINCE: u32 = SINCE;
+
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<RouteSpec>(spec, POLICIES_SINCE)
+    }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         check_host(&id.name)?;

@@ -1,19 +1,27 @@
 //! Traffic steering: which endpoints answer for a host. The result is a pure function of the register, that is, of the declared objects
-//! and of the outages that two clouds observed. A partitioned cloud therefore keeps its last answer and cannot move traffic to itself.
+//! and of the outages and weights that two clouds agreed on.
+//! A partitioned cloud therefore keeps its last answer and cannot move traffic to itself.
 
 mod answers;
 mod declared;
+pub(crate) mod grants;
 mod outage;
 mod validate;
+mod weights;
 
 pub use answers::{Share, Traffic};
-pub use declared::{EndpointSpec, RecordSpec, RouteSpec, Shift, ZoneSpec};
+pub use declared::{EndpointSpec, Policy, RecordSpec, RouteDefinition, RouteSpec, Shift, ZoneDefinition, ZoneSpec};
+pub use grants::{MAX_TENANT_ROUTES, grantees, routed_tenant};
 pub use outage::{Health, OutageSpec, Probed, Subject, TRIES, Timing};
+pub use weights::{Adjustment, MAX_HALVINGS, Samples, WeightSpec};
 
 pub const ZONE: &str = "zone";
 pub const ENDPOINT: &str = "endpoint";
 pub const ROUTE: &str = "route";
 pub const OUTAGE: &str = "outage";
+pub const WEIGHT: &str = "weight";
 
 /// The version of the register's rules that brought these kinds.
 const SINCE: u32 = 3;
+/// The version that brought route policies, weights, and grants of zones.
+const POLICIES_SINCE: u32 = 6;

@@ -3,7 +3,7 @@
 //! Only what a change introduces is checked, so a bad record that is already stored never blocks a failover or another change. Checks
 //! that need a DNS parser run in the CLI, and nodes raise an alert for any record that they cannot serve.
 
-use super::declared::{EndpointSpec, RecordSpec, RouteSpec, ZoneSpec, zones_around};
+use super::declared::{EndpointSpec, RecordSpec, RouteDefinition, ZoneDefinition, zones_around};
 use super::{ENDPOINT, ROUTE, ZONE};
 use crate::base::declared::{Edit, ObjectId, Objects};
 use crate::base::rejection::{Answer, Code, Rejection};
@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const HOST_NAME_RULE: &str = "use only letters, digits and '-', with a letter or digit at both ends of each label";
 
-pub(super) fn zones(edits: &[Edit<'_, ZoneSpec>], objects: &dyn Objects) -> Answer {
+pub(super) fn zones(edits: &[Edit<'_, ZoneDefinition>], objects: &dyn Objects) -> Answer {
     let (zones, hosts) = (objects.all(ZONE)?, hosts(objects)?);
     let zone_of = |host: &str| zones_around(host).find(|zone| zones.contains_key(*zone)).map(str::to_owned);
     for Edit { id, before, after } in edits {
@@ -78,7 +78,7 @@ pub(super) fn endpoints(edits: &[Edit<'_, EndpointSpec>], objects: &dyn Objects)
     Ok(())
 }
 
-pub(super) fn routes(edits: &[Edit<'_, RouteSpec>], objects: &dyn Objects) -> Answer {
+pub(super) fn routes(edits: &[Edit<'_, RouteDefinition>], objects: &dyn Objects) -> Answer {
     let (mut records, mut served) = (Records::default(), BTreeSet::new());
     let created: Vec<_> = edits.iter().filter(|edit| edit.before.is_none()).map(|edit| edit.id).collect();
     if !created.is_empty() {
@@ -134,7 +134,7 @@ impl Records {
         for zone in zones_around(host) {
             if !self.0.contains_key(zone) {
                 let spec = objects.get(&ObjectId::new(ZONE, zone))?;
-                let spec = spec.and_then(|spec| serde_json::from_slice::<ZoneSpec>(&spec).ok());
+                let spec = spec.and_then(|spec| serde_json::from_slice::<ZoneDefinition>(&spec).ok());
                 self.0.insert(zone.into(), spec.map(|spec| kinds_by_name(zone, &spec)));
             }
             if let Some(kinds) = &self.0[zone] {
@@ -145,7 +145,7 @@ impl Records {
     }
 }
 
-fn kinds_by_name(zone: &str, spec: &ZoneSpec) -> BTreeMap<String, Vec<String>> {
+fn kinds_by_name(zone: &str, spec: &ZoneDefinition) -> BTreeMap<String, Vec<String>> {
     let mut kinds = BTreeMap::<String, Vec<String>>::new();
     for record in &spec.records {
         kinds.entry(record.name_in(zone)).or_default().push(record.r#type.to_ascii_uppercase());
@@ -153,7 +153,7 @@ fn kinds_by_name(zone: &str, spec: &ZoneSpec) -> BTreeMap<String, Vec<String>> {
     kinds
 }
 
-fn specs<T: DeserializeOwned>(objects: &dyn Objects, kind: &str) -> Answer<BTreeMap<String, T>> {
+pub(super) fn specs<T: DeserializeOwned>(objects: &dyn Objects, kind: &str) -> Answer<BTreeMap<String, T>> {
     let all = objects.all(kind)?.into_iter();
     Ok(all.filter_map(|(name, spec)| Some((name, serde_json::from_slice(&spec).ok()?))).collect())
 }

@@ -6,8 +6,9 @@ use crate::output::{self, percent};
 use crate::session::Globals;
 use clap::Args;
 use std::path::PathBuf;
-use tercet_api::traffic::{HostRoute, HostRoutes};
+use tercet_api::traffic::{HostRoute, HostRoutes, ReducedWeight, WeightedRoutes};
 use tercet_core::declared::ObjectId;
+use tercet_core::quote::escape;
 use tercet_core::services::Range;
 use tercet_core::traffic::{Health, Shift, Subject, Traffic};
 
@@ -19,7 +20,8 @@ pub const NO_HOST: &str =
   tercet route show
   tercet route show www.shop.example -o json
 
-`tercet history outage CLOUD` shows when and why a cloud was removed from the DNS answers.")]
+`tercet history outage CLOUD` shows when and why a cloud was removed from the DNS answers, and `tercet history weight ENDPOINT` \
+shows the steps of an adaptive weight.")]
 pub struct Show {
     /// Show only this host
     #[arg(value_name = "HOST")]
@@ -59,7 +61,7 @@ pub struct Plan {
 
 pub async fn show(globals: &Globals, host: Option<&str>, from: Option<Range>) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
-    print(globals, &client.routes(&globals.reading(), host, from).await?)
+    print(globals, &client.weighted_routes(&globals.reading(), host, from).await?)
 }
 
 pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
@@ -67,7 +69,7 @@ pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
     let mut put = |id: ObjectId, spec: Option<serde_json::Value>| {
         traffic.put(&id, spec.map(|spec| spec.to_string().into_bytes()).as_deref()).map_err(Failure::usage)
     };
-    for kind in Traffic::KINDS {
+    for kind in Traffic::ALL_KINDS.iter().copied() {
         let there = cluster.client.objects(&globals.reading(), Some(kind), false).await?.objects;
         there.into_iter().try_for_each(|object| put(ObjectId::new(kind, object.name), object.spec))?;
     }
@@ -86,22 +88,25 @@ pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
         };
         traffic.outages.insert(subject.to_string(), Health::Down);
     }
-    print(globals, &HostRoutes::of(&traffic, 0, command.host.as_deref(), None))
+    print(globals, &WeightedRoutes::of(&traffic, HostRoutes::of(&traffic, 0, command.host.as_deref(), None)))
 }
 
-fn print(globals: &Globals, routes: &HostRoutes) -> Result<(), Failure> {
-    match (globals.is_json(), routes.hosts.is_empty()) {
-        (true, _) => output::json(routes),
+fn print(globals: &Globals, all: &WeightedRoutes) -> Result<(), Failure> {
+    let hosts = all.routes.hosts.iter().map(|host| picture(host, all.adaptive.get(&host.host).map(Vec::as_slice)));
+    match (globals.is_json(), all.routes.hosts.is_empty()) {
+        (true, _) => output::json(all),
         (false, true) => Err(Failure::new(REFUSED, NO_HOST)),
-        (false, false) => output::print(&routes.hosts.iter().map(picture).collect::<Vec<_>>().join("\n\n")),
+        (false, false) => output::print(&hosts.collect::<Vec<_>>().join("\n\n")),
     }
 }
 
-fn picture(HostRoute { host, route, shares, .. }: &HostRoute) -> String {
+/// `weights` is `None` unless the host has the adaptive policy.
+fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[ReducedWeight]>) -> String {
     let answered = || shares.iter().filter(|share| share.permille > 0);
     let said = [
         Some(host.clone()),
         route.service.as_ref().map(|service| format!("served by {service}")),
+        weights.map(|_| "adaptive weights".into()),
         route.pin.as_ref().map(|cloud| format!("PINNED to {cloud}")),
         route.shift.as_ref().map(|Shift { percent, to }| format!("{percent} % SHIFTED to {to}")),
         route.frozen.as_ref().map(|_| "FROZEN".into()),
@@ -121,5 +126,9 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute) -> String {
         ]
     });
     let table = output::table(&["endpoint", "cloud", "address", "health", "share", ""], rows);
-    format!("{}\n{table}", said.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    let reasons = weights.into_iter().flatten().map(|ReducedWeight { endpoint, halvings, why, .. }| {
+        let why = why.as_ref().map_or_else(String::new, |why| format!(" ({})", escape(why)));
+        format!("\n{endpoint} has 1/{} of its weight{why}", 2_u64.saturating_pow((*halvings).into()))
+    });
+    format!("{}\n{table}{}", said.into_iter().flatten().collect::<Vec<_>>().join(", "), reasons.collect::<String>())
 }

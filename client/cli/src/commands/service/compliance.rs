@@ -7,27 +7,43 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, grouped, paint, percent};
 use crate::session::Globals;
 use clap::Args;
-use tercet_api::services::ComplianceWindow;
+use serde::Serialize;
+use tercet_api::compliance::{ReportedRequests, ReportedWindow};
+use tercet_api::services::{self, ComplianceWindow};
+use tercet_core::rejection::Code;
+use tercet_core::services::Promise;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet service compliance shop/checkout
   tercet service compliance shop/checkout -o json | jq .compliant
 
-The figures come from the devices' probes, as one cloud received them. `tercet get credits` lists the SLA credits of past \
-months.")]
+The figures come from the devices' probes and from `tercet service report`, as one cloud received them. Only the probes decide \
+the verdict and the SLA credits, which `tercet get credits` lists.")]
 pub struct Compliance {
     /// The service, as TENANT/NAME
     #[arg(value_name = "SERVICE")]
     service: String,
 }
 
+#[derive(Serialize)]
+struct Figures<'a> {
+    #[serde(flatten)]
+    probed: &'a services::Compliance,
+    reported: &'a [ReportedWindow],
+}
+
 pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let found =
         cluster.client.compliance(&globals.reading(), &cluster.id(SERVICE, Some(&command.service))?.name).await?;
+    let reported = match cluster.client.reported_requests(&globals.reading(), &found.name).await {
+        // An older node does not have this route.
+        Err(error) if error.code() == Some(Code::NotFound.as_str()) => ReportedRequests::default(),
+        other => other?,
+    };
     if globals.is_json() {
-        return output::json(&found);
+        return output::json(&Figures { probed: &found, reported: &reported.windows });
     }
     let verdict = match (found.compliant, found.windows.iter().any(|window| window.uptime_ppm.is_some())) {
         (true, true) => paint(Colour::Green, "keeps its tier"),
@@ -47,11 +63,14 @@ pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure>
     let row = |it: &ComplianceWindow| {
         let figures = [it.p95_ms.map(|ms| format!("{ms} ms")), it.uptime_ppm.map(percent), it.errors_ppm.map(percent)];
         let [p95, uptime, errors] = figures.map(|figure| figure.unwrap_or_else(|| "-".into()));
-        let broken: Vec<&str> = it.broken.iter().map(|promise| promise.as_str()).collect();
-        vec![format!("last {}", it.window), p95, uptime, errors, grouped(it.probes), broken.join(", ")]
+        vec![format!("last {}", it.window), p95, uptime, errors, grouped(it.probes), names(&it.broken)]
     };
     let rows = [promised].into_iter().chain(found.windows.iter().map(row));
-    let table = output::table(&["window", "p95", "uptime", "errors", "probes", "broken"], rows);
+    let mut table = output::table(&["window", "p95", "uptime", "errors", "probes", "broken"], rows);
+    if !reported.windows.is_empty() {
+        let rows = reported.windows.iter().map(reported_row);
+        table = format!("{table}\n{}", output::table(&["reported", "p95", "errors", "requests", "broken"], rows));
+    }
     let bars: String =
         found.diversity.iter().filter_map(|it| "▁▂▃▄▅▆▇█".chars().nth(it.score as usize * 7 / 1000)).collect();
     let trend = format!("diversity over time {bars}, {:+.2} in 30 days", found.trend as f64 / 1000.0);
@@ -60,4 +79,14 @@ pub async fn run(globals: &Globals, command: &Compliance) -> Result<(), Failure>
         found.name,
         picture::verdict(&found.judgement, found.test_root)
     ))
+}
+
+fn reported_row(it: &ReportedWindow) -> Vec<String> {
+    let figures = [it.p95_ms.map(|ms| format!("{ms} ms")), it.errors_ppm.map(percent)];
+    let [p95, errors] = figures.map(|figure| figure.unwrap_or_else(|| "-".into()));
+    vec![format!("last {}", it.window), p95, errors, grouped(it.requests), names(&it.broken)]
+}
+
+fn names(promises: &[Promise]) -> String {
+    Vec::from_iter(promises.iter().map(|promise| promise.as_str())).join(", ")
 }

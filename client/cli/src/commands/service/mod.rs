@@ -7,6 +7,7 @@ mod place;
 mod plan;
 mod provision;
 pub mod reports;
+mod requests;
 mod show;
 
 use crate::exit::Failure;
@@ -26,6 +27,8 @@ pub enum Command {
     Provision(provision::Provision),
     /// Show latency, uptime, errors and diversity of a service, against its tier
     Compliance(compliance::Compliance),
+    /// Report the requests that a service served in one minute
+    Report(requests::Report),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -34,6 +37,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Place(command) => place::run(globals, &command).await,
         Command::Provision(command) => provision::run(globals, &command).await,
         Command::Compliance(command) => compliance::run(globals, &command).await,
+        Command::Report(command) => requests::run(globals, &command).await,
         Command::Show(command) => show::run(globals, &command).await,
     }
 }
