@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tercet_core::codec;
-use tercetd::federation::frames::{Answer, Question, Reply, Request};
+use tercetd::federation::frames::{Answer, Extension, Question, Reply, Request};
 use tercetd::peer::{Method, Service, unframe};
 
 /// Where a process runs, by name: a node's id, or another name for its twin.
@@ -82,7 +82,18 @@ fn call(frame: &Bytes, request: bool) -> String {
 }
 
 fn decoded<T: DeserializeOwned>(frame: &Bytes, tell: fn(&T) -> String) -> String {
+    if let Some(message) = Extension::decode(frame) {
+        return extension(&message);
+    }
     codec::decode(frame).map_or_else(|error| format!("undecodable ({error})"), |message| tell(&message))
+}
+
+fn extension(message: &Extension) -> String {
+    match message {
+        Extension::Request { id, topic, .. } => format!("Request {id} {topic}"),
+        Extension::Response { id, body: Some(_) } => format!("Response {id}"),
+        other => format!("{other:?}"),
+    }
 }
 
 fn short(id: &impl ToString) -> String {

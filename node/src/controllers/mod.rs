@@ -141,6 +141,7 @@ impl Controllers {
                 controllers.iter_mut().for_each(|controller| controller.forget_observations());
             }
             let commands = std::mem::take(&mut round.commands);
+            let held_back = motions::hold_back(&mut round).await?;
             let moved = motions.due(round)?;
             let mut blocked = None;
             for command in moved.into_iter().chain(commands) {
@@ -154,8 +155,10 @@ impl Controllers {
                     break;
                 }
             }
-            let blocked =
-                blocked.map(|why| format!("this cloud cannot propose failovers, placements or alerts: {why}"));
+            let blocked = blocked
+                .map(|why| format!("this cloud cannot propose failovers, placements or alerts: {why}"))
+                .or(held_back
+                    .map(|id| format!("{id} needs a newer version on all nodes and clouds; finish the upgrade")));
             local_alerts.set("controllers", "blocked", Severity::High, blocked);
             if is_idle && !has_evidence && agreed.changed().await.is_err() {
                 return Ok(());

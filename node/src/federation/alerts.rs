@@ -58,7 +58,7 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
         stopped.unwrap_or_default().map(|why| format!("this node applies no more configuration changes: {why}"));
     alerts.set("register", "stopped", Severity::Critical, stopped);
 
-    let refusal = shared.board.peers().into_iter().find_map(|peer| peer.refusal);
+    let refusal = shared.peer_status.peers().into_iter().find_map(|peer| peer.refusal);
     let refusal = refusal.map(|why| format!("cloud {} refuses to sign: {why}", shared.me));
     alerts.set("signing", "refused", Severity::Critical, refusal);
 

@@ -3,8 +3,8 @@
 //! Idle clouds exchange nothing, so silence alone proves nothing: when a client wants to know and a peer has been quiet, the leader
 //! pings it over the existing stream. Followers ask their leader. Nothing here sends anything unless a client asks.
 
-use super::board::Wish;
 use super::frames::Question;
+use super::peer_status::Wish;
 use super::{Federation, Shared};
 use crate::peer::Method;
 use crate::raft::ProposeError;
@@ -45,7 +45,7 @@ impl Federation {
 }
 
 async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
-    let mut answered = shared.board.answered.subscribe();
+    let mut answered = shared.peer_status.answered.subscribe();
     // Pinging well before the limit means that a client who asks regularly never waits for a round trip.
     let deadline = ping_quiet_peers(shared, limit / 3).map_or_else(Instant::now, |sent| sent + PING_TIMEOUT);
     while !hears_quorum(shared, limit)? {
@@ -58,8 +58,8 @@ async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
 
 /// Returns when the latest unanswered ping or dial began.
 fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
-    let pending = shared.board.clouds().into_iter().filter_map(|cloud| {
-        shared.board.with(&cloud, |peer| {
+    let pending = shared.peer_status.clouds().into_iter().filter_map(|cloud| {
+        shared.peer_status.with(&cloud, |peer| {
             if peer.pinged.is_none() && peer.heard.is_none_or(|at| at.elapsed() >= quiet) {
                 // Every version answers a request for no bodies. Any reply counts as contact, so nobody waits for this one.
                 let ping = Wish::Ask { question: Question::Bodies(Vec::new()), answer: oneshot::channel().0 };
@@ -75,8 +75,10 @@ fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
 
 /// A convicted cloud does not count: its votes finalize nothing.
 fn hears_quorum(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
-    let mut heard = shared.board.clouds();
-    heard.retain(|cloud| shared.board.with(cloud, |peer| peer.heard).flatten().is_some_and(|at| at.elapsed() < limit));
+    let mut heard = shared.peer_status.clouds();
+    heard.retain(|cloud| {
+        shared.peer_status.with(cloud, |peer| peer.heard).flatten().is_some_and(|at| at.elapsed() < limit)
+    });
     shared.replica.read(|view| {
         let counted = heard.iter().filter(|cloud| !view.state.is_flagged(cloud)).chain([&shared.me]);
         Ok(view.state.genesis().is_quorum(view.state.genesis().set(counted)))

@@ -2,8 +2,8 @@
 //! votes that a Byzantine cloud sent them.
 
 use super::Federation;
-use super::board::Link;
 use super::frames::{Answer, Question};
+use super::peer_status::Link;
 use futures::future::join_all;
 use std::time::Duration;
 use tercet_core::events::{MAX_CONTENTS, PackedBody};
@@ -31,7 +31,7 @@ impl Federation {
             let liars: Vec<_> = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud)).collect();
             Ok((liars.into_iter().cloned().collect::<Vec<_>>(), view.state.openings()))
         })?;
-        let links = self.shared.board.links();
+        let links = self.shared.peer_status.links();
         let ask =
             |link: Link, question| async move { tokio::time::timeout(WAIT, link.ask(question)).await.ok().flatten() };
         let bodies = links.iter().map(|link| ask(link.clone(), Question::Bodies(vec![tag])));

@@ -2,7 +2,7 @@
 //! only after the others have had a chance to show that they already hold leaves of it.
 
 use super::Shared;
-use super::board::Rival;
+use super::peer_status::Rival;
 use crate::raft::ProposeError;
 use std::time::Duration;
 use tercet_core::alerts::Severity;

@@ -1,10 +1,12 @@
 //! The messages between two clouds. The subscriber dials and the server streams; requests and responses share the connection with log
 //! chunks. All input is untrusted: every collection is bounded, and signatures are verified afterwards. The types are public so that
 //! fault injection can read and alter messages in transit.
+//!
+//! [`Request`] and [`Reply`] are closed: every version disconnects on a variant that it does not know. New messages are [`Extension`]s.
 
-use super::queues::{Errand, Failed, Served};
 use crate::env::{Connection, FrameSink, FrameSource};
-use bytes::Bytes;
+use crate::queues::{Failed, ForwardedRequest, Served};
+use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use std::time::Duration;
@@ -38,6 +40,12 @@ pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
 /// The most evidence ids that are announced: the latest.
 pub(super) const MAX_ANNOUNCED: usize = 1024;
+
+/// The serial of the [`Request::Ack`] by which a subscriber asks for [`Extension::Version`]. No subscription has it, so nodes up to
+/// 0.2.0 ignore it.
+pub(crate) const ASK_VERSION: u64 = u64::MAX;
+/// The first byte of an [`Extension`]. Other frames begin with the codec's version.
+const EXTENSION: u8 = 0xE0;
 
 /// From the subscriber, which dialled, to the server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,9 +127,9 @@ pub enum Question {
     },
     /// What convicted clouds answered for these tags, and their notes that fit no mirror.
     Testimony(Vec<Tag>),
-    /// What a client wants of a queue.
-    Errand(Box<Errand>),
-    /// Which copies of queues are held, once this parcel is.
+    /// A forwarded queue request, to or from a node of version 0.2.0 or earlier.
+    Errand(Box<ForwardedRequest>),
+    /// A batch of message copies, to or from such a node.
     Copies(Option<Box<Parcel>>),
 }
 
@@ -143,12 +151,82 @@ pub enum Answer {
     Copies(Result<Has, Failed>),
 }
 
+impl Question {
+    /// Whether a domain answers it, which may take long.
+    pub(super) fn is_for_domain(&self) -> bool {
+        matches!(self, Self::Errand(_) | Self::Copies(_))
+    }
+}
+
+/// A message that only nodes after 0.2.0 read. They skip one of an unknown type.
+///
+/// Its frame is the byte `0xE0`, a type byte and a big-endian 64-bit number, followed by the topic with its length byte, and the body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Extension {
+    /// From the server: the highest register rules that it knows.
+    Version { rules: u32 },
+    /// From the subscriber: a domain's request.
+    Request { id: u64, topic: String, body: Bytes },
+    /// From the server; without a body if it does not know the topic or cannot decode the request.
+    Response { id: u64, body: Option<Bytes> },
+}
+
+impl Extension {
+    pub fn encode(&self) -> Bytes {
+        let (kind, number, topic, body): (u8, u64, &str, &[u8]) = match self {
+            Self::Version { rules } => (0, u64::from(*rules), "", &[]),
+            Self::Request { id, topic, body } => (1, *id, topic, body),
+            Self::Response { id, body: Some(body) } => (2, *id, "", body),
+            Self::Response { id, body: None } => (3, *id, "", &[]),
+        };
+        let mut frame = vec![EXTENSION, kind];
+        frame.put_u64(number);
+        frame.put_u8(u8::try_from(topic.len()).expect("topics are short constants"));
+        frame.put_slice(topic.as_bytes());
+        frame.put_slice(body);
+        frame.into()
+    }
+
+    /// `None` for any other frame.
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        let (&[EXTENSION, kind], rest) = frame.split_first_chunk::<2>()? else { return None };
+        let (number, rest) = rest.split_first_chunk::<8>()?;
+        let (length, rest) = rest.split_first()?;
+        let (topic, body) = rest.split_at_checked(usize::from(*length))?;
+        let (id, body) = (u64::from_be_bytes(*number), frame.slice_ref(body));
+        match kind {
+            0 => Some(Self::Version { rules: id.try_into().ok()? }),
+            1 => Some(Self::Request { id, topic: String::from_utf8(topic.to_vec()).ok()?, body }),
+            2 => Some(Self::Response { id, body: Some(body) }),
+            3 => Some(Self::Response { id, body: None }),
+            _ => None,
+        }
+    }
+}
+
+/// One frame of a connection.
+pub(super) enum Frame<T> {
+    Message(T),
+    Extension(Extension),
+}
+
 /// The sending half: encodes, and gives up on a peer that does not read.
 pub(super) struct Sender(Box<dyn FrameSink>);
 
 impl Sender {
     pub async fn send<T: Serialize>(&mut self, message: &T) -> io::Result<()> {
-        let frame = Bytes::from(codec::encode(message));
+        self.send_bytes(codec::encode(message).into()).await
+    }
+
+    pub async fn send_frame<T: Serialize>(&mut self, frame: &Frame<T>) -> io::Result<()> {
+        match frame {
+            Frame::Message(message) => self.send(message).await,
+            Frame::Extension(extension) => self.send_bytes(extension.encode()).await,
+        }
+    }
+
+    async fn send_bytes(&mut self, frame: Bytes) -> io::Result<()> {
         match tokio::time::timeout(SEND_TIMEOUT, self.0.send(frame)).await {
             Ok(sent) => sent,
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read")),
@@ -158,16 +236,16 @@ impl Sender {
 
 /// A sending half with a task of its own. If both ends waited for their large messages to be read, neither would read.
 pub(super) struct Outbox {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<Frame<Request>>,
     _task: AbortOnDropHandle<io::Result<()>>,
 }
 
 impl Outbox {
     pub fn new(mut sender: Sender, room: usize) -> Self {
-        let (requests, mut waiting) = mpsc::channel::<Request>(room);
+        let (requests, mut waiting) = mpsc::channel::<Frame<Request>>(room);
         let task = tokio::spawn(async move {
             while let Some(request) = waiting.recv().await {
-                sender.send(&request).await?;
+                sender.send_frame(&request).await?;
             }
             Ok(())
         });
@@ -175,7 +253,11 @@ impl Outbox {
     }
 
     pub async fn send(&self, request: Request) -> io::Result<()> {
-        self.requests.send(request).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.send_frame(Frame::Message(request)).await
+    }
+
+    pub async fn send_frame(&self, frame: Frame<Request>) -> io::Result<()> {
+        self.requests.send(frame).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     pub async fn failed(&self) -> io::Error {
@@ -186,13 +268,13 @@ impl Outbox {
 
 /// The receiving half: a task reads ahead, so that neither side waits for the other to read.
 pub(super) struct Receiver<T> {
-    messages: mpsc::Receiver<io::Result<T>>,
+    messages: mpsc::Receiver<io::Result<Frame<T>>>,
     task: JoinHandle<()>,
 }
 
 impl<T> Receiver<T> {
     /// The next message; `None` once the peer closed. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<io::Result<T>> {
+    pub async fn recv(&mut self) -> Option<io::Result<Frame<T>>> {
         self.messages.recv().await
     }
 }
@@ -211,7 +293,10 @@ pub(super) fn split<T: DeserializeOwned + Send + 'static>(connection: Connection
     (Sender(sink), Receiver { messages, task })
 }
 
-async fn read_ahead<T: DeserializeOwned + Send>(mut source: Box<dyn FrameSource>, out: mpsc::Sender<io::Result<T>>) {
+async fn read_ahead<T: DeserializeOwned + Send>(
+    mut source: Box<dyn FrameSource>,
+    out: mpsc::Sender<io::Result<Frame<T>>>,
+) {
     loop {
         let message = match source.recv().await {
             Ok(None) => return,
@@ -219,7 +304,13 @@ async fn read_ahead<T: DeserializeOwned + Send>(mut source: Box<dyn FrameSource>
                 let text = format!("a message of {} bytes, at most {MAX_MESSAGE_BYTES} are allowed", frame.len());
                 Err(io::Error::new(io::ErrorKind::InvalidData, text))
             }
-            Ok(Some(frame)) => codec::decode(&frame).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e)),
+            Ok(Some(frame)) if frame.first() == Some(&EXTENSION) => match Extension::decode(&frame) {
+                Some(extension) => Ok(Frame::Extension(extension)),
+                None => continue,
+            },
+            Ok(Some(frame)) => {
+                codec::decode(&frame).map(Frame::Message).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+            }
             Err(error) => Err(error),
         };
         let last = message.is_err();

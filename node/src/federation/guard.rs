@@ -18,10 +18,10 @@ pub(super) async fn lead(shared: Arc<Shared>) {
     let mut calm_since = None;
     loop {
         sleep(PAUSE).await;
-        if shared.board.is_vouched_for() {
+        if shared.peer_status.is_vouched_for() {
             return;
         }
-        let Some(link) = shared.board.links().pop() else {
+        let Some(link) = shared.peer_status.links().pop() else {
             calm_since = None;
             continue;
         };
@@ -31,9 +31,9 @@ pub(super) async fn lead(shared: Arc<Shared>) {
             continue;
         };
         // It may have taken more of our log from the third cloud since it greeted.
-        shared.board.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
+        shared.peer_status.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
         if asked >= *calm_since.get_or_insert_with(Instant::now) + DOUBT {
-            shared.board.update(&link.cloud, |peer| peer.vouches = true);
+            shared.peer_status.update(&link.cloud, |peer| peer.vouches = true);
         }
     }
 }

@@ -3,8 +3,8 @@
 //! proof. The peer's answers need no trust, because evidence is verified before it is proposed.
 
 use super::Shared;
-use super::board::{Link, Stats, lock};
 use super::frames::{Answer, Question};
+use super::peer_status::{Link, Stats, lock};
 use crate::raft::ProposeError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +32,10 @@ pub(super) fn start_with_latest(shared: &Arc<Shared>, cloud: CloudId, link: Link
 fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link: Link) {
     let flagged = shared.replica.read(|view| Ok(view.state.is_flagged(&cloud))).unwrap_or(true);
     // One investigation of a cloud at a time, and none of a convicted one.
-    if flagged || !lock(&shared.board.hunts).insert(cloud.clone()) {
+    if flagged || !lock(&shared.peer_status.hunts).insert(cloud.clone()) {
         return;
     }
-    Stats::add(&shared.board.stats.hunts);
+    Stats::add(&shared.peer_status.stats.hunts);
     let task = shared.clone();
     shared.tasks.spawn(async move {
         let hunt = async {
@@ -52,7 +52,7 @@ fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link:
                 tracing::warn!(%cloud, "the search for a fork took too long");
             },
         }
-        lock(&task.board.hunts).remove(&cloud);
+        lock(&task.peer_status.hunts).remove(&cloud);
     });
 }
 
@@ -154,7 +154,7 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
             Ok(committed) => {
                 match committed.reply {
                     Ok(_) => {
-                        Stats::add(&shared.board.stats.convictions);
+                        Stats::add(&shared.peer_status.stats.convictions);
                         tracing::error!(%cloud, evidence = %id, "cloud {cloud} is proven to have lied");
                     }
                     Err(rejection) => tracing::warn!(%cloud, evidence = %id, "{rejection}"),

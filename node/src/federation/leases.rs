@@ -2,7 +2,7 @@
 //! and exactly `threshold` nodes sign what their own replicas hold. Followers forward requests to the leader.
 
 use super::Shared;
-use super::board::{Stats, lock};
+use super::peer_status::{Stats, lock};
 use super::signers::{follow, gather};
 use crate::peer::Method;
 use crate::raft::leader::ForLeader;
@@ -137,10 +137,10 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         return Ok(LeaseAnswer::BadSignature);
     }
     // As with notes: a state put back from an old copy must not speak before somebody showed what it holds.
-    if !shared.board.is_vouched_for() {
+    if !shared.peer_status.is_vouched_for() {
         return Ok(LeaseAnswer::Refused(Rejection::NothingShown));
     }
-    if shared.board.is_outdated(shared).map_err(stopped)? {
+    if shared.peer_status.is_outdated(shared).map_err(stopped)? {
         return Ok(LeaseAnswer::Refused(Rejection::EpochNotOpen));
     }
     let claim = signed.claim;
@@ -153,7 +153,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
     let waited_out = match judged {
         Ok(waited_out) => waited_out,
         Err(rejection) => {
-            Stats::add(&shared.board.stats.lease_votes_refused);
+            Stats::add(&shared.peer_status.stats.lease_votes_refused);
             return Ok(LeaseAnswer::Refused(rejection));
         }
     };
@@ -167,7 +167,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         Ok(Reply::LeaseVote(vote)) => *vote,
         Ok(_) => return Err(ProposeError::OutcomeUnknown),
         Err(rejection) => {
-            Stats::add(&shared.board.stats.lease_votes_refused);
+            Stats::add(&shared.peer_status.stats.lease_votes_refused);
             return Ok(LeaseAnswer::Refused(rejection));
         }
     };
@@ -185,7 +185,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         // The candidate asks again with the same claim, and gets the same vote.
         ProposeError::OutcomeUnknown
     })?;
-    Stats::add(&shared.board.stats.lease_votes);
+    Stats::add(&shared.peer_status.stats.lease_votes);
     Ok(LeaseAnswer::Voted(Box::new(SignedVote { vote, signatures })))
 }
 

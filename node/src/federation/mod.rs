@@ -4,7 +4,6 @@
 //! verified, and signs what Raft has committed.
 
 mod alerts;
-mod board;
 mod contact;
 mod elsewhere;
 mod epochs;
@@ -13,30 +12,35 @@ mod guard;
 mod ingest;
 mod investigate;
 mod leases;
+mod peer_status;
 mod pull;
-pub mod queues;
 mod register;
 mod relay;
+pub(crate) mod requests;
 mod serve;
 mod sign;
 mod signers;
 mod testimony;
 #[cfg(test)]
 mod tests;
-mod upgraded;
 mod verify;
+mod versions;
 
+pub use crate::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
-pub use board::Stats;
 pub use elsewhere::Elsewhere;
 pub use leases::{LeaseAnswer, LeaseStatus};
+pub use peer_status::Stats;
+pub(crate) use peer_status::lock;
+pub(crate) use versions::all_know;
 
 use crate::config::{Directory, latest_opening};
+use crate::domains::{self, Domains};
 use crate::env::Env;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
-use board::Board;
 use leases::LeaseQuestion;
+use peer_status::PeerStatus;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -64,23 +68,25 @@ pub struct PeerCloud {
     pub refusal: Option<String>,
 }
 
-/// What every part of the federation works with.
-struct Shared {
-    directory: Arc<Directory>,
-    fed: FedId,
-    me: CloudId,
+/// Programs that know these rules can read motions and service counts.
+const COMMANDS_SINCE: u32 = 4;
+
+/// What every part of the federation works with. Domains see the public fields, and the methods in `requests.rs`.
+pub(crate) struct Shared {
+    pub directory: Arc<Directory>,
+    pub fed: FedId,
+    pub me: CloudId,
+    pub replica: Replica,
+    pub env: Env,
+    pub domains: Domains,
     node: NodeId,
     key: SigningKey,
-    replica: Replica,
-    env: Env,
     peers: PeerClient,
-    board: Board,
+    peer_status: PeerStatus,
     signed: watch::Sender<Option<Arc<SignedNote>>>,
     signers: signers::Signers,
     leases: leases::Clock,
-    upgraded: upgraded::Upgraded,
-    /// While this node leads.
-    desk: Mutex<Option<Arc<queues::Desk>>>,
+    versions: versions::Versions,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -128,7 +134,7 @@ impl Shared {
 }
 
 pub struct Federation {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Federation {
@@ -151,18 +157,20 @@ impl Federation {
             replica,
             env,
             peers,
-            board: Board::new(others.into_iter()),
+            peer_status: PeerStatus::new(others.into_iter()),
             signed: watch::Sender::new(None),
             signers: signers::Signers::default(),
             leases: leases::Clock::default(),
-            upgraded: upgraded::Upgraded::default(),
-            desk: Mutex::default(),
+            versions: versions::Versions::default(),
+            domains: Domains::default(),
             probes: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             directory,
         });
         shared.tasks.spawn(follow_leadership(shared.clone()));
+        let exchanging = shared.clone();
+        shared.tasks.spawn(async move { exchanging.stop.run_until_cancelled(versions::exchange(&exchanging)).await });
         Arc::new(Self { shared })
     }
 
@@ -172,18 +180,19 @@ impl Federation {
         let sign: Handler = Arc::new(move |from, request| Box::pin(sign::answer(notes.clone(), from, request)));
         let sign_lease: Handler = Arc::new(move |_, request| Box::pin(leases::sign(votes.clone(), request)));
         let ask_lease = leader::method::<LeaseQuestion>(self.shared.clone());
-        let errands = leader::method::<queues::Forwarded>(self.shared.clone());
         let (contact, alerts) =
             (leader::method::<contact::IsCutOff>(self.shared.clone()), alerts::method(self.shared.clone()));
-        vec![
+        let mut methods = vec![
             (Method::Sign, sign),
             (Method::SignLease, sign_lease),
             ask_lease,
-            errands,
-            upgraded::method(),
+            versions::method(self.shared.clone()),
+            leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),
             contact,
             alerts,
-        ]
+        ];
+        methods.extend(domains::methods(&self.shared));
+        methods
     }
 
     /// This cloud's signed vote on a claim, from its leader.
@@ -230,17 +239,17 @@ impl Federation {
     }
 
     pub fn peers(&self) -> Vec<PeerCloud> {
-        self.shared.board.peers()
+        self.shared.peer_status.peers()
     }
 
-    /// Whether all nodes of this cloud that answer can read motions and service counts.
+    /// Whether this cloud may log motions and service counts, which nodes before register rules 4 cannot read.
     pub async fn is_upgraded(&self) -> bool {
-        upgraded::is_upgraded(&self.shared).await
+        all_know(&self.shared, COMMANDS_SINCE).await
     }
 
-    /// Whether all nodes of this cloud that answer know these register rules, and so the commands that came with them.
+    /// Whether this cloud may log the commands that came with these register rules; see `versions.rs`.
     pub async fn all_nodes_know(&self, rules: u32) -> bool {
-        upgraded::all_know(&self.shared, rules).await
+        all_know(&self.shared, rules).await
     }
 
     /// Whether this cloud can take a change now: one of a new kind waits until all its nodes are upgraded.
@@ -248,19 +257,24 @@ impl Federation {
         register::knows_rules_of(&self.shared, change).await
     }
 
+    /// Whether this cloud can propose a motion now: one of a new kind waits until all its nodes and the connected clouds are upgraded.
+    pub(crate) async fn knows_rules_of_motion(&self, motion: &Content) -> Result<bool, Broken> {
+        register::knows_rules_of_motion(&self.shared, motion).await
+    }
+
     /// How long the latest probe of each other cloud took, on a leader that probes them.
     pub fn probes(&self) -> BTreeMap<CloudId, Duration> {
-        board::lock(&self.shared.probes).clone()
+        lock(&self.shared.probes).clone()
     }
 
     pub(crate) fn note_probe(&self, cloud: &CloudId, took: Option<Duration>) {
-        let mut probes = board::lock(&self.shared.probes);
+        let mut probes = lock(&self.shared.probes);
         probes.remove(cloud);
         probes.extend(took.filter(|_| *cloud != self.shared.me).map(|took| (cloud.clone(), took)));
     }
 
     pub fn stats(&self) -> &Stats {
-        &self.shared.board.stats
+        &self.shared.peer_status.stats
     }
 
     pub async fn stop(&self) {
@@ -303,9 +317,8 @@ async fn follow_leadership(shared: Arc<Shared>) {
         };
         work.shutdown().await;
         shared.signed.send_replace(None);
-        *board::lock(&shared.desk) = None;
-        shared.board.disconnect();
-        board::lock(&shared.probes).clear();
+        shared.peer_status.disconnect();
+        lock(&shared.probes).clear();
         shared.replica.refuse_events(false);
         if ended {
             return;
@@ -315,14 +328,14 @@ async fn follow_leadership(shared: Arc<Shared>) {
 }
 
 fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
-    for cloud in shared.board.clouds() {
+    for cloud in shared.peer_status.clouds() {
         work.spawn(pull::run(shared.clone(), cloud));
     }
     work.spawn(guard::lead(shared.clone()));
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));
-    work.spawn(queues::lead(shared.clone()));
+    domains::lead(shared, work);
     work.spawn(relay::run(shared.clone()));
     work.spawn(testimony::run(shared.clone()));
 }

@@ -2,10 +2,11 @@
 //! by `ingest.rs`, and acknowledged once applied.
 
 mod session;
+mod waiters;
 
 use super::Shared;
 use super::alerts::{UNREACHABLE, UNREACHABLE_AFTER};
-use super::frames::{PROTOCOL, Receiver, Reply, Request, Sender, split};
+use super::frames::{Frame, PROTOCOL, Receiver, Reply, Request, Sender, split};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,9 +48,9 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
     }
     let (mut at, mut backoff, mut failures) = (0, BACKOFF, 0);
     // Old machines of a renewed cloud go by the names of the new ones, and would take their places.
-    while !shared.board.is_replaced() {
-        shared.board.with(&cloud, |peer| peer.pinged = peer.pinged.or(Some(Instant::now())));
-        let greeted_by = shared.board.with(&cloud, |peer| peer.greeted_by.take()).flatten();
+    while !shared.peer_status.is_replaced() {
+        shared.peer_status.with(&cloud, |peer| peer.pinged = peer.pinged.or(Some(Instant::now())));
+        let greeted_by = shared.peer_status.with(&cloud, |peer| peer.greeted_by.take()).flatten();
         if let Some(leader) = greeted_by.and_then(|leader| nodes.iter().position(|node| *node == leader)) {
             at = leader;
         }
@@ -60,7 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
                 alerts.clear(cloud.as_str(), UNREACHABLE);
                 let begun = Instant::now();
                 let ended = session::run(&shared, &cloud, &node, welcome, sender, receiver).await;
-                shared.board.update(&cloud, |peer| (peer.link, peer.via) = (None, None));
+                shared.peer_status.update(&cloud, |peer| (peer.link, peer.via) = (None, None));
                 match ended {
                     Ok(()) => tracing::info!(%cloud, via = %node, "the stream ended"),
                     Err(error) => tracing::warn!(%cloud, via = %node, "the stream broke: {error}"),
@@ -78,7 +79,7 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
                 alerts.raise(cloud.as_str(), UNREACHABLE, Severity::High, message);
                 let pause = backoff / 2 + shared.jitter(backoff / 2);
                 // Who greets leads that cloud, and is there to be asked.
-                let _ = tokio::time::timeout(pause, shared.board.greeting(&cloud)).await;
+                let _ = tokio::time::timeout(pause, shared.peer_status.greeting(&cloud)).await;
                 if failures % nodes.len() == 0 {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }
@@ -119,10 +120,10 @@ async fn greet(shared: &Shared, node: &NodeId) -> io::Result<Greeted> {
     sender.send(&Request::Hello { protocol: PROTOCOL, fed, cloud, node: me, notes: shared.notes() }).await?;
     let reply = tokio::time::timeout(WELCOME_TIMEOUT, receiver.recv()).await.map_err(|_| late("greet"))?;
     match reply.ok_or_else(|| io::Error::other(format!("{node} closed the connection")))?? {
-        Reply::Welcome { notes, openings, evidence } => {
+        Frame::Message(Reply::Welcome { notes, openings, evidence }) => {
             Ok(Greeted::Welcome(Welcome { notes, openings, evidence }, sender, receiver))
         }
-        Reply::Redirect { leader } => Ok(Greeted::Redirect(leader)),
+        Frame::Message(Reply::Redirect { leader }) => Ok(Greeted::Redirect(leader)),
         _ => Err(io::Error::other(format!("{node} did not greet"))),
     }
 }

@@ -2,7 +2,7 @@
 //! cloud is to adopt newer rules. It stays asleep while the register is unused.
 
 use super::Shared;
-use super::upgraded::all_know;
+use super::versions::{all_know, may_switch};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::command::Command;
@@ -11,6 +11,8 @@ use tercet_core::records::Broken;
 use tercet_core::register;
 use tokio::time::sleep;
 
+/// The rules that validate changes. They do not wait for other clouds, so a faulty one cannot keep them off by claiming to be older.
+const VALIDATED_SINCE: u32 = 5;
 /// The pause after each command: whatever could not follow from one rarely follows from the next at once.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The retry interval while a link names rules that some node of this cloud does not know.
@@ -56,17 +58,30 @@ async fn learn_awaited(shared: &Shared) -> bool {
     true
 }
 
-/// Whether this cloud can accept a change. A fully upgraded cloud first learns the newest rules, so that their checks apply to the
-/// change. A half-upgraded cloud learns only the rules that the change needs.
+/// Whether this cloud can accept a change. It first learns the newest rules that stop nobody, so that their checks apply to the change,
+/// and then any later ones that the change needs.
 pub(super) async fn knows_rules_of(shared: &Shared, change: &Content) -> Result<bool, Broken> {
-    if shared.replica.read(|view| view.state.register().learnt_rules(view.records))? == register::RULES {
+    let learnt = shared.replica.read(|view| view.state.register().learnt_rules(view.records))?;
+    if learnt == register::RULES {
         return Ok(true);
     }
-    if all_know(shared, register::RULES).await {
+    if may_switch(shared).await {
         return Ok(learn(shared, register::RULES).await);
+    }
+    if learnt < VALIDATED_SINCE && all_know(shared, VALIDATED_SINCE).await && !learn(shared, VALIDATED_SINCE).await {
+        return Ok(false);
     }
     Ok(match shared.replica.read(|view| view.state.unlearnt_rules(view.records, change))? {
         Some(rules) => learn(shared, rules).await,
+        None => true,
+    })
+}
+
+/// Learns the rules that a motion needs, and returns whether this cloud has them. Nobody asked for a motion, so it never stops an
+/// older cloud.
+pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> Result<bool, Broken> {
+    Ok(match shared.replica.read(|view| view.state.unlearnt_rules(view.records, motion))? {
+        Some(rules) => (rules <= VALIDATED_SINCE || may_switch(shared).await) && learn(shared, rules).await,
         None => true,
     })
 }

@@ -2,8 +2,8 @@
 //! did not arrive with their leaves are requested from any connected cloud. The task checks local state a few times a second while
 //! something is changing or missing, and is idle otherwise.
 
-use super::board::{Link, Wish};
 use super::frames::MAX_ASKED_TAGS;
+use super::peer_status::{Link, Wish};
 use super::{Shared, investigate};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,10 +66,10 @@ struct Relay {
 
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut relay = Relay::default();
-    let (mut applied, mut board) = (shared.replica.applied(), shared.board.watch());
+    let (mut applied, mut peer_status) = (shared.replica.applied(), shared.peer_status.watch());
     loop {
         applied.mark_unchanged();
-        board.mark_unchanged();
+        peer_status.mark_unchanged();
         if let Err(error) = relay.look(&shared) {
             tracing::error!("relaying stopped: {error}");
             return;
@@ -78,7 +78,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if !relay.pending {
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
-                _ = board.changed() => {}
+                _ = peer_status.changed() => {}
             }
         }
     }
@@ -97,7 +97,7 @@ async fn go_on(shared: Arc<Shared>) {
 impl Relay {
     fn look(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         self.pending = false;
-        for cloud in shared.board.clouds() {
+        for cloud in shared.peer_status.clouds() {
             self.look_at(shared, &cloud)?;
         }
         self.look_at_epochs(shared)?;
@@ -109,7 +109,7 @@ impl Relay {
     /// Decides whether a cloud's log needs a detour.
     fn look_at(&mut self, shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
         let now = Instant::now();
-        let thirds: Vec<CloudId> = shared.board.clouds().into_iter().filter(|other| other != cloud).collect();
+        let thirds: Vec<CloudId> = shared.peer_status.clouds().into_iter().filter(|other| other != cloud).collect();
         let behind = shared.replica.read(|view| {
             let head = view.state.head(cloud);
             let have = head.as_ref().map_or(0, |head| head.size);
@@ -122,7 +122,7 @@ impl Relay {
             };
             Ok(thirds.iter().filter_map(told).any(|size| size > have))
         })?;
-        let direct = shared.board.with(cloud, |peer| (peer.link.clone(), peer.progress, peer.misfit));
+        let direct = shared.peer_status.with(cloud, |peer| (peer.link.clone(), peer.progress, peer.misfit));
         let (link, progress, misfit) = direct.unwrap_or_default();
         let watch = self.watches.entry(cloud.clone()).or_default();
         let poor = link.is_none() || misfit || behind;
@@ -132,7 +132,7 @@ impl Relay {
 
         if let Some((since, via)) = &watch.detour {
             let recovered = progress.is_some_and(|at| at > *since) && !poor;
-            let via_link = shared.board.link(via);
+            let via_link = shared.peer_status.link(via);
             if recovered || via_link.is_none() {
                 if let Some(link) = via_link {
                     link.wish(Wish::StopRelay(cloud.clone()));
@@ -143,7 +143,7 @@ impl Relay {
                 link.wish(Wish::Relay(cloud.clone()));
             }
         } else if waited >= PATIENCE
-            && let Some(link) = thirds.iter().find_map(|third| shared.board.link(third))
+            && let Some(link) = thirds.iter().find_map(|third| shared.peer_status.link(third))
             && link.wish(Wish::Relay(cloud.clone()))
         {
             watch.detour = Some((now, link.cloud));
@@ -167,7 +167,7 @@ impl Relay {
         self.pending |= lost.is_some();
         let before = std::mem::replace(&mut self.lost, lost);
         let news = std::mem::replace(&mut self.epochs, epochs) != epochs || before != lost;
-        for link in shared.board.links() {
+        for link in shared.peer_status.links() {
             let _ = lost.is_some() && link.wish(Wish::Relay(shared.me.clone()));
             let _ = news && link.wish(Wish::FollowEpochs);
             let _ = before.is_some() && lost.is_none() && link.wish(Wish::StopRelay(shared.me.clone()));
@@ -177,12 +177,12 @@ impl Relay {
 
     /// What a cloud's new epoch adopted of its closed one, and is missing here, is with the third cloud.
     fn look_at_the_past(&mut self, shared: &Shared) -> Result<(), Broken> {
-        for cloud in shared.board.clouds() {
+        for cloud in shared.peer_status.clouds() {
             let past = shared.replica.read(|view| view.state.unfinished_past(view.records, &cloud))?.is_some();
             self.pending |= past;
             let watch = self.watches.entry(cloud.clone()).or_default();
             let ended = std::mem::replace(&mut watch.past, past) && !past;
-            for link in shared.board.links().into_iter().filter(|link| link.cloud != cloud) {
+            for link in shared.peer_status.links().into_iter().filter(|link| link.cloud != cloud) {
                 let _ = past && link.wish(Wish::Relay(cloud.clone())) && link.wish(Wish::FollowEpochs);
                 let _ = ended && link.wish(Wish::StopRelay(cloud.clone()));
             }
@@ -227,7 +227,7 @@ impl Relay {
             still.insert(tag, entry);
         }
         self.missing = still;
-        let links = shared.board.links();
+        let links = shared.peer_status.links();
         if links.is_empty() {
             return Ok(());
         }
@@ -262,7 +262,7 @@ impl Relay {
             if now < due {
                 continue;
             }
-            if let Some(link) = shared.board.link(&dispute.by) {
+            if let Some(link) = shared.peer_status.link(&dispute.by) {
                 let next = (now + pause, (pause * 2).min(MAX_DISPUTE_PAUSE));
                 self.disputed.insert(dispute.cloud.clone(), next);
                 investigate::start_with_latest(shared, dispute.cloud, link);

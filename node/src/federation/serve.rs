@@ -2,13 +2,14 @@
 //! with it. Each subscription has its own cursor and a small window of unacknowledged chunks, so a slow receiver slows only itself. An
 //! idle stream sends nothing.
 
-use super::board::{Stats, lock};
 use super::frames::{
-    Answer, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS, MAX_OPENINGS, PROTOCOL, Question,
-    Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
+    ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS,
+    MAX_OPENINGS, PROTOCOL, Question, Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
 };
-use super::queues::{self, MAX_ERRANDS};
+use super::peer_status::{Stats, lock};
+use super::requests::{MAX_REQUESTS, respond};
 use super::{Shared, epochs};
+use crate::domains::answer_older;
 use crate::env::Connection;
 use crate::raft::Leadership;
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use tercet_core::ids::{CloudId, EpochId, Hash, NodeId, Tag};
 use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
+use tercet_core::register::RULES;
 use tercet_core::transparency::{NoteBody, SignedNote};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
@@ -42,7 +44,7 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
     };
     // A node needs one connection: a new one means that the one before is dead, noticed or not.
     let replaced = CancellationToken::new();
-    if let Some(before) = lock(&shared.board.streams).insert(peer.clone(), replaced.clone()) {
+    if let Some(before) = lock(&shared.peer_status.streams).insert(peer.clone(), replaced.clone()) {
         before.cancel();
     }
     let (sender, receiver) = split(connection);
@@ -54,7 +56,7 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         ended = stream.run(&peer, receiver) => ended,
     };
     if !replaced.is_cancelled() {
-        lock(&shared.board.streams).remove(&peer);
+        lock(&shared.peer_status.streams).remove(&peer);
     }
     match ended {
         Ok(()) => tracing::debug!(%peer, "federation stream closed"),
@@ -95,8 +97,8 @@ struct Stream<'a> {
     subscriptions: BTreeMap<CloudId, Subscription>,
     /// Since when chunks wait and none was acknowledged.
     unanswered: Option<Instant>,
-    /// Those that wait for Raft, or for messages.
-    answers: JoinSet<(u64, Result<Answer, Broken>)>,
+    /// Requests that domains are answering.
+    answers: JoinSet<Result<Frame<Reply>, Broken>>,
 }
 
 impl Stream<'_> {
@@ -107,11 +109,11 @@ impl Stream<'_> {
         let mut signed = shared.signed.subscribe();
         let mut leadership = shared.replica.leadership();
         match tokio::time::timeout(HELLO_TIMEOUT, requests.recv()).await {
-            Ok(Some(Ok(Request::Hello { protocol: PROTOCOL, fed, cloud, node, notes })))
+            Ok(Some(Ok(Frame::Message(Request::Hello { protocol: PROTOCOL, fed, cloud, node, notes }))))
                 if fed == shared.fed && cloud == self.cloud && node == *peer =>
             {
-                shared.board.shown(shared, &cloud, &notes);
-                shared.board.greeted(&cloud, &node);
+                shared.peer_status.shown(shared, &cloud, &notes);
+                shared.peer_status.greeted(&cloud, &node);
             }
             Ok(Some(Ok(_))) => return Err(io::Error::other("not a greeting of this federation and version")),
             Ok(Some(Err(error))) => return Err(error),
@@ -138,7 +140,10 @@ impl Stream<'_> {
                 }
                 request = requests.recv() => match request {
                     None => return Ok(()),
-                    Some(request) => self.handle(request?).await?,
+                    Some(frame) => match frame? {
+                        Frame::Message(request) => self.handle(request).await?,
+                        Frame::Extension(extension) => self.handle_extension(extension),
+                    },
                 },
                 () = tokio::time::sleep_until(given_up), if waits => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "chunks are not acknowledged"));
@@ -150,8 +155,7 @@ impl Stream<'_> {
                     Err(RecvError::Closed) => return Ok(()),
                 },
                 Some(answered) = self.answers.join_next() => {
-                    let (id, answer) = answered?;
-                    self.sender.send(&Reply::Answer { id, answer: answer.map_err(io::Error::other)? }).await?;
+                    self.sender.send_frame(&answered?.map_err(io::Error::other)?).await?;
                 }
             }
         }
@@ -201,18 +205,20 @@ impl Stream<'_> {
             Request::Unsubscribe { cloud } => {
                 self.subscriptions.remove(&cloud);
             }
+            Request::Ack { serial: ASK_VERSION, .. } => {
+                self.sender.send_frame::<Reply>(&Frame::Extension(Extension::Version { rules: RULES })).await?;
+            }
             Request::Ack { cloud, serial } => {
                 self.unanswered = None;
                 if let Some(subscription) = self.subscriptions.get_mut(&cloud).filter(|s| s.serial == serial) {
                     subscription.unacknowledged = subscription.unacknowledged.saturating_sub(1);
                 }
             }
-            Request::Ask { id, question: question @ (Question::Errand(_) | Question::Copies(_)) } => {
-                // Twice what a cloud asks at once, since it may have given up on some. Beyond that it waits in vain.
-                if self.answers.len() < 2 * MAX_ERRANDS {
-                    let (shared, from) = (self.shared.clone(), self.cloud.clone());
-                    self.answers.spawn(async move { (id, answer(&shared, &from, question).await) });
-                }
+            Request::Ask { id, question } if question.is_for_domain() => {
+                let (shared, from) = (self.shared.clone(), self.cloud.clone());
+                self.answer_later(async move {
+                    Ok(Frame::Message(Reply::Answer { id, answer: answer(&shared, &from, question).await? }))
+                });
             }
             Request::Ask { id, question } => {
                 let answer = answer(self.shared, &self.cloud, question).await.map_err(io::Error::other)?;
@@ -220,6 +226,20 @@ impl Stream<'_> {
             }
         }
         Ok(())
+    }
+
+    fn handle_extension(&mut self, extension: Extension) {
+        if let Extension::Request { id, topic, body } = extension {
+            let (shared, from) = (self.shared.clone(), self.cloud.clone());
+            self.answer_later(async move { Ok(Frame::Extension(respond(&shared, &from, id, &topic, body).await)) });
+        }
+    }
+
+    fn answer_later(&mut self, answer: impl Future<Output = Result<Frame<Reply>, Broken>> + Send + 'static) {
+        // Twice what a cloud asks at once, since it may have given up on some. Beyond that it waits in vain.
+        if self.answers.len() < 2 * MAX_REQUESTS {
+            self.answers.spawn(answer);
+        }
     }
 
     /// Sends what is news to each subscription, as far as its window allows.
@@ -235,7 +255,7 @@ impl Stream<'_> {
                 let Some(chunk) = next else { break };
                 subscription.sends(&chunk);
                 let serial = subscription.serial;
-                Stats::add(&self.shared.board.stats.chunks_sent);
+                Stats::add(&self.shared.peer_status.stats.chunks_sent);
                 self.sender.send(&Reply::Chunk { serial, chunk: Box::new(chunk) }).await?;
             }
         }
@@ -270,8 +290,6 @@ pub(super) fn next_chunk(
 async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<Answer, Broken> {
     let replica = &shared.replica;
     Ok(match question {
-        Question::Errand(errand) => Answer::Errand(queues::run_for(shared, from, *errand).await),
-        Question::Copies(parcel) => Answer::Copies(queues::take(shared, from, parcel).await),
         Question::Bodies(ref tags) => {
             let held = |tag| replica.read(|view| view.state.bodies(view.records, std::slice::from_ref(tag)));
             Answer::Bodies(fitting(tags, held, PackedBody::size)?)
@@ -285,7 +303,7 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             let known = replica.read(|view| Ok(view.state.openings()))?;
             Answer::Openings(known.into_iter().take(MAX_OPENINGS).collect())
         }
-        Question::Note(cloud) if cloud == *from && shared.board.is_outdated(shared)? => Answer::Outdated,
+        Question::Note(cloud) if cloud == *from && shared.peer_status.is_outdated(shared)? => Answer::Outdated,
         Question::Note(ref cloud) => Answer::Note(match *cloud == shared.me {
             true => shared.signed.borrow().as_ref().map(|note| Box::new(SignedNote::clone(note))),
             false => replica.read(|view| Ok(view.state.note(cloud).cloned().map(Box::new)))?,
@@ -308,6 +326,7 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             let strays = view.state.stray_notes().into_iter().map(|chunk| chunk.note).collect();
             Ok(Answer::Testimony { statements, strays })
         })?,
+        other => answer_older(shared, from, other).await.ok_or_else(|| Broken("no domain has this question".into()))?,
     })
 }
 

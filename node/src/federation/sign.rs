@@ -2,7 +2,7 @@
 //! that index, and completes it with exactly the epoch's threshold of signatures. One round runs at a time, so changes made meanwhile
 //! are batched into the next. Only state that Raft has committed is signed.
 
-use super::board::Stats;
+use super::peer_status::Stats;
 use super::signers::{follow, gather};
 use super::{Shared, epochs};
 use crate::peer::Method;
@@ -76,37 +76,37 @@ pub(super) async fn lead(shared: Arc<Shared>) {
 /// The first signature of a process waits until each other cloud showed what it holds of our log,
 /// or could not be reached for a while.
 async fn wait_for_peers(shared: &Shared) {
-    if shared.board.guarded.load(Ordering::Relaxed) {
+    if shared.peer_status.guarded.load(Ordering::Relaxed) {
         return;
     }
-    let mut board = shared.board.watch();
+    let mut peer_status = shared.peer_status.watch();
     let all_answered = async {
-        while !shared.board.all_answered() {
-            if board.changed().await.is_err() {
+        while !shared.peer_status.all_answered() {
+            if peer_status.changed().await.is_err() {
                 return;
             }
         }
     };
     let _ = tokio::time::timeout(GUARD_WAIT, all_answered).await;
-    shared.board.guarded.store(true, Ordering::Relaxed);
+    shared.peer_status.guarded.store(true, Ordering::Relaxed);
 }
 
 async fn sign_on(shared: &Shared) -> Result<(), Broken> {
-    let (mut applied, mut board) = (shared.replica.applied(), shared.board.watch());
+    let (mut applied, mut peer_status) = (shared.replica.applied(), shared.peer_status.watch());
     let (mut last, mut opened, mut retry) = (None::<NoteBody>, false, RETRY);
     // Whether the note that is due has waited for company.
     let mut gathered = false;
     let alerts = shared.replica.local_alerts().while_leading().after(ALERT_AFTER);
     loop {
         applied.mark_unchanged();
-        board.mark_unchanged();
+        peer_status.mark_unchanged();
         // Before what was shown is judged: an answer that comes in between must not count unseen.
-        let heard = shared.board.is_vouched_for();
-        if shared.board.refuses(shared).await? {
+        let heard = shared.peer_status.is_vouched_for();
+        if shared.peer_status.refuses(shared).await? {
             tokio::select! {
                 biased;
                 _ = applied.changed() => {}
-                _ = board.changed() => {}
+                _ = peer_status.changed() => {}
                 () = tokio::time::sleep(REFUSED_RETRY) => {}
             }
             continue;
@@ -119,7 +119,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
             tokio::select! {
                 biased;
                 changed = applied.changed() => if changed.is_err() { return Ok(()) },
-                _ = board.changed() => {}
+                _ = peer_status.changed() => {}
                 () = tokio::time::sleep(MAX_GAP), if mutant!(SignBeforeCommit) => {}
             }
             continue;
@@ -135,7 +135,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
         let started = Instant::now();
         match round(shared, index, body, &opening).await {
             Ok(note) => {
-                Stats::add(&shared.board.stats.rounds_signed);
+                Stats::add(&shared.peer_status.stats.rounds_signed);
                 retry = RETRY;
                 alerts.clear("signing", "failing");
                 last = Some(note.body.clone());
@@ -144,7 +144,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
                 tokio::time::sleep_until(started + gap.clamp(MIN_GAP, MAX_GAP)).await;
             }
             Err(reason) => {
-                Stats::add(&shared.board.stats.rounds_failed);
+                Stats::add(&shared.peer_status.stats.rounds_failed);
                 tracing::debug!(index, "no note: {reason}");
                 let message = format!(
                     "cloud {} cannot sign its log, having only {reason}; check that its nodes run and have the current signing keys",

@@ -2,7 +2,7 @@
 //! replica, so one corrupt replica or one stolen key cannot speak for the cloud.
 
 use super::Shared;
-use super::board::{Stats, lock};
+use super::peer_status::{Stats, lock};
 use crate::peer::Method;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -36,7 +36,7 @@ struct Known {
 
 impl Signers {
     fn failed(&self, shared: &Shared, node: &NodeId, reason: &str) {
-        Stats::add(&shared.board.stats.signatures_refused);
+        Stats::add(&shared.peer_status.stats.signatures_refused);
         let mut known = lock(&self.known);
         known.slow.insert(node.clone());
         if known.logged.insert(node.clone()) {

@@ -2,8 +2,8 @@
 //! them mirrors, and its notes that match no mirror. They then have the same facts and compute the same levels.
 
 use super::Shared;
-use super::board::Link;
 use super::frames::{Answer, MAX_ASKED_TAGS, Question};
+use super::peer_status::Link;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::command::Command;
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if Instant::now() < due {
             continue;
         }
-        for link in shared.board.links() {
+        for link in shared.peer_status.links() {
             // Notes are asked for also when no event is.
             let (first, more) = wanted.split_at(wanted.len().min(MAX_ASKED_TAGS));
             for tags in std::iter::once(first).chain(more.chunks(MAX_ASKED_TAGS)) {

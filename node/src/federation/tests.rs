@@ -7,6 +7,7 @@ mod removed_keys;
 mod serving;
 mod sim;
 mod verifying;
+mod versions;
 mod wires;
 
 use super::PeerCloud;

@@ -2,9 +2,9 @@
 //! exactly these checks and recomputes Merkle roots itself. Long work yields between slices so that it blocks no other task.
 
 use super::Shared;
-use super::board::Stats;
-use super::register::knows_rules_of;
-use super::upgraded::all_know;
+use super::peer_status::Stats;
+use super::register::{knows_rules_of, knows_rules_of_motion};
+use super::versions::all_know;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
@@ -102,7 +102,7 @@ impl Verifier {
         for packed in bodies {
             done += 1;
             let Ok(body) = packed.unpack() else {
-                Stats::add(&shared.board.stats.bodies_dropped);
+                Stats::add(&shared.peer_status.stats.bodies_dropped);
                 continue;
             };
             if !tenants.contains_key(&body.content.tenant) {
@@ -117,7 +117,7 @@ impl Verifier {
             {
                 admitted.push(packed);
             } else {
-                Stats::add(&shared.board.stats.bodies_dropped);
+                Stats::add(&shared.peer_status.stats.bodies_dropped);
             }
             if done >= SLICE {
                 done = 0;
@@ -188,7 +188,12 @@ async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     }
     let Some(signature) = &body.signature else {
         // A node of this cloud with an older program would not put it into its links, and so part from the others.
-        return Ok(Motion::read(&body.content).is_some() && all_know(shared, register::motion::SINCE).await);
+        let is_admitted = Motion::read(&body.content).is_some() && all_know(shared, register::motion::SINCE).await;
+        if is_admitted {
+            // Otherwise this cloud may put it into a link of older rules, to be refused there.
+            knows_rules_of_motion(shared, &body.content).await?;
+        }
+        return Ok(is_admitted);
     };
     let admitted = shared
         .replica

@@ -5,7 +5,7 @@
 
 use super::Context;
 use super::error::Problem;
-use super::rights::{Caller, Demand};
+use super::rights::{Caller, Demand, Shows};
 use super::serve::Guest;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
@@ -85,8 +85,8 @@ impl Admission {
 
     /// Runs the handler and streams its answer for as long as the request is authorized.
     async fn serve(self, request: Request, next: Next) -> Response {
-        let (path, is_read) = (request.uri().path(), matches!(*request.method(), Method::GET | Method::HEAD));
-        let awaits_outcome = if is_read { path.starts_with("/v1/changes/") } else { path == "/v1/objects" };
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let awaits_outcome = self.context.policy.shows(&request) == Some(Shows::ChangeOutcome);
         let refuse = |problem: Problem| {
             let problem = if is_read { problem } else { problem.after_start() };
             problem.into_response()

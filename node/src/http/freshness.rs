@@ -2,8 +2,9 @@
 //! `Tercet-Stale`, and `/health` reports the same condition.
 
 use super::Context;
+use super::rights::Shows;
 use axum::body::{Body, HttpBody};
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -26,8 +27,8 @@ pub struct Freshness(Mutex<Option<(Instant, Option<Stale>)>>);
 
 /// Marks the answers to reads while this node may be behind.
 pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && shows_shared_state(route);
+    let is_shared = context.policy.shows(&request).is_some_and(|shows| shows != Shows::LocalState);
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && is_shared;
     let mut response = next.run(request).await;
     // "Not found" can be stale too.
     if !is_read || !(response.status().is_success() || response.status() == StatusCode::NOT_FOUND) {
@@ -52,12 +53,6 @@ pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, n
         }
     };
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(cut_off)))
-}
-
-/// The other routes describe this node, or this cloud's own votes on roles and its own reports from agents.
-fn shows_shared_state(route: &str) -> bool {
-    let own = ["/v1/status", "/v1/version", "/v1/tenants/{tenant}/leases", "/v1/tenants/{tenant}/agents"];
-    route.starts_with("/v1/") && !own.iter().any(|own| route.starts_with(own))
 }
 
 impl Context {

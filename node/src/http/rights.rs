@@ -5,7 +5,7 @@
 
 use super::Context;
 use super::error::Problem;
-use axum::extract::{FromRequestParts, MatchedPath, Query, RawPathParams};
+use axum::extract::{FromRequestParts, MatchedPath, Query, RawPathParams, Request};
 use axum::http::Method;
 use axum::http::request::Parts;
 use std::collections::BTreeMap;
@@ -48,15 +48,33 @@ struct TenantSearch {
     tenant: Option<TenantId>,
 }
 
-/// The access that each route declared, by path pattern and method.
+/// What a route's answer holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shows {
+    /// State that the clouds share. A read is marked as stale while this node may be behind.
+    SharedState,
+    /// Only what this node or cloud knows by itself, which is never stale.
+    LocalState,
+    /// The outcome of a change. It is shared state, and the request briefly outlives its token, which that change may have revoked.
+    ChangeOutcome,
+}
+
+/// What a route declares in `routes!`.
+#[derive(Debug, Clone, Copy)]
+pub struct Rule {
+    pub access: Access,
+    pub shows: Shows,
+}
+
+/// The rule of each route, by path pattern and method.
 #[derive(Clone, Default)]
-pub struct Policy(BTreeMap<String, Vec<(Method, Access)>>);
+pub struct Policy(BTreeMap<String, Vec<(Method, Rule)>>);
 
 impl Policy {
-    pub fn add(&mut self, method: Method, route: &str, access: Access) {
-        let is_for_tenant = matches!(access, Access::Viewer | Access::Operator | Access::TenantAdmin);
+    pub fn add(&mut self, method: Method, route: &str, rule: Rule) {
+        let is_for_tenant = matches!(rule.access, Access::Viewer | Access::Operator | Access::TenantAdmin);
         assert_eq!(is_for_tenant, route.contains("{tenant}"), "{route}: a right in a tenant goes with `{{tenant}}`");
-        self.0.entry(route.to_owned()).or_default().push((method, access));
+        self.0.entry(route.to_owned()).or_default().push((method, rule));
     }
 
     pub fn merge(&mut self, other: Self) {
@@ -65,17 +83,21 @@ impl Policy {
         }
     }
 
-    pub fn access(&self, method: &Method, route: &str) -> Option<Access> {
+    pub fn rule(&self, method: &Method, route: &str) -> Option<Rule> {
         // The router answers HEAD with the handler of GET.
         let method = if method == Method::HEAD { &Method::GET } else { method };
-        self.0.get(route)?.iter().find(|(served, _)| served == method).map(|(_, access)| *access)
+        self.0.get(route)?.iter().find(|(served, _)| served == method).map(|(_, rule)| *rule)
+    }
+
+    /// What the answer to this request shows; `None` if no handler serves it.
+    pub fn shows(&self, request: &Request) -> Option<Shows> {
+        Some(self.rule(request.method(), request.extensions().get::<MatchedPath>()?.as_str())?.shows)
     }
 
     /// What this request needs; `None` if it needs no token.
     pub async fn demand(&self, parts: &mut Parts) -> Option<Demand> {
-        let declared =
-            parts.extensions.get::<MatchedPath>().and_then(|route| self.access(&parts.method, route.as_str()));
-        let right = match declared {
+        let declared = parts.extensions.get::<MatchedPath>().and_then(|route| self.rule(&parts.method, route.as_str()));
+        let right = match declared.map(|rule| rule.access) {
             // No handler runs for an unknown route or method. Under `/v1` even that error needs a token.
             None => return (parts.uri.path().split('/').nth(1) == Some("v1")).then_some(Demand::Account),
             Some(Access::Public) => return None,

@@ -3,7 +3,7 @@
 
 use super::resources::metrics::{self, Measure};
 use super::resources::traffic;
-use super::rights::{Access, Policy};
+use super::rights::{Access, Policy, Rule};
 use super::{Context, auth, error, freshness};
 use crate::http::error::Problem;
 use axum::Router;
@@ -26,9 +26,10 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, Required, ResponseBuilder};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The routes of one file. Each handler names the [`Access`] that it requires, and optionally its own error codes:
-/// `routes![put(TenantAdmin): [TenantFixed], get(Viewer)]`.
+/// `routes![put(TenantAdmin): [TenantFixed], get(Viewer)]`. A second word says what it [`Shows`](super::rights::Shows), unless that is shared state:
+/// `routes![get(Account, LocalState)]`.
 macro_rules! routes {
-    ($($handler:ident($access:ident) $(: [$($code:ident),+ $(,)?])?),+ $(,)?) => {{
+    ($($handler:ident($access:ident $(, $shows:ident)?) $(: [$($code:ident),+ $(,)?])?),+ $(,)?) => {{
         #[derive(utoipa::OpenApi)]
         #[openapi(paths($($handler),+))]
         struct Described;
@@ -36,12 +37,25 @@ macro_rules! routes {
             $(.serve(
                 stringify!($handler),
                 $handler,
-                $crate::http::rights::Access::$access,
+                $crate::http::rights::Rule {
+                    access: $crate::http::rights::Access::$access,
+                    shows: $crate::http::routes::shows!($($shows)?),
+                },
                 &[$($(tercet_core::rejection::Code::$code),+)?],
             ))+
     }};
 }
 pub(super) use routes;
+
+macro_rules! shows {
+    () => {
+        $crate::http::rights::Shows::SharedState
+    };
+    ($shows:ident) => {
+        $crate::http::rights::Shows::$shows
+    };
+}
+pub(super) use shows;
 
 #[derive(Default)]
 pub struct Routes {
@@ -57,7 +71,7 @@ impl Routes {
     }
 
     /// Puts a handler where its description says, and completes that: its id is unique, and its errors are listed by status.
-    pub fn serve<H, T>(mut self, name: &str, handler: H, access: Access, errors: &[Code]) -> Self
+    pub fn serve<H, T>(mut self, name: &str, handler: H, rule: Rule, errors: &[Code]) -> Self
     where
         H: Handler<T, Arc<Context>>,
         T: 'static,
@@ -72,11 +86,11 @@ impl Routes {
         operation.operation_id = Some(format!("{tag}_{name}"));
         assert_eq!(
             operation.security.is_some(),
-            access == Access::Public,
+            rule.access == Access::Public,
             "{path}: `security(())` marks public routes"
         );
-        describe_errors(&path, operation, access, errors);
-        self.mount(&path, method, handler, access)
+        describe_errors(&path, operation, rule.access, errors);
+        self.mount(&path, method, handler, rule)
     }
 
     /// Serves the one operation of a path under the name by which others know it, too: that is the end of its path, and its id.
@@ -88,20 +102,20 @@ impl Routes {
         let mut item = self.document.paths.paths[of].clone();
         let (method, operation) = operations(&mut item).next().expect("a path has an operation");
         operation.operation_id = path.rsplit('/').next().map(str::to_owned);
-        let access = self.policy.access(&method, of).expect("the operation is served");
+        let rule = self.policy.rule(&method, of).expect("the operation is served");
         self.document.paths.paths.insert(path.to_owned(), item);
-        self.mount(path, method, handler, access)
+        self.mount(path, method, handler, rule)
     }
 
     /// The only place that adds a handler to the router, so no route exists without a rule in the policy.
-    fn mount<H, T>(mut self, path: &str, method: Method, handler: H, access: Access) -> Self
+    fn mount<H, T>(mut self, path: &str, method: Method, handler: H, rule: Rule) -> Self
     where
         H: Handler<T, Arc<Context>>,
         T: 'static,
     {
         let filter = method.clone().try_into().expect("a standard method");
         self.router = self.router.route(path, on(filter, handler));
-        self.policy.add(method, path, access);
+        self.policy.add(method, path, rule);
         self
     }
 

@@ -10,6 +10,7 @@ mod device_status;
 mod fixture;
 mod leases;
 mod observing;
+mod older;
 mod overload;
 mod queues;
 mod reading;

@@ -3,7 +3,7 @@
 //! failed dial fail with that dial's error.
 
 use super::reach::Reach;
-use super::{Method, STATUS_OK, Service, frame, unframe};
+use super::{Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
 use crate::env::{Connection, Env};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -13,7 +13,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 /// How long a dial may take, handshake included.
@@ -80,9 +80,7 @@ impl From<Broken> for io::Error {
 struct Live {
     outgoing: mpsc::Sender<Bytes>,
     calls: Arc<Mutex<Calls>>,
-    proposals: Arc<Semaphore>,
-    errands: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
+    slots: Slots,
 }
 
 #[derive(Default)]
@@ -181,9 +179,7 @@ impl Live {
         let (outgoing, queue) = mpsc::channel(SEND_QUEUE_FRAMES);
         let calls = Arc::new(Mutex::new(Calls::default()));
         tokio::spawn(run(connection, queue, calls.clone()));
-        let slots = |method: Method| Arc::new(Semaphore::new(method.in_flight_limit()));
-        let (proposals, requests) = (slots(Method::Propose), slots(Method::RaftAppend));
-        Arc::new(Self { outgoing, calls, proposals, errands: slots(Method::Queue), requests })
+        Arc::new(Self { outgoing, calls, slots: Slots::new() })
     }
 
     fn is_broken(&self) -> bool {
@@ -195,12 +191,7 @@ impl Live {
         method: Method,
         request: Bytes,
     ) -> io::Result<impl Future<Output = io::Result<Bytes>> + use<>> {
-        let slots = match method {
-            Method::Propose => &self.proposals,
-            Method::Queue => &self.errands,
-            _ => &self.requests,
-        };
-        let slot = slots.clone().acquire_owned().await.map_err(|_| disconnected())?;
+        let slot = self.slots.of(method).acquire_owned().await.map_err(|_| disconnected())?;
         let (answer, answered) = oneshot::channel();
         let call = self.begin(answer).ok_or_else(disconnected)?;
         self.outgoing.send(frame(call.id, method as u8, &request)).await.map_err(|_| disconnected())?;
@@ -208,7 +199,7 @@ impl Live {
             let _held = (slot, call);
             match answered.await {
                 Ok(Ok(answer)) => Ok(answer),
-                Ok(Err(reason)) => Err(io::Error::other(reason)),
+                Ok(Err(reason)) => Err(io::Error::other(Refusal(reason))),
                 Err(_) => Err(disconnected()),
             }
         })

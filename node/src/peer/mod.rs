@@ -21,8 +21,10 @@ pub use server::PeerServer;
 use crate::env::Connection;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use std::io;
 use std::sync::Arc;
 use tercet_core::ids::NodeId;
+use tokio::sync::Semaphore;
 
 /// The first byte of a connection's first frame says what it is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -60,7 +62,7 @@ pub enum Method {
     SignLease = 8,
     /// A leader that stops asks another member to lead.
     RaftTransfer = 9,
-    /// Which rules of the register a node knows.
+    /// Two nodes exchange the highest register rules that they know.
     Rules = 10,
     /// A follower forwards what a client wants of a queue.
     Queue = 11,
@@ -68,10 +70,12 @@ pub enum Method {
     Contact = 12,
     /// A node asks another member for its local alerts.
     LocalAlerts = 13,
+    /// A follower asks the leader whether the other clouds know some register rules.
+    CloudVersions = 15,
 }
 
 impl Method {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -85,19 +89,49 @@ impl Method {
         Self::Queue,
         Self::Contact,
         Self::LocalAlerts,
+        Self::CloudVersions,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|method| *method as u8 == byte)
     }
+}
 
-    /// Requests of one kind share a bound, so that waiting proposals never hold up heartbeats.
-    fn in_flight_limit(self) -> usize {
-        match self {
-            Self::Propose | Self::Queue => MAX_PROPOSALS_IN_FLIGHT,
-            _ => MAX_REQUESTS_IN_FLIGHT,
-        }
+/// The bounds on one connection's requests in flight. Each class has its own, so that waiting proposals never hold up heartbeats.
+struct Slots {
+    proposals: Arc<Semaphore>,
+    forwarded: Arc<Semaphore>,
+    /// Raft answers nothing else while it installs a snapshot, but must still report its progress.
+    snapshots: Arc<Semaphore>,
+    others: Arc<Semaphore>,
+}
+
+impl Slots {
+    fn new() -> Self {
+        let [proposals, forwarded] = [MAX_PROPOSALS_IN_FLIGHT; 2].map(|most| Arc::new(Semaphore::new(most)));
+        let [snapshots, others] = [MAX_REQUESTS_IN_FLIGHT; 2].map(|most| Arc::new(Semaphore::new(most)));
+        Self { proposals, forwarded, snapshots, others }
     }
+
+    fn of(&self, method: Method) -> Arc<Semaphore> {
+        let slots = match method {
+            Method::Propose => &self.proposals,
+            Method::Queue => &self.forwarded,
+            Method::RaftSnapshot => &self.snapshots,
+            _ => &self.others,
+        };
+        slots.clone()
+    }
+}
+
+/// The error that a peer answered with.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Refusal(String);
+
+/// Whether a call failed with the peer's own answer, so that the peer is running.
+pub(crate) fn is_refusal(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<Refusal>())
 }
 
 /// Forwarded commands on one connection that wait for their answer; the next ones wait or, on the

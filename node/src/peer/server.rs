@@ -1,7 +1,7 @@
 //! The server side of peer connections: accepts them, reads which service each is for, and answers requests. The
 //! server's task owns every connection and request, so dropping the server ends them all.
 
-use super::{Handler, Method, STATUS_FAILED, STATUS_OK, Service, StreamHandler, frame, unframe};
+use super::{Handler, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe};
 use crate::env::{Connection, Env, FrameSink};
 use crate::shares::Shares;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -97,11 +97,7 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
 async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
     let Connection { peer, sink, mut source } = connection;
     let (answers, queue) = mpsc::channel(ANSWER_QUEUE_FRAMES);
-    let proposals = Arc::new(Semaphore::new(Method::Propose.in_flight_limit()));
-    let errands = Arc::new(Semaphore::new(Method::Queue.in_flight_limit()));
-    let requests = Arc::new(Semaphore::new(Method::RaftAppend.in_flight_limit()));
-    // Raft answers nothing while it puts a snapshot in place, so its requests pile up. Who asks how far that is must hear.
-    let snapshots = Arc::new(Semaphore::new(Method::RaftSnapshot.in_flight_limit()));
+    let slots = Slots::new();
     let mut handlers = JoinSet::new();
     let mut writer = AbortOnDropHandle::new(tokio::spawn(write_all(sink, queue)));
     loop {
@@ -117,13 +113,7 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
             refuse(&answers, id, "this node does not know that method; is it of another version?").await;
             continue;
         };
-        let slots = match method {
-            Method::Propose => &proposals,
-            Method::Queue => &errands,
-            Method::RaftSnapshot => &snapshots,
-            _ => &requests,
-        };
-        let Ok(slot) = slots.clone().try_acquire_owned() else {
+        let Ok(slot) = slots.of(method).try_acquire_owned() else {
             refuse(&answers, id, "too many requests are in flight on this connection").await;
             continue;
         };

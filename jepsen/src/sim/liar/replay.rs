@@ -3,7 +3,7 @@
 use super::tamper::{Hands, Lying, Message, now};
 use crate::sim::lane::Lane;
 use std::time::Duration;
-use tercetd::federation::frames::{Reply, Request};
+use tercetd::federation::frames::{Extension, Reply, Request};
 
 /// Messages kept to be sent again; then each new one takes the place of another.
 const MAX_KEPT: usize = 256;
@@ -42,6 +42,7 @@ impl Replay {
                 message,
                 Message::Request(Request::Hello { .. })
                     | Message::Reply(Reply::Welcome { .. } | Reply::Redirect { .. } | Reply::Answer { .. })
+                    | Message::Extension(Extension::Response { .. })
             )
         };
         let bold = hands.once_in(10);

@@ -12,7 +12,7 @@ use tercet_core::codec;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, FedId, NodeId};
 use tercet_core::transparency::{NoteBody, SignedNote};
-use tercetd::federation::frames::{Reply, Request};
+use tercetd::federation::frames::{Extension, Reply, Request};
 
 /// The epoch of every cloud in a run with a liar: nobody loses state beside one.
 pub(super) const EPOCH: u32 = 0;
@@ -21,11 +21,15 @@ pub(super) const EPOCH: u32 = 0;
 pub enum Message {
     Request(Request),
     Reply(Reply),
+    Extension(Extension),
 }
 
 impl Message {
     /// `None` for what is no message of this direction.
     pub fn decode(lane: &Lane, frame: &Bytes) -> Option<Self> {
+        if let Some(extension) = Extension::decode(frame) {
+            return Some(Self::Extension(extension));
+        }
         match lane.dialled {
             true => codec::decode(frame).ok().map(Self::Request),
             false => codec::decode(frame).ok().map(Self::Reply),
@@ -36,6 +40,7 @@ impl Message {
         Bytes::from(match self {
             Self::Request(request) => codec::encode(request),
             Self::Reply(reply) => codec::encode(reply),
+            Self::Extension(extension) => return extension.encode(),
         })
     }
 

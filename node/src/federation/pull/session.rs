@@ -2,14 +2,19 @@
 //! not match the mirror.
 
 use super::Welcome;
-use crate::federation::board::{Link, Stats, Wish};
-use crate::federation::frames::{Answer, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender};
+use super::waiters::{Waiter, Waiters};
+use crate::federation::frames::{
+    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender,
+};
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
-use crate::federation::queues::MAX_ERRANDS;
+use crate::federation::peer_status::{Link, Stats, Wish};
+use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
+use crate::federation::versions::UNANNOUNCED;
 use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, testimony};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
@@ -18,14 +23,12 @@ use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, Hash, NodeId};
 use tercet_core::mirrors::{ChunkOutcome, LogChunk};
 use tercet_core::transparency::SignedNote;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Wishes that wait for this connection.
 const MAX_WISHES: usize = 16;
-/// Questions of others in this node that are asked and not yet answered; whoever asks more asks again later.
-const MAX_ASKED: usize = 32;
 /// How long a subscription rests whose chunks do not fit: doubled each time, up to the longest.
 const REST: Duration = Duration::from_millis(500);
 const MAX_REST: Duration = Duration::from_secs(30);
@@ -39,26 +42,16 @@ struct Subscription {
     rest: Duration,
 }
 
-/// Who waits for an answer.
-enum Waiter {
-    Link(oneshot::Sender<Answer>),
-    /// These are many, and must leave room for the others.
-    Errand(oneshot::Sender<Answer>),
-    Bodies,
-    Evidence,
-    Openings,
-}
-
 struct Session<'a> {
     shared: &'a Arc<Shared>,
     /// The cloud at the other end.
     cloud: CloudId,
     link: Link,
+    version: watch::Sender<Option<u32>>,
     sender: Outbox,
     subscriptions: BTreeMap<CloudId, Subscription>,
     serials: u64,
-    asked: BTreeMap<u64, Waiter>,
-    questions: u64,
+    asked: Waiters,
     wanted_evidence: VecDeque<Hash>,
     verifier: Verifier,
     complained: bool,
@@ -73,10 +66,11 @@ pub(super) async fn run(
     receiver: Receiver<Reply>,
 ) -> io::Result<()> {
     let (wishes, wished) = mpsc::channel(MAX_WISHES);
-    let link = Link { cloud: cloud.clone(), wishes };
-    shared.board.heard(cloud);
-    shared.board.shown(shared, cloud, &welcome.notes);
-    shared.board.update(cloud, |peer| {
+    let version = watch::Sender::new(None);
+    let link = Link { cloud: cloud.clone(), wishes, version: version.subscribe() };
+    shared.peer_status.heard(cloud);
+    shared.peer_status.shown(shared, cloud, &welcome.notes);
+    shared.peer_status.update(cloud, |peer| {
         peer.answered = true;
         peer.vouches |= welcome.notes.iter().any(|note| note.body.origin.cloud == *cloud);
         (peer.link, peer.via) = (Some(link.clone()), Some(node.clone()));
@@ -85,11 +79,11 @@ pub(super) async fn run(
         shared,
         cloud: cloud.clone(),
         link,
-        sender: Outbox::new(sender, 2 * MAX_ERRANDS),
+        version,
+        sender: Outbox::new(sender, 2 * MAX_REQUESTS),
         subscriptions: BTreeMap::new(),
         serials: 0,
-        asked: BTreeMap::new(),
-        questions: 0,
+        asked: Waiters::default(),
         wanted_evidence: VecDeque::new(),
         verifier: Verifier::new(),
         complained: false,
@@ -100,6 +94,8 @@ pub(super) async fn run(
 
 impl Session<'_> {
     async fn begin(&mut self, welcome: Welcome) -> io::Result<()> {
+        self.sender.send(Request::Ack { cloud: self.cloud.clone(), serial: ASK_VERSION }).await?;
+        self.ask(Question::Bodies(Vec::new()), Waiter::Version).await?;
         self.news(&welcome.openings, &welcome.evidence).await?;
         for note in welcome.notes.iter().take(CLOUDS) {
             self.examine(note).map_err(io::Error::other)?;
@@ -149,8 +145,12 @@ impl Session<'_> {
         }
     }
 
-    async fn handle(&mut self, reply: Reply) -> io::Result<Option<Piece>> {
-        self.shared.board.heard(&self.cloud);
+    async fn handle(&mut self, frame: Frame<Reply>) -> io::Result<Option<Piece>> {
+        self.shared.peer_status.heard(&self.cloud);
+        let reply = match frame {
+            Frame::Message(reply) => reply,
+            Frame::Extension(extension) => return self.handle_extension(extension).map(|()| None),
+        };
         match reply {
             Reply::Welcome { .. } => Err(io::Error::other("a second greeting")),
             Reply::Redirect { .. } => Err(io::Error::other("this node no longer leads its cloud")),
@@ -158,6 +158,25 @@ impl Session<'_> {
             Reply::Chunk { serial, chunk } => self.chunk(serial, *chunk).await,
             Reply::Answer { id, answer } => self.answered(id, answer).await,
         }
+    }
+
+    fn handle_extension(&mut self, extension: Extension) -> io::Result<()> {
+        match extension {
+            Extension::Version { rules } => self.note_version(rules),
+            Extension::Response { id, body } => match self.asked.remove(id) {
+                // Whoever asked may have stopped waiting.
+                Some(Waiter::Request(_, waiting)) => drop(waiting.send(body)),
+                Some(_) => return Err(io::Error::other("an answer to another question")),
+                None => {}
+            },
+            Extension::Request { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// The first version counts for the whole connection.
+    fn note_version(&self, rules: u32) {
+        self.version.send_modify(|known| *known = known.or(Some(rules)));
     }
 
     // ---- subscriptions ----
@@ -201,7 +220,7 @@ impl Session<'_> {
         self.serials += 1;
         subscription.serial = self.serials;
         if *cloud == self.cloud {
-            self.shared.board.update(cloud, |peer| peer.misfit = true);
+            self.shared.peer_status.update(cloud, |peer| peer.misfit = true);
         }
         self.sender.send(Request::Unsubscribe { cloud: cloud.clone() }).await
     }
@@ -222,7 +241,7 @@ impl Session<'_> {
         if !self.subscriptions.get(&cloud).is_some_and(current) {
             return Ok(None);
         }
-        Stats::add(&self.shared.board.stats.chunks_received);
+        Stats::add(&self.shared.peer_status.stats.chunks_received);
         match self.verifier.chunk(self.shared, chunk).await.map_err(io::Error::other)? {
             Checked::Good(chunk) => return Ok(Some(Piece::Chunk { chunk, serial })),
             Checked::Known => self.fits(&cloud, serial).await?,
@@ -242,7 +261,7 @@ impl Session<'_> {
     }
 
     async fn dropped(&mut self, cloud: &CloudId, reason: &str) -> io::Result<()> {
-        Stats::add(&self.shared.board.stats.chunks_dropped);
+        Stats::add(&self.shared.peer_status.stats.chunks_dropped);
         if !std::mem::replace(&mut self.complained, true) {
             tracing::warn!(log = %cloud, from = %self.cloud, "a chunk was dropped: {reason}");
         }
@@ -287,7 +306,7 @@ impl Session<'_> {
         }
         if *cloud == self.cloud {
             let now = Some(Instant::now());
-            self.shared.board.with(cloud, |peer| (peer.progress, peer.misfit) = (now, false));
+            self.shared.peer_status.with(cloud, |peer| (peer.progress, peer.misfit) = (now, false));
             self.shared.replica.local_alerts().clear(cloud.as_str(), LOG_REJECTED);
         }
         self.sender.send(Request::Ack { cloud: cloud.clone(), serial }).await
@@ -297,8 +316,13 @@ impl Session<'_> {
 
     async fn grant(&mut self, wish: Wish) -> io::Result<()> {
         match wish {
-            Wish::Ask { question: question @ Question::Errand(_), answer } => {
-                self.ask(question, Waiter::Errand(answer)).await
+            Wish::Request { topic, body, answer } => {
+                let Some(id) = self.asked.admit(Waiter::Request(topic, answer)) else { return Ok(()) };
+                self.sender.send_frame(Frame::Extension(Extension::Request { id, topic: topic.into(), body })).await
+            }
+            Wish::Ask { question, answer } if question.is_for_domain() => {
+                let waiter = Waiter::Older(discriminant(&question), answer);
+                self.ask(question, waiter).await
             }
             Wish::Ask { question, answer } => self.ask(question, Waiter::Link(answer)).await,
             Wish::Bodies(tags) => self.ask(Question::Bodies(tags), Waiter::Bodies).await,
@@ -316,37 +340,20 @@ impl Session<'_> {
     }
 
     async fn ask(&mut self, question: Question, waiter: Waiter) -> io::Result<()> {
-        // Whoever stopped waiting makes room.
-        self.asked
-            .retain(|_, waiter| !matches!(waiter, Waiter::Link(answer) | Waiter::Errand(answer) if answer.is_closed()));
-        let full = match waiter {
-            // The answer on its way is made after whatever this question is about.
-            Waiter::Openings => self.asked.values().any(|waiter| matches!(waiter, Waiter::Openings)),
-            // One at a time.
-            Waiter::Evidence => false,
-            Waiter::Link(_) | Waiter::Bodies => {
-                self.asked.values().filter(|waiter| !matches!(waiter, Waiter::Errand(_))).count() >= MAX_ASKED
-            }
-            Waiter::Errand(_) => self.asked.len() >= MAX_ERRANDS,
-        };
-        if full {
-            return Ok(());
-        }
-        self.questions += 1;
-        let id = self.questions;
-        self.asked.insert(id, waiter);
+        let Some(id) = self.asked.admit(waiter) else { return Ok(()) };
         self.sender.send(Request::Ask { id, question }).await
     }
 
     async fn answered(&mut self, id: u64, answer: Answer) -> io::Result<Option<Piece>> {
-        match (self.asked.remove(&id), answer) {
-            (None, _) if id == 0 || id > self.questions => return Err(io::Error::other("an answer to no question")),
+        match (self.asked.remove(id), answer) {
+            (None, _) if !self.asked.was_asked(id) => return Err(io::Error::other("an answer to no question")),
             // Whoever asked has stopped waiting.
             (None, _) => {}
-            (Some(Waiter::Link(waiting) | Waiter::Errand(waiting)), answer) => {
+            (Some(Waiter::Link(waiting) | Waiter::Older(_, waiting)), answer) => {
                 // Whoever asked may have stopped waiting.
                 let _ = waiting.send(answer);
             }
+            (Some(Waiter::Version), _) => self.note_version(UNANNOUNCED),
             (Some(Waiter::Bodies), Answer::Bodies(bodies)) => {
                 let admitted = self.verifier.bodies(self.shared, bodies).await.map_err(io::Error::other)?;
                 return Ok((!admitted.is_empty()).then_some(Piece::Bodies(admitted)));
@@ -361,7 +368,7 @@ impl Session<'_> {
                 if let Some(rival) = epochs::rival(self.shared, &found) {
                     tracing::error!(cloud = %self.cloud, "{}", rival.why);
                     let replaced = rival.replaced;
-                    self.shared.board.update(&self.cloud, |peer| peer.rival = Some(rival));
+                    self.shared.peer_status.update(&self.cloud, |peer| peer.rival = Some(rival));
                     if replaced {
                         return Err(io::Error::other("this cloud was renewed elsewhere"));
                     }

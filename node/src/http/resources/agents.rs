@@ -33,9 +33,9 @@ pub const MAX_AGENT_BODY_BYTES: usize = 16 << 10;
 pub fn routes() -> Routes {
     routes![
         put(TenantAdmin): [KeyReused, TooLarge],
-        list(Viewer),
+        list(Viewer, LocalState),
         report(Public): [BadSignature, ReplayedReport, StaleReport, UnknownAgent],
-        leader(QueryViewer): [UnknownLease],
+        leader(QueryViewer, LocalState): [UnknownLease],
     ]
 }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Routes {
-    routes![livez(Public), readyz(Public), health(Public)]
+    routes![livez(Public, LocalState), readyz(Public, LocalState), health(Public, LocalState)]
 }
 
 /// Liveness probe: succeeds whenever the process answers.

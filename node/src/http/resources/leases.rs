@@ -38,9 +38,9 @@ const DEFAULT_CHANGES: u64 = 50;
 pub fn routes() -> Routes {
     routes![
         put(TenantAdmin): [KeyReused, LeaseFixed, TooLarge],
-        list(Viewer),
-        get(Viewer): [UnknownLease],
-        history(Viewer): [UnknownLease],
+        list(Viewer, LocalState),
+        get(Viewer, LocalState): [UnknownLease],
+        history(Viewer, LocalState): [UnknownLease],
         vote(Operator): [BadSignature, LeaseFrozen, LeaseHeld, StaleToken, UnknownLease, Witness],
         release(Operator): [BadSignature, UnknownLease],
         show(Operator): [BadGrant, UnknownLease],

@@ -95,7 +95,7 @@ fn method_name(method: &Method) -> &'static str {
 }
 
 pub fn routes() -> Routes {
-    routes![get(Public)]
+    routes![get(Public, LocalState)]
 }
 
 /// This node's metrics in the Prometheus text format, or in OpenMetrics if the client accepts that.

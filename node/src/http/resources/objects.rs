@@ -43,11 +43,11 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 
 pub fn routes() -> Routes {
     routes![
-        put(Account): [BadSignature, ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, QuotaExceeded, TooLarge],
+        put(Account, ChangeOutcome): [BadSignature, ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, QuotaExceeded, TooLarge],
         list(Account),
         get(Account): [NotFound],
         history(Account): [NotFound],
-        change(Account): [ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, TooLarge],
+        change(Account, ChangeOutcome): [ChangeConflict, ChangeVoid, Forbidden, InUse, MissingReference, NotFound, TooLarge],
     ]
     .measure(measure)
 }
@@ -191,7 +191,7 @@ pub async fn submit(context: &Context, request: ChangeRequest) -> Result<Hash, P
         })?;
         if !context.api.federation.knows_rules_of(&content).await? {
             let detail = format!(
-                "cloud {} has no leader, or a node whose program is too old for this change; retry, or finish the upgrade",
+                "cloud {} has no leader, or a node that is too old for this change or has just stopped; retry, or finish the upgrade",
                 context.cloud
             );
             return Err(Problem::new(Code::NoLeader, detail));

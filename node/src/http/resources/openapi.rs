@@ -44,7 +44,7 @@ pub fn document() -> utoipa::openapi::OpenApi {
 }
 
 pub fn routes() -> Routes {
-    routes![get(Public)]
+    routes![get(Public, LocalState)]
 }
 
 /// Returns this OpenAPI document.

@@ -5,12 +5,12 @@ mod publish;
 
 use super::metrics::{Measure, Number};
 use super::objects::AfterSearch;
-use crate::federation::queues::{Errand, Failed, Found, Served, Task};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::queues::{Failed, ForwardedRequest, Found, Served, Task};
 use axum::Json;
 use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -65,7 +65,7 @@ fn measure(registry: &mut Registry) -> Measure {
         refused.clone(),
     );
     Box::new(move |context| {
-        for (code, count) in context.api.federation.stats().errands_refused() {
+        for (code, count) in context.api.federation.stats().forwards_refused() {
             refused.get_or_create(&[("code", code.as_str())]).set(count);
         }
         let mut sums = counts(&Stats::default());
@@ -110,7 +110,7 @@ pub async fn stats(
     Params(name): Params<QueueName>,
 ) -> Result<Json<QueueStats>, Problem> {
     let declared = context.queue(&name).await?;
-    let counted = match timeout(COUNTING, context.errand(&name, HOPS, Task::Stats)).await {
+    let counted = match timeout(COUNTING, context.forward(&name, HOPS, Task::Stats)).await {
         Ok(Ok(Served { mut path, found: Found::Stats(stats) })) => path.pop().zip(Some(*stats)),
         _ => None,
     };
@@ -144,7 +144,7 @@ pub async fn peek(
         return Err(Problem::invalid("ended messages cannot be listed; get one by its id instead"));
     }
     let task = Task::Peek { stage, after: after.unwrap_or(0), limit: limit.unwrap_or(DEFAULT_PEEK) };
-    let Found::Messages(found) = context.errand(&name, HOPS, task).await?.found else { return Err(misfit()) };
+    let Found::Messages(found) = context.forward(&name, HOPS, task).await?.found else { return Err(misfit()) };
     Ok(Json(Messages { messages: found.into_iter().map(|shown| context.message(shown)).collect() }))
 }
 
@@ -158,7 +158,7 @@ pub async fn get(
     Params((tenant, queue, id)): Params<(TenantId, QueueId, String)>,
 ) -> Result<Json<Message>, Problem> {
     let name = QueueName { tenant, queue };
-    let served = context.errand(&name, HOPS, Task::Show(Key::of(&id))).await?;
+    let served = context.forward(&name, HOPS, Task::Show(Key::of(&id))).await?;
     let Found::Messages(mut found) = served.found else { return Err(misfit()) };
     let found = found
         .pop()
@@ -196,9 +196,10 @@ impl Context {
         look()
     }
 
-    async fn errand(&self, name: &QueueName, hops: u8, task: Task) -> Result<Served, Problem> {
+    async fn forward(&self, name: &QueueName, hops: u8, task: Task) -> Result<Served, Problem> {
         self.queue(name).await?;
-        let served = self.api.federation.run(Errand { queue: name.clone(), route: Route::new(hops), task }).await;
+        let served =
+            self.api.federation.run(ForwardedRequest { queue: name.clone(), route: Route::new(hops), task }).await;
         served.map_err(|failed| match failed {
             Failed::Refused(rejection) => rejection.into(),
             Failed::Raft(error) => self.refused(error),

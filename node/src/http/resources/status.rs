@@ -25,7 +25,7 @@ use tercet_core::time::WallMillis;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub fn routes() -> Routes {
-    routes![get(Account), version(Account)].measure(measure)
+    routes![get(Account, LocalState), version(Account, LocalState)].measure(measure)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

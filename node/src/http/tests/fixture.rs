@@ -47,6 +47,8 @@ pub struct Clouds {
     pub network: MemoryNetwork,
     pub directory: Arc<Directory>,
     pub nodes: BTreeMap<String, Node>,
+    /// This node speaks the protocol of 0.2.0 from its next start.
+    pub older: Option<NodeId>,
 }
 
 /// What a request was answered.
@@ -145,7 +147,7 @@ impl Clouds {
         let network = MemoryNetwork::new();
         network.set_latency(Duration::from_millis(5));
         let directory = Arc::new(directory(nodes_per_cloud));
-        let mut clouds = Self { network, directory, nodes: BTreeMap::new() };
+        let mut clouds = Self { network, directory, nodes: BTreeMap::new(), older: None };
         let directory = clouds.directory.clone();
         for entry in directory.clouds.iter().filter(|entry| names.contains(&entry.cloud.as_str())) {
             for node in &entry.nodes {
@@ -172,7 +174,10 @@ impl Clouds {
 
     async fn start_node(&self, entry: &CloudEntry, node: &NodeId, log: MemoryLog) -> Node {
         let wall = Arc::new(SimulatedWall::default());
-        let env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
+        let mut env = Env { wall: wall.clone(), ..self.network.env(node.clone(), 1) };
+        if self.older.as_ref() == Some(node) {
+            env.network = Arc::new(super::older::Older(env.network));
+        }
         let peers = PeerClient::new(env.clone());
         let members: Vec<NodeId> = entry.nodes.iter().map(|entry| entry.node.clone()).collect();
         let config = ReplicaConfig {

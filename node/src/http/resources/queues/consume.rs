@@ -1,7 +1,6 @@
 //! Routes that receive and settle messages, and that redrive and purge them.
 
 use super::{MAX_CONSUMERS, misfit};
-use crate::federation::queues::{Found, MAX_POLL, Task, Waiting};
 use crate::http::auth::bearer;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_type, from_json, read_body};
@@ -11,6 +10,7 @@ use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::http::waits::MAX_WAIT;
 use crate::http::{Context, Stopping};
+use crate::queues::{Found, MAX_POLL, Task, Waiting};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{self, FromRequest, FromRequestParts};
@@ -182,7 +182,7 @@ pub async fn purge(asked: Asked<Purge>) -> Result<Json<Moved>, Problem> {
 
 impl<T> Asked<T> {
     async fn run(&self, request: Request, waiting: Waiting) -> Result<Found, Problem> {
-        Ok(self.context.errand(&self.name, HOPS, Task::Do(request, waiting)).await?.found)
+        Ok(self.context.forward(&self.name, HOPS, Task::Do(request, waiting)).await?.found)
     }
 
     async fn moved(&self, request: Request) -> Result<Json<Moved>, Problem> {

@@ -1,7 +1,6 @@
 //! The route that publishes one message or a batch, in the plain form or as CloudEvents.
 
 use super::misfit;
-use crate::federation::queues::{self, Found, Served, Task, Waiting};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, from_json, idempotency_key, media_type, unsupported};
@@ -9,6 +8,7 @@ use crate::http::resources::batch::BATCH_SIGNATURE;
 use crate::http::resources::events::read_event;
 use crate::http::resources::forms::{BATCH, JSON, STRUCTURED};
 use crate::http::routes::{Routes, routes};
+use crate::queues::{self, Found, Served, Task, Waiting};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -93,7 +93,7 @@ pub async fn publish(
     let signature = signature.map(|it| (it.key, it.signature));
     let waiting = Waiting { copied: search.copied.unwrap_or(false), ..Waiting::default() };
     let task = Task::Do(Request::Publish { messages: valid, signature, timeout_ms: search.timeout_ms }, waiting);
-    let served = context.errand(&name, search.hops.unwrap_or(HOPS), task).await?;
+    let served = context.forward(&name, search.hops.unwrap_or(HOPS), task).await?;
     let Served { path, found: Found::Published { results, held_by } } = served else { return Err(misfit()) };
     let (mut told, mut results) = (Vec::with_capacity(ids.len()), results.into_iter());
     for (id, unreadable) in ids {

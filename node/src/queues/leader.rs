@@ -2,8 +2,8 @@
 //! here runs until a queue is declared.
 
 use super::{Failed, copies, upkeep};
-use crate::federation::Shared;
-use crate::federation::board::lock;
+use crate::batcher::{self, Limits};
+use crate::federation::{Shared, lock};
 use crate::raft::ProposeError;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -14,7 +14,6 @@ use tercet_core::genesis::CLOUDS;
 use tercet_core::queues::{self, Done, MAX_BATCH, QueueName, Request, Step, message};
 use tercet_core::records::Broken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Requests that wait for Raft, and their bytes.
@@ -22,14 +21,33 @@ const MAX_WAITING: usize = 8_192;
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// Commands in Raft's hands. More would only make each smaller.
 const MAX_UNDER_WAY: usize = 2;
-/// A command with so many bytes takes no further request; a message counts for at least a batch's share of them.
+/// The most bytes of a command, unless it has one request. A message counts for at least a batch's share of them.
 const FULL_BYTES: usize = 256 << 10;
 /// Between two looks at what is due.
 const TICK: Duration = Duration::from_millis(20);
 /// Logged time goes on from the last entry when another node leads, so while anything waits for it there is one so often.
 const MAX_SILENCE_MS: u64 = 10_000;
 
-pub(in crate::federation) struct Desk {
+/// The leader's state, while this node leads.
+#[derive(Default)]
+pub(crate) struct WhileLeading(Mutex<Option<Arc<QueueLeader>>>);
+
+impl WhileLeading {
+    pub(super) fn get(&self) -> Option<Arc<QueueLeader>> {
+        lock(&self.0).clone()
+    }
+}
+
+/// Withdraws the leader's state when its task is cancelled.
+struct Leading<'a>(&'a WhileLeading);
+
+impl Drop for Leading<'_> {
+    fn drop(&mut self) {
+        *lock(&self.0.0) = None;
+    }
+}
+
+pub(super) struct QueueLeader {
     pub session: u64,
     /// When this leadership began.
     pub since: Instant,
@@ -49,14 +67,15 @@ struct Pending {
     answer: oneshot::Sender<Result<Done, Failed>>,
 }
 
-pub(in crate::federation) async fn lead(shared: Arc<Shared>) {
+pub(crate) async fn lead(shared: Arc<Shared>) {
     let mut session = [0; 8];
     shared.env.entropy.fill(&mut session);
     let (requests, pending) = mpsc::channel(MAX_WAITING);
     let (session, room) = (u64::from_be_bytes(session), Semaphore::new(MAX_WAITING_BYTES));
     let (copied, urgent, lookouts) = Default::default();
-    let desk = Arc::new(Desk { session, since: Instant::now(), copied, urgent, lookouts, requests, room });
-    *lock(&shared.desk) = Some(desk.clone());
+    let leader = Arc::new(QueueLeader { session, since: Instant::now(), copied, urgent, lookouts, requests, room });
+    *lock(&shared.domains.queues.0) = Some(leader.clone());
+    let _leading = Leading(&shared.domains.queues);
     let mut agreed = shared.replica.agreed();
     while shared.replica.read(|view| Ok(view.state.queues().is_unused())).unwrap_or(true) {
         if agreed.changed().await.is_err() {
@@ -64,14 +83,18 @@ pub(in crate::federation) async fn lead(shared: Arc<Shared>) {
         }
     }
     // Before the first request, which is then already served by the current rules.
-    upkeep::upgrade(&shared, &desk).await;
-    let copying = join_all(shared.board.clouds().into_iter().map(|cloud| copies::send(&shared, &desk, cloud)));
+    upkeep::upgrade(&shared, &leader).await;
+    let copying = join_all(shared.other_clouds().into_iter().map(|cloud| copies::send(&shared, &leader, cloud)));
     // These end only with the replica, which says why.
-    let _ =
-        tokio::join!(gather(&shared, &desk, pending), keep_time(&shared, &desk), copying, upkeep::run(&shared, &desk));
+    let _ = tokio::join!(
+        gather(&shared, &leader, pending),
+        keep_time(&shared, &leader),
+        copying,
+        upkeep::run(&shared, &leader)
+    );
 }
 
-impl Desk {
+impl QueueLeader {
     pub(super) async fn request(&self, queue: &QueueName, request: Request) -> Result<Done, Failed> {
         const LEAST: usize = FULL_BYTES / MAX_BATCH;
         let bytes = match &request {
@@ -95,35 +118,25 @@ impl Desk {
     }
 }
 
-async fn gather(shared: &Arc<Shared>, desk: &Arc<Desk>, mut pending: mpsc::Receiver<Pending>) {
-    let mut under_way = JoinSet::new();
-    while let Some(first) = pending.recv().await {
-        if under_way.len() == MAX_UNDER_WAY {
-            under_way.join_next().await;
-        }
-        let (mut bytes, mut all) = (first.bytes, vec![first]);
-        while bytes < FULL_BYTES
-            && let Ok(next) = pending.try_recv()
-        {
-            bytes += next.bytes;
-            all.push(next);
-        }
-        let wanted = all.into_iter().filter(|it| !it.answer.is_closed());
-        let (requests, answers): (Vec<_>, Vec<_>) = wanted.map(|it| (it.request, it.answer)).unzip();
-        let (shared, desk) = (shared.clone(), desk.clone());
-        under_way.spawn(async move {
-            let results = match desk.propose(&shared, Step::Requests { at: shared.env.wall.now(), requests }).await {
-                Ok(Reply::Queued(results)) => results.into_iter().map(|result| Ok(result?)).collect(),
-                Ok(_) => Vec::new(),
-                Err(failed) => vec![Err(failed); answers.len()],
-            };
-            // Whoever asked may be gone.
-            answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result)));
-        });
-    }
+async fn gather(shared: &Arc<Shared>, leader: &Arc<QueueLeader>, pending: mpsc::Receiver<Pending>) {
+    let limits = Limits { in_flight: MAX_UNDER_WAY, items: MAX_BATCH, bytes: FULL_BYTES };
+    let propose = |batch| propose_batch(shared.clone(), leader.clone(), batch);
+    batcher::run(pending, limits, |pending: &Pending| pending.bytes, propose).await;
 }
 
-async fn keep_time(shared: &Shared, desk: &Desk) -> Result<(), Broken> {
+async fn propose_batch(shared: Arc<Shared>, leader: Arc<QueueLeader>, mut batch: Vec<Pending>) {
+    batch.retain(|pending| !pending.answer.is_closed());
+    let (requests, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.request, it.answer)).unzip();
+    let results = match leader.propose(&shared, Step::Requests { at: shared.env.wall.now(), requests }).await {
+        Ok(Reply::Queued(results)) => results.into_iter().map(|result| Ok(result?)).collect(),
+        Ok(_) => Vec::new(),
+        Err(failed) => vec![Err(failed); answers.len()],
+    };
+    // Whoever asked may be gone.
+    answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result)));
+}
+
+async fn keep_time(shared: &Shared, leader: &QueueLeader) -> Result<(), Broken> {
     let mut applied = shared.replica.applied();
     loop {
         applied.mark_unchanged();
@@ -133,7 +146,7 @@ async fn keep_time(shared: &Shared, desk: &Desk) -> Result<(), Broken> {
         })?;
         match left {
             // What fails is still due.
-            Some(0) => drop(desk.propose(shared, Step::Tick).await),
+            Some(0) => drop(leader.propose(shared, Step::Tick).await),
             Some(ms) => drop(timeout(Duration::from_millis(ms), applied.changed()).await),
             None => drop(applied.changed().await),
         }

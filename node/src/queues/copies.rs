@@ -1,10 +1,11 @@
 //! Sends parcels of message copies to another cloud, one at a time, and receives them.
 
-use super::{Desk, Failed, expect_honest, upkeep};
-use crate::federation::Shared;
+use super::{Failed, QueueLeader, expect_honest, upkeep};
 use crate::federation::frames::{Answer, Question};
-use crate::federation::upgraded::all_know;
+use crate::federation::requests::CloudRequest;
+use crate::federation::{Shared, all_know};
 use crate::raft::ProposeError;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::Step;
@@ -21,25 +22,26 @@ const GATHER: Duration = Duration::from_millis(50);
 /// After a parcel that got no answer; it doubles. A program that knows no queues hangs up on each.
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn send(shared: &Shared, desk: &Desk, to: CloudId) -> Result<(), Broken> {
+pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Broken> {
     let [me, there] =
         [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
-    let (mut applied, mut urgent, mut board) =
-        (shared.replica.applied(), desk.urgent.subscribe(), shared.board.watch());
+    let (mut applied, mut urgent, mut connections) =
+        (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
     let (mut parcel, mut pause) = (None, PAUSE);
     loop {
-        let Some(link) = shared.board.link(&to) else {
-            let _ = board.changed().await;
+        if !shared.connected_clouds().contains(&to) {
+            let _ = connections.changed().await;
             continue;
-        };
+        }
         // As with notes: a state that may be an old one says nothing.
-        if !shared.board.is_vouched_for() || shared.board.is_outdated(shared)? {
+        if !shared.is_vouched_for() || shared.is_outdated()? {
             sleep(PAUSE).await;
             continue;
         }
-        let has = match link.ask(Question::Copies(parcel.take())).await {
-            Some(Answer::Copies(Ok(has))) => has,
+        let has = match shared.request(&to, Copies(parcel.take()), TIMEOUT).await {
+            Some(Ok(has)) => has,
             refused => {
                 sleep(if refused.is_some() { pause.min(QUIET) } else { pause }).await;
                 pause = MAX_PAUSE.min(2 * pause);
@@ -48,7 +50,7 @@ pub(super) async fn send(shared: &Shared, desk: &Desk, to: CloudId) -> Result<()
         };
         pause = PAUSE;
         let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
-        desk.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
+        leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
         let pack = || shared.replica.read(|view| view.state.queues().parcel(view.records, pages, &has, view.now));
         let is_behind = || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, view.now));
         let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
@@ -59,25 +61,38 @@ pub(super) async fn send(shared: &Shared, desk: &Desk, to: CloudId) -> Result<()
         // After a quiet while it is asked first: it will have most of what came from the third cloud.
         if is_behind()? || timeout(QUIET, news).await.is_ok() {
             // A parcel carries the remaining delays and TTLs, so downtime should be counted first.
-            upkeep::await_clocks(shared, desk, None).await?;
+            upkeep::await_clocks(shared, leader, None).await?;
             parcel = pack()?.map(Box::new);
         }
     }
 }
 
-/// Takes a parcel, if it was packed for this leadership, and says what this cloud has then.
-pub(in crate::federation) async fn take(
-    shared: &Shared,
-    from: &CloudId,
-    parcel: Option<Box<Parcel>>,
-) -> Result<Has, Failed> {
-    expect_honest(shared, from)?;
-    let desk = super::desk(shared)?;
-    if let Some(parcel) = parcel.filter(|parcel| parcel.session == desk.session) {
-        if !all_know(shared, QUEUE_RULES).await {
-            return Err(ProposeError::NoLeader.into());
+/// Delivers a parcel, if there is one, and asks which copies the other cloud holds then.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Copies(pub Option<Box<Parcel>>);
+
+impl CloudRequest for Copies {
+    const TOPIC: &'static str = "queues/copies";
+    type Answer = Result<Has, Failed>;
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        let leader = super::leading(shared)?;
+        // A parcel that was packed for another leadership may leave gaps.
+        if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
+            if !all_know(shared, QUEUE_RULES).await {
+                return Err(ProposeError::NoLeader.into());
+            }
+            leader.propose(shared, Step::Copy { from: from.clone(), parcel: *parcel }).await?;
         }
-        desk.propose(shared, Step::Copy { from: from.clone(), parcel: *parcel }).await?;
+        Ok(shared.replica.read(|view| Ok(view.state.queues().has(leader.session)))?)
     }
-    Ok(shared.replica.read(|view| Ok(view.state.queues().has(desk.session)))?)
+
+    fn for_older(self) -> Option<Question> {
+        Some(Question::Copies(self.0))
+    }
+
+    fn older_answer(answer: Answer) -> Option<Self::Answer> {
+        if let Answer::Copies(has) = answer { Some(has) } else { None }
+    }
 }

@@ -1,7 +1,7 @@
 //! Deletes the pages of this cloud's queue journal that the other clouds have read. It has no timer while there are none.
 
-use super::{Desk, upkeep};
-use crate::federation::Shared;
+use super::QueueLeader;
+use crate::federation::{Shared, all_know};
 use std::time::Duration;
 use tercet_core::records::Broken;
 use tokio::time::sleep;
@@ -11,29 +11,29 @@ const TRIM_RULES: u32 = 6;
 /// Pages gather for this long, so that trimming takes few Raft entries.
 const DELAY: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(shared: &Shared, desk: &Desk) -> Result<(), Broken> {
-    let mut copied = desk.copied.subscribe();
+pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Broken> {
+    let mut copied = leader.copied.subscribe();
     let next = |upto| shared.replica.read(|view| view.state.queues().trim(view.records, &shared.me, upto));
     loop {
         copied.mark_unchanged();
-        if next(read_by_all(shared, desk)?)?.is_none() {
-            // The sender is in `desk`, so it outlives this.
+        if next(read_by_all(shared, leader)?)?.is_none() {
+            // The sender is in `leader`, so it outlives this.
             let _ = copied.changed().await;
             continue;
         }
         sleep(DELAY).await;
-        if upkeep::all_can_apply(shared, TRIM_RULES).await {
-            let upto = read_by_all(shared, desk)?;
+        if all_know(shared, TRIM_RULES).await {
+            let upto = read_by_all(shared, leader)?;
             while let Some(step) = next(upto)?
-                && desk.propose(shared, step).await.is_ok()
+                && leader.propose(shared, step).await.is_ok()
             {}
         }
     }
 }
 
 /// The last page that every other cloud has read. A convicted cloud cannot hold the journal back.
-fn read_by_all(shared: &Shared, desk: &Desk) -> Result<u64, Broken> {
-    let copied = *desk.copied.borrow();
+fn read_by_all(shared: &Shared, leader: &QueueLeader) -> Result<u64, Broken> {
+    let copied = *leader.copied.borrow();
     shared.replica.read(|view| {
         let clouds = shared.directory.genesis.clouds().zip(copied);
         let others = clouds.filter(|(cloud, _)| **cloud != shared.me && !view.state.is_flagged(cloud));

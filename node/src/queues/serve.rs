@@ -1,8 +1,7 @@
 //! Serves a request at the responsible cloud: the checks before Raft, and the waits for a quorum, copies or messages after it.
 
-use super::{Desk, Failed, Found, MAX_POLL, Published, Task, Waiting, refusal, upkeep};
-use crate::federation::Shared;
-use crate::federation::board::lock;
+use super::{Failed, Found, MAX_POLL, Published, QueueLeader, Task, Waiting, refusal, upkeep};
+use crate::federation::{Shared, lock};
 use crate::raft::{ProposeError, View};
 use std::time::Duration;
 use tercet_core::content::Content;
@@ -21,17 +20,22 @@ const COPYING: Duration = Duration::from_secs(3);
 /// So long the next one who waits for messages leaves them to the one before.
 const HEAD_START: Duration = Duration::from_millis(10);
 
-pub(super) async fn serve(shared: &Shared, desk: &Desk, name: &QueueName, task: Task) -> Result<Found, Failed> {
+pub(super) async fn serve(
+    shared: &Shared,
+    leader: &QueueLeader,
+    name: &QueueName,
+    task: Task,
+) -> Result<Found, Failed> {
     let (replica, limit) = (&shared.replica, task.limit());
     Ok(match task {
         Task::Do(Request::Publish { messages, signature, timeout_ms }, waiting) => {
-            let published = publish(shared, desk, name, (messages, signature, timeout_ms), waiting.copied);
+            let published = publish(shared, leader, name, (messages, signature, timeout_ms), waiting.copied);
             timeout(limit, published).await.map_err(|_| ProposeError::OutcomeUnknown)??
         }
         Task::Do(Request::Receive { max, lease_ms }, waiting) => {
-            receive(shared, desk, name, (max, lease_ms), waiting).await?
+            receive(shared, leader, name, (max, lease_ms), waiting).await?
         }
-        Task::Do(request, _) => Found::Done(desk.request(name, request).await?),
+        Task::Do(request, _) => Found::Done(leader.request(name, request).await?),
         Task::Show(key) => {
             Found::Messages(Vec::from_iter(replica.read(|view| view.state.queues().message(view.records, name, key))?))
         }
@@ -46,7 +50,7 @@ type Signed = Option<(PublicKey, Signature)>;
 
 async fn publish(
     shared: &Shared,
-    desk: &Desk,
+    leader: &QueueLeader,
     name: &QueueName,
     (messages, signature, timeout_ms): (Vec<Content>, Signed, Option<u64>),
     wants_copy: bool,
@@ -55,7 +59,8 @@ async fn publish(
     let needs_quorum = spec.guarantee == Guarantee::GlobalQuorum;
     let signature = if needs_quorum { verified(shared, name, &messages, signature)? } else { None };
     let keys: Vec<Key> = messages.iter().filter(|_| needs_quorum).map(|it| Key::of(it.key.id())).collect();
-    let Done::Published(taken) = desk.request(name, Request::Publish { messages, signature, timeout_ms }).await? else {
+    let Done::Published(taken) = leader.request(name, Request::Publish { messages, signature, timeout_ms }).await?
+    else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
     let mut results: Vec<_> = taken.into_iter().map(|new| Ok(Published::Accepted { new: new? })).collect();
@@ -81,16 +86,16 @@ async fn publish(
     }
     // The next home has to learn that the quorum came in time. Of a broadcast the sender is told who is missing.
     let needs_copy = wants_copy || needs_quorum;
-    let links = shared.board.links();
-    let targets = genesis.set(links.iter().map(|link| &link.cloud).filter(|cloud| spec.is_target(cloud)));
+    let connected = shared.connected_clouds();
+    let targets = genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud)));
     let holders = |copied: &[u64; CLOUDS]| me.union((0..CLOUDS).filter(|cloud| copied[*cloud] >= page).collect());
     let is_enough =
         |copied: &[u64; CLOUDS]| holders(copied).holds_all(targets) && (!needs_copy || holders(copied) != me);
-    if !is_enough(&desk.copied.borrow()) {
-        desk.urgent.send_modify(|urgent| *urgent = page.max(*urgent));
-        let _ = timeout(COPYING, desk.copied.subscribe().wait_for(is_enough)).await;
+    if !is_enough(&leader.copied.borrow()) {
+        leader.urgent.send_modify(|urgent| *urgent = page.max(*urgent));
+        let _ = timeout(COPYING, leader.copied.subscribe().wait_for(is_enough)).await;
     }
-    let held_by = holders(&desk.copied.borrow());
+    let held_by = holders(&leader.copied.borrow());
     if needs_copy && held_by == me {
         let detail = format!(
             "cloud {} accepted the messages, but no other cloud has a copy yet; retry with the same ids",
@@ -128,12 +133,12 @@ fn verified(shared: &Shared, name: &QueueName, messages: &[Content], signature: 
 
 async fn receive(
     shared: &Shared,
-    desk: &Desk,
+    leader: &QueueLeader,
     name: &QueueName,
     (max, lease_ms): (usize, Option<u64>),
     Waiting { poll, mut holding, .. }: Waiting,
 ) -> Result<Found, Failed> {
-    if !upkeep::await_clocks(shared, desk, Some(name)).await? {
+    if !upkeep::await_clocks(shared, leader, Some(name)).await? {
         return Ok(Found::Received { messages: Vec::new(), holding });
     }
     let has_some = |view: View<'_>| view.state.queues().deliverable(name) > 0;
@@ -150,7 +155,7 @@ async fn receive(
                 })
                 .await;
             }
-            let lookout = lock(&desk.lookouts).entry(name.clone()).or_default().clone();
+            let lookout = lock(&leader.lookouts).entry(name.clone()).or_default().clone();
             let is_first = lookout.try_lock().is_ok();
             let _turn = lookout.lock().await;
             if !is_first {
@@ -161,7 +166,7 @@ async fn receive(
         timeout(poll.min(MAX_POLL), waiting).await.unwrap_or(Ok(()))?;
         return Ok(Found::Received { messages: Vec::new(), holding });
     }
-    let Done::Received(receipts) = desk.request(name, Request::Receive { max, lease_ms }).await? else {
+    let Done::Received(receipts) = leader.request(name, Request::Receive { max, lease_ms }).await? else {
         return Err(ProposeError::OutcomeUnknown.into());
     };
     let messages = shared.replica.read(|view| {

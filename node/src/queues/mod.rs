@@ -1,24 +1,28 @@
-//! Queue traffic between clouds. A client request becomes an [`Errand`] (a forwarded request): it goes to the leader of its cloud, and
-//! from there over the inter-cloud streams to the cloud that serves it (`serve.rs`). Leaders also batch Raft proposals (`desk.rs`),
-//! replicate messages (`copies.rs`), and compare clocks (`upkeep.rs`).
+//! Queue traffic between clouds. A client request becomes a [`ForwardedRequest`]: it goes to the leader of its cloud, and from there to
+//! the cloud that serves it (`serve.rs`). Leaders also batch Raft proposals (`leader.rs`), replicate messages (`copies.rs`), and compare
+//! clocks (`upkeep.rs`).
 
 mod copies;
-mod desk;
+mod leader;
+pub(crate) mod older;
 mod serve;
 mod trim;
 mod upkeep;
 
-pub(super) use copies::take;
-pub(super) use desk::{Desk, lead};
+pub(crate) use copies::Copies;
+use leader::QueueLeader;
+pub(crate) use leader::{WhileLeading, lead};
+pub(crate) use upkeep::ReadClock;
 
-use super::board::{Stats, lock};
-use super::frames::{Answer, Question};
-use super::{Federation, Shared};
+use crate::federation::frames::{Answer, Question};
+use crate::federation::requests::CloudRequest;
+use crate::federation::{Federation, Shared, Stats};
 use crate::peer::Method;
 use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tercet_core::genesis::CloudSet;
 use tercet_core::ids::CloudId;
@@ -29,15 +33,17 @@ use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::time::WallMillis;
 
-/// The most errands under way on one stream between clouds.
-pub(super) const MAX_ERRANDS: usize = 2_048;
-/// So long one errand waits for messages. Whoever has more time sends another.
+/// The longest time that one request waits for messages. A client that has more time sends another.
 pub const MAX_POLL: Duration = Duration::from_secs(5);
-/// What an errand may take beside what it waits for.
+/// The timeout of a request, on top of the time that it may wait.
 const LIMIT: Duration = Duration::from_secs(5);
 
+/// The earlier name of [`ForwardedRequest`].
+pub type Errand = ForwardedRequest;
+
+/// A client's request to a queue, with its route through the clouds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Errand {
+pub struct ForwardedRequest {
     pub queue: QueueName,
     pub route: Route,
     pub task: Task,
@@ -82,7 +88,7 @@ pub enum Found {
     Done(Done),
     Messages(Vec<Shown>),
     Stats(Box<queues::Stats>),
-    /// The answer to another cloud's probe: the wall clock and the register height here.
+    /// The wall clock and the register height here, for a node of version 0.2.0.
     Probed {
         wall: WallMillis,
         height: u64,
@@ -128,11 +134,11 @@ impl Task {
     }
 }
 
-/// An errand on its way from a follower.
+/// A request on its way from a follower.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Forwarded(Errand);
+pub(crate) struct ToLeader(ForwardedRequest);
 
-impl ForLeader for Forwarded {
+impl ForLeader for ToLeader {
     const METHOD: Method = Method::Queue;
     type Answer = Result<Served, Failed>;
     type Node = Shared;
@@ -143,60 +149,83 @@ impl ForLeader for Forwarded {
 }
 
 impl Federation {
-    /// On any node.
-    pub async fn run(&self, errand: Errand) -> Result<Served, Failed> {
-        let limit = errand.task.limit();
-        self.shared.replica.ask(Forwarded(errand), &self.shared, limit).await?
+    /// Serves a queue request. Any node may call it.
+    pub async fn run(&self, request: ForwardedRequest) -> Result<Served, Failed> {
+        let limit = request.task.limit();
+        self.shared.replica.ask(ToLeader(request), &self.shared, limit).await?
     }
 }
 
-/// An errand that another cloud passed on.
-pub(super) async fn run_for(shared: &Shared, from: &CloudId, errand: Errand) -> Result<Served, Failed> {
-    expect_honest(shared, from)?;
-    if errand.route.path.is_empty() && errand == upkeep::probe() {
-        return Ok(upkeep::answer_probe(shared)?);
+impl Stats {
+    /// Queue requests that were not forwarded, by the code of their refusal.
+    pub fn forwards_refused(&self) -> [(Code, u64); 3] {
+        [
+            (Code::LoopDetected, &self.errands_looped),
+            (Code::NoHopsLeft, &self.errands_without_hops),
+            (Code::HomeUnreachable, &self.errands_without_way),
+        ]
+        .map(|(code, counter)| (code, counter.load(Ordering::Relaxed)))
     }
-    run(shared, errand).await.map_err(|failed| match failed {
-        // Who leads here means nothing to a client there.
-        Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
-            refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me))
-        }
-        other => other,
-    })
+
+    /// The earlier name of [`Stats::forwards_refused`].
+    pub fn errands_refused(&self) -> [(Code, u64); 3] {
+        self.forwards_refused()
+    }
 }
 
-async fn run(shared: &Shared, mut errand: Errand) -> Result<Served, Failed> {
-    let (desk, stats) = (desk(shared)?, &shared.board.stats);
-    errand.route.arrive(&shared.me).inspect_err(|_| Stats::add(&stats.errands_looped))?;
+impl CloudRequest for ForwardedRequest {
+    const TOPIC: &'static str = "queues/request";
+    type Answer = Result<Served, Failed>;
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        run(shared, self).await.map_err(|failed| match failed {
+            // Who leads here means nothing to a client there.
+            Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
+                refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me))
+            }
+            other => other,
+        })
+    }
+
+    fn for_older(self) -> Option<Question> {
+        Some(Question::Errand(Box::new(self)))
+    }
+
+    fn older_answer(answer: Answer) -> Option<Self::Answer> {
+        if let Answer::Errand(served) = answer { Some(served) } else { None }
+    }
+}
+
+async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, Failed> {
+    let (leader, stats) = (leading(shared)?, shared.stats());
+    request.route.arrive(&shared.me).inspect_err(|_| Stats::add(&stats.errands_looped))?;
     let (goal, home) = shared.replica.read(|view| {
-        let (queues, name) = (view.state.queues(), &errand.queue);
+        let (queues, name) = (view.state.queues(), &request.queue);
         Ok((
-            queues.goal(view.state, name, errand.task.request()).cloned(),
+            queues.goal(view.state, name, request.task.request()).cloned(),
             queues.declaration(name).ok().map(|it| it.home.clone()),
         ))
     })?;
     let goal = goal.map_err(|refused| match refused.code() {
-        Code::UnknownQueue if errand.route.path.len() > 1 => {
+        Code::UnknownQueue if request.route.path.len() > 1 => {
             refusal(Code::HomeUnreachable, format!("cloud {} does not know the queue yet; try again", shared.me))
         }
         _ => refused.into(),
     })?;
     if goal == shared.me {
-        let found = serve::serve(shared, &desk, &errand.queue, errand.task).await?;
-        return Ok(Served { path: errand.route.path, found });
+        let found = serve::serve(shared, &leader, &request.queue, request.task).await?;
+        return Ok(Served { path: request.route.path, found });
     }
-    let mut links = shared.board.links();
-    links.retain(|link| expect_honest(shared, &link.cloud).is_ok());
-    let connected: Vec<CloudId> = links.iter().map(|link| link.cloud.clone()).collect();
-    let next = errand.route.leave(&goal, &connected).inspect_err(|refused| {
+    let connected = honest_clouds(shared);
+    let next = request.route.leave(&goal, &connected).inspect_err(|refused| {
         Stats::add(if refused.code() == Code::NoHopsLeft {
             &stats.errands_without_hops
         } else {
             &stats.errands_without_way
         });
     })?;
-    let link = links.iter().find(|link| link.cloud == *next).expect("it was chosen among these");
-    let (name, limit) = (errand.queue.clone(), errand.task.limit());
+    let (name, limit) = (request.queue.clone(), request.task.limit());
     // A home that hangs is not waited for once there is another one.
     let mut agreed = shared.replica.agreed();
     let moved = async {
@@ -206,24 +235,28 @@ async fn run(shared: &Shared, mut errand: Errand) -> Result<Served, Failed> {
     };
     let answer = tokio::select! {
         biased;
-        answer = link.ask_within(Question::Errand(Box::new(errand)), limit) => answer,
+        answer = shared.request(next, request, limit) => answer,
         () = moved => None,
     };
-    match answer {
-        Some(Answer::Errand(served)) => served,
-        _ => Err(refusal(
+    answer.unwrap_or_else(|| {
+        Err(refusal(
             Code::OutcomeUnknown,
             format!("cloud {next} did not answer; it is safe to retry with the same ids"),
-        )),
-    }
+        ))
+    })
 }
 
 /// A state that was put back from a backup would decide again, and maybe otherwise, whether a quorum came in time.
-fn desk(shared: &Shared) -> Result<Arc<Desk>, Failed> {
-    if shared.board.is_outdated(shared)? {
+fn leading(shared: &Shared) -> Result<Arc<QueueLeader>, Failed> {
+    if shared.is_outdated()? {
         return Err(Rejection::EpochNotOpen.into());
     }
-    Ok(lock(&shared.desk).clone().ok_or(ProposeError::NoLeader)?)
+    Ok(shared.domains.queues.get().ok_or(ProposeError::NoLeader)?)
+}
+
+/// The connected clouds that are not convicted.
+fn honest_clouds(shared: &Shared) -> Vec<CloudId> {
+    shared.connected_clouds().into_iter().filter(|cloud| expect_honest(shared, cloud).is_ok()).collect()
 }
 
 /// A cloud that is proven to lie has no say in what was delivered.

@@ -3,6 +3,7 @@
 
 use super::frames::{Answer, Question};
 use super::{PeerCloud, Shared};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,6 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, NodeId, Tag};
 use tercet_core::mutant;
 use tercet_core::records::Broken;
-use tercet_core::rejection::Code;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -25,6 +25,12 @@ pub(super) enum Wish {
     Ask {
         question: Question,
         answer: oneshot::Sender<Answer>,
+    },
+    /// A domain's request. The answer is `None` if the other cloud does not know it.
+    Request {
+        topic: &'static str,
+        body: Bytes,
+        answer: oneshot::Sender<Option<Bytes>>,
     },
     /// Fetch these bodies, verify and propose them.
     Bodies(Vec<Tag>),
@@ -42,9 +48,17 @@ pub(super) enum Wish {
 pub(super) struct Link {
     pub cloud: CloudId,
     pub wishes: mpsc::Sender<Wish>,
+    /// The version of its leader, from one round trip after the greeting.
+    pub version: watch::Receiver<Option<u32>>,
 }
 
 impl Link {
+    /// Waits for the version of the other cloud's leader; `None` if the connection ended first.
+    pub async fn rules(&self) -> Option<u32> {
+        let mut version = self.version.clone();
+        version.wait_for(Option::is_some).await.ok().and_then(|rules| *rules)
+    }
+
     /// `None` if the connection ended or no answer came in time.
     pub async fn ask(&self, question: Question) -> Option<Answer> {
         self.ask_within(question, ASK_TIMEOUT).await
@@ -99,7 +113,7 @@ pub(super) struct Peer {
     pub pinged: Option<Instant>,
 }
 
-pub(super) struct Board {
+pub(super) struct PeerStatus {
     peers: Mutex<BTreeMap<CloudId, Peer>>,
     changed: watch::Sender<u64>,
     /// Wakes when a peer answers a ping or a dial.
@@ -133,21 +147,11 @@ pub struct Stats {
 }
 
 impl Stats {
-    pub(super) fn add(counter: &AtomicU64) {
+    pub(crate) fn add(counter: &AtomicU64) {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Requests to queues that were not passed on, by the code of their refusal.
-    pub fn errands_refused(&self) -> [(Code, u64); 3] {
-        [
-            (Code::LoopDetected, &self.errands_looped),
-            (Code::NoHopsLeft, &self.errands_without_hops),
-            (Code::HomeUnreachable, &self.errands_without_way),
-        ]
-        .map(|(code, counter)| (code, counter.load(Ordering::Relaxed)))
-    }
-
-    /// Every other counter under its name.
+    /// The counters of the federation itself, by name.
     pub fn counts(&self) -> [(&'static str, u64); 11] {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
@@ -166,7 +170,7 @@ impl Stats {
     }
 }
 
-impl Board {
+impl PeerStatus {
     pub fn new(others: impl Iterator<Item = CloudId>) -> Self {
         Self {
             peers: Mutex::new(others.map(|cloud| (cloud, Peer::default())).collect()),
@@ -233,7 +237,7 @@ impl Board {
     /// Waits until a node of that cloud has greeted us since we last dialled.
     pub async fn greeting(&self, cloud: &CloudId) {
         let greeted = |_: &u64| self.with(cloud, |peer| peer.greeted_by.is_some()).unwrap_or(false);
-        // The board outlives who waits, so there is no error.
+        // The sender outlives the wait, so there is no error.
         let _ = self.watch().wait_for(greeted).await;
     }
 
@@ -378,6 +382,6 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
 }
 
 /// A lock whose holder never panics halfway through a change.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

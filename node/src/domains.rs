@@ -1,0 +1,36 @@
+//! The domains that talk to other clouds or run tasks on the leader. `federation/` calls them only through this file.
+
+use crate::federation::Shared;
+use crate::federation::frames::{Answer, Question};
+use crate::federation::requests::{Topic, topic};
+use crate::peer::{Handler, Method};
+use crate::queues;
+use crate::raft::leader;
+use std::sync::Arc;
+use tercet_core::ids::CloudId;
+use tokio::task::JoinSet;
+
+/// What each domain keeps in this node's memory.
+#[derive(Default)]
+pub(crate) struct Domains {
+    pub queues: queues::WhileLeading,
+}
+
+/// The requests that this cloud's leader answers for other clouds.
+pub(crate) const TOPICS: &[Topic] =
+    &[topic::<queues::ForwardedRequest>(), topic::<queues::Copies>(), topic::<queues::ReadClock>()];
+
+/// The requests that this cloud's leader answers for its followers.
+pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
+    vec![leader::method::<queues::ToLeader>(shared.clone())]
+}
+
+/// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.
+pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
+    tasks.spawn(queues::lead(shared.clone()));
+}
+
+/// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.
+pub(crate) async fn answer_older(shared: &Shared, from: &CloudId, question: Question) -> Option<Answer> {
+    queues::older::answer(shared, from, question).await
+}

@@ -1,0 +1,72 @@
+//! Version exchange, and requests of domains.
+
+use super::sim::{Sim, cloud};
+use crate::federation::frames::Extension;
+use crate::federation::requests::CloudRequest;
+use crate::federation::versions::MAX_SILENCE;
+use crate::federation::{Shared, all_know, lock};
+use crate::queues::ReadClock;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::register::RULES;
+use tokio::time::sleep;
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_blocks_new_rules_only_if_its_version_is_unknown_and_only_for_a_while() {
+    let mut sim = Sim::start(3).await;
+    sleep(Duration::from_secs(60)).await;
+    let leader = sim.leader("aws").await;
+    sim.kill(&NodeId::new(if leader.as_str() == "aws-1" { "aws-2" } else { "aws-1" }).unwrap()).await;
+    let shared = sim.federation("aws").await.shared.clone();
+    assert!(all_know(&shared, RULES).await, "it gave its version when it started");
+    // As after a restart of the leader.
+    lock(&shared.versions.0).clear();
+    assert!(!all_know(&shared, RULES).await);
+    sleep(MAX_SILENCE).await;
+    assert!(all_know(&shared, RULES).await);
+    assert!(!all_know(&shared, RULES + 1).await, "the third node answers with an older version");
+    sim.stop().await;
+}
+
+#[derive(Serialize, Deserialize)]
+struct FromTheFuture;
+
+impl CloudRequest for FromTheFuture {
+    const TOPIC: &'static str = "future/request";
+    type Answer = ();
+
+    async fn answer(self, _: &Shared, _: &CloudId) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_with_an_unknown_topic_fails_at_once_and_keeps_the_connection() {
+    let sim = Sim::start(1).await;
+    let (shared, gcp, limit) = (sim.federation("aws").await.shared.clone(), cloud("gcp"), Duration::from_secs(5));
+    let (link, begun) = (shared.peer_status.link(&gcp).unwrap(), tokio::time::Instant::now());
+    assert_eq!(link.rules().await, Some(RULES));
+    assert_eq!(shared.request(&gcp, FromTheFuture, limit).await, None);
+    assert!(matches!(shared.request(&gcp, ReadClock, limit).await, Some(Ok(_))));
+    assert!(begun.elapsed() < Duration::from_secs(1) && !link.wishes.is_closed());
+    sim.stop().await;
+}
+
+#[test]
+fn extension_frames_keep_their_bytes_and_a_short_one_is_not_read() {
+    let request = Extension::Request { id: 7, topic: "a/b".into(), body: Bytes::from_static(b"x") };
+    let frame = request.encode();
+    assert_eq!(&frame[..], b"\xe0\x01\0\0\0\0\0\0\0\x07\x03a/bx");
+    assert!((0..frame.len() - 1).all(|end| Extension::decode(&frame.slice(..end)).is_none()));
+    let responses = [None, Some(Bytes::new())].map(|body| Extension::Response { id: 7, body });
+    for message in [request, Extension::Version { rules: 6 }].into_iter().chain(responses) {
+        assert_eq!(Extension::decode(&message.encode()), Some(message));
+    }
+}
+
+#[test]
+fn no_two_requests_share_a_topic() {
+    let topics = crate::domains::TOPICS;
+    assert_eq!(topics.iter().map(|topic| topic.name).collect::<BTreeSet<_>>().len(), topics.len());
+}

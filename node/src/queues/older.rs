@@ -1,0 +1,28 @@
+//! Queue requests from nodes of version 0.2.0 or earlier, which send them as variants of [`Question`].
+
+use super::{Copies, ForwardedRequest, Found, ReadClock, Served, Task};
+use crate::federation::Shared;
+use crate::federation::frames::{Answer, Question};
+use crate::federation::requests::CloudRequest;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::route::Route;
+
+/// How 0.2.0 asks for a clock: with a request to a queue that cannot exist, which still older nodes refuse.
+pub(super) fn clock_request() -> ForwardedRequest {
+    ForwardedRequest { queue: "system/clock".parse().expect("a valid name"), route: Route::new(0), task: Task::Stats }
+}
+
+/// `None` if the question is not about queues.
+pub(crate) async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Option<Answer> {
+    Some(match question {
+        Question::Errand(request) if request.route.path.is_empty() && *request == clock_request() => {
+            let read = ReadClock.answer(shared, from).await;
+            Answer::Errand(
+                read.map(|(wall, height)| Served { path: Vec::new(), found: Found::Probed { wall, height } }),
+            )
+        }
+        Question::Errand(request) => Answer::Errand((*request).answer(shared, from).await),
+        Question::Copies(parcel) => Answer::Copies(Copies(parcel).answer(shared, from).await),
+        _ => return None,
+    })
+}
