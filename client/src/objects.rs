@@ -79,7 +79,11 @@ impl Author {
         self.key.public()
     }
 
-    fn sign(&self, draft: Draft) -> ChangeRequest {
+    pub(crate) fn signature(&self, content: &Hash) -> TenantSignature {
+        TenantSignature::sign(&self.fed, content, &self.key)
+    }
+
+    pub(crate) fn sign(&self, draft: Draft) -> ChangeRequest {
         let Draft { after, operations, secrets, why } = draft;
         let mut nonce = [0; 16];
         getrandom::fill(&mut nonce).expect("the operating system has random bytes");
@@ -93,7 +97,7 @@ impl Author {
             };
             change.roots = self.roots.iter().map(sign).collect();
         }
-        let signature = |content: &Hash| TenantSignature::sign(&self.fed, content, &self.key);
+        let signature = |content: &Hash| self.signature(content);
         let secret =
             |secret| Secret { signature: signature(&secret_content(&secret).hash()), secret: TenantSecret(secret) };
         ChangeRequest {
@@ -161,14 +165,19 @@ impl Client {
 
     /// Makes a change, and waits until it is in force. At the end of this client's patience the answer says that it still waits.
     pub async fn change(&self, route: &Route, author: &Author, draft: Draft) -> Result<ChangeAnswer, Error> {
-        let (request, begun) = (author.sign(draft), Instant::now());
+        self.submit_change(route, &Call::new(Method::POST, &["v1", "objects"]).json(&author.sign(draft))).await
+    }
+
+    /// Repeats a call that submits a change until the change is in force.
+    pub(crate) async fn submit_change(&self, route: &Route, call: &Call) -> Result<ChangeAnswer, Error> {
+        let begun = Instant::now();
         let (mut route, mut was_lost) = (route.clone(), false);
         loop {
             let left = self.patience().after(begun.elapsed());
             let turn = left.total.map_or(TURN, |left| left.min(TURN));
             // The answer may come at the very end of the wait.
             let patience = Patience { total: left.total.map(|left| left + GRACE), ..left };
-            let call = waiting(Call::new(Method::POST, &["v1", "objects"]).json(&request), turn);
+            let call = waiting(call.clone(), turn);
             let answer = match self.send_for(&route, &call, patience).await {
                 // An attempt before was lost. A change is judged once, so the same again tells what became of it.
                 Err(Error::Refused(problem)) if problem.outcome == Outcome::Unknown && !was_lost => {

@@ -282,6 +282,7 @@ kinds! {
         traffic::WeightSpec;
         queues::QueueSpec;
         queues::HomeSpec;
+        secrets::SecretSpec;
     }
 }
 
@@ -290,6 +291,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: tenants::TenantSpec::KIND, most: tenants::MAX_TENANTS - 2, is_per_tenant: false },
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
     Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
+    Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
 ];
 

@@ -8,12 +8,13 @@ use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
-const GUIDES: [&str; 9] = [
+const GUIDES: [&str; 10] = [
     "docs/events.md",
     "docs/roles.md",
     "docs/tenants.md",
     "docs/objects.md",
     "docs/services.md",
+    "docs/secrets.md",
     "docs/devices.md",
     "docs/alerts.md",
     "docs/traffic.md",

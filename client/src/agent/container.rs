@@ -3,8 +3,8 @@
 
 use super::config::{ContainerConfig, Standby};
 use super::engine::{Belongs, Container, STOP_GRACE, create_body};
-use super::fetch::Resolved;
 use super::probe::Target;
+use super::secrets::Resolved;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, Permissions};

@@ -1,7 +1,7 @@
 //! Fetches the secrets and the image of one revision in the background, and retries until it has them.
 
 use super::host::Host;
-use std::collections::BTreeMap;
+use super::secrets::Resolved;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::TenantId;
@@ -11,14 +11,6 @@ use tokio::task::JoinHandle;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-
-/// The secrets of one container.
-#[derive(Default)]
-pub struct Resolved {
-    pub env: Vec<String>,
-    pub files: BTreeMap<String, Vec<u8>>,
-    pub registry: Option<String>,
-}
 
 /// The result of the latest attempt; `None` during the first one.
 pub type Outcome = Option<Result<Arc<Resolved>, String>>;
@@ -37,7 +29,7 @@ impl Fetch {
             let (mut pause, mut said) = (FIRST_PAUSE, String::new());
             loop {
                 let fetched = attempt(&host, &tenant, &service, &revision).await;
-                let fetched = fetched.map(Arc::new);
+                let fetched = fetched.map(Arc::new).map_err(|why| host.secrets.redact(&service, &why));
                 sender.send_replace(Some(fetched.clone()));
                 wake.notify_one();
                 let Err(why) = fetched else { return };
@@ -64,10 +56,7 @@ impl Drop for Fetch {
 }
 
 async fn attempt(host: &Host, tenant: &TenantId, service: &str, revision: &Revision) -> Result<Resolved, String> {
-    if !revision.secrets.is_empty() {
-        return Err(format!("{service} needs secrets, which this agent cannot fetch; upgrade tercet on the device"));
-    }
-    let secrets = Resolved::default();
+    let secrets = host.secrets.resolve(service, revision).await?;
     if let Some(image) = &revision.definition.image {
         host.images.fetch(host.engine(), tenant, image, secrets.registry.as_deref()).await?;
     }

@@ -3,8 +3,10 @@
 use super::counter::Counter;
 use super::engine::Engine;
 use super::images::Images;
+use super::logs::Logs;
 use super::placed::Containers;
 use super::probe::Prober;
+use super::secrets::Secrets;
 use super::{EngineError, Shared};
 use crate::error::Error;
 use std::collections::BTreeMap;
@@ -20,6 +22,8 @@ pub struct Host {
     pub device: DeviceId,
     pub containers: Containers,
     pub images: Images,
+    pub secrets: Arc<Secrets>,
+    pub logs: Arc<Logs>,
     pub prober: Prober,
     pub counter: Arc<Mutex<Counter>>,
     pub status: watch::Sender<DeviceStatus>,
@@ -27,14 +31,17 @@ pub struct Host {
 
 impl Host {
     pub fn new(shared: Arc<Shared>, device: DeviceId, containers: Containers) -> Result<Self, Error> {
+        let secrets = Arc::new(Secrets::new(shared.clone(), device.clone()));
         Ok(Self {
             images: Images::new(containers.images.clone(), &shared.state_dir),
+            logs: Arc::new(Logs::new(secrets.clone())),
             prober: Prober::new()?,
             counter: Arc::default(),
             status: watch::Sender::default(),
             shared,
             device,
             containers,
+            secrets,
         })
     }
 

@@ -143,7 +143,11 @@ impl Replicas {
     async fn read_assignments(&mut self) -> Result<(), Error> {
         let (host, client) = (&self.host, &self.host.shared.client);
         let asked = join_all(client.clouds().iter().map(|cloud| async move {
-            timeout(ANSWER, client.device_details(&Route::Only(cloud.name.clone()), &host.device)).await
+            let answer = timeout(ANSWER, client.device_details(&Route::Only(cloud.name.clone()), &host.device)).await;
+            if let Ok(Ok(details)) = &answer {
+                host.logs.serve(&cloud.name, &details.log_requests);
+            }
+            answer
         }));
         // At the same height, an upgraded node knows more than an older one.
         let rank = |details: &DeviceDetails| (details.view.height, details.assignments.len());

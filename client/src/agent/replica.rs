@@ -6,9 +6,10 @@ use super::EngineError;
 use super::candidacy::Candidacy;
 use super::container::Template;
 use super::engine::{Belongs, Container};
-use super::fetch::{Fetch, Outcome, Resolved};
+use super::fetch::{Fetch, Outcome};
 use super::health::Health;
 use super::host::Host;
+use super::secrets::Resolved;
 use crate::{clock, lock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -166,7 +167,9 @@ impl Replica {
         // A new version may change nothing in the container. An older node does not tell the version.
         let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
         let revision = run.filter(is_newer).cloned().or(revision);
-        self.become_revision(revision);
+        if self.become_revision(revision) || is_new {
+            self.attach_logs();
+        }
         Ok(())
     }
 
@@ -298,6 +301,7 @@ impl Replica {
             Ok(id) => self.start(&id).await,
             Err(error) => self.cannot_start(&error),
         }
+        self.attach_logs();
     }
 
     /// Restarts the same container, which needs neither the clouds nor a registry and keeps its log.
@@ -322,7 +326,7 @@ impl Replica {
     fn cannot_start(&mut self, error: &EngineError) {
         // Docker names a new endpoint id at each attempt, which would make every report differ from the last.
         let is_id = |word: &&str| word.starts_with('(') && word.bytes().filter(u8::is_ascii_hexdigit).count() == 64;
-        let why = format!("cannot start its container: {error}");
+        let why = self.host.secrets.redact(&self.service, &format!("cannot start its container: {error}"));
         self.health.cannot_start(why.split(' ').filter(|word| !is_id(word)).collect::<Vec<_>>().join(" "));
     }
 
@@ -345,6 +349,7 @@ impl Replica {
         let engine = self.host.engine();
         let Some(container) = engine.inspect::<Container>(id).await? else { return Ok(()) };
         engine.stop(id, container.stop_grace()).await?;
+        self.host.logs.keep(id).await;
         engine.remove(id).await
     }
 
@@ -357,6 +362,12 @@ impl Replica {
     async fn inspect(&self) -> Result<Option<Container>, String> {
         let found = timeout(INSPECT, self.host.engine().find(&self.template.belongs, &self.template.name)).await;
         found.map_err(|_| "the container engine does not answer".to_owned())?
+    }
+
+    fn attach_logs(&self) {
+        if let (Some(container), Some(revision)) = (&self.container, &self.revision) {
+            self.host.logs.attach(&self.service, &container.id, revision);
+        }
     }
 
     /// Tells the clouds and the service's role how this replica is.

@@ -1,5 +1,6 @@
 //! Devices: their facts, the services they should run, and the probe counts they report.
 
+use crate::logs::LogRequest;
 #[cfg(feature = "schemas")]
 use crate::schemas::HashHex;
 use serde::{Deserialize, Serialize};
@@ -47,11 +48,14 @@ pub struct DeviceDetails {
     /// Its declared address, on which it publishes ports.
     #[serde(default)]
     pub address: Option<String>,
+    /// Readers who wait for logs at this cloud. The device answers each with `POST /v1/devices/{name}/logs`.
+    #[serde(default, rename = "logRequests", skip_serializing_if = "Vec::is_empty")]
+    pub log_requests: Vec<LogRequest>,
 }
 
 impl DeviceDetails {
     pub fn new(view: DeviceView, assignments: BTreeMap<String, Assignment>) -> Self {
-        Self { view, assignments, address: None }
+        Self { view, assignments, address: None, log_requests: Vec::new() }
     }
 }
 

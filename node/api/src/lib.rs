@@ -18,11 +18,13 @@ pub mod evidence;
 pub mod health;
 pub mod kinds;
 pub mod leases;
+pub mod logs;
 pub mod objects;
 pub mod problem;
 pub mod queues;
 #[cfg(feature = "schemas")]
 pub mod schemas;
+pub mod secrets;
 pub mod services;
 pub mod status;
 pub mod tenants;

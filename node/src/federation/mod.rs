@@ -12,6 +12,7 @@ mod guard;
 mod ingest;
 mod investigate;
 mod leases;
+mod logs;
 mod peer_status;
 mod pull;
 mod register;
@@ -30,6 +31,7 @@ pub use crate::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub use elsewhere::Elsewhere;
 pub use leases::{LeaseAnswer, LeaseStatus};
+pub(crate) use logs::{LOG_WAIT, MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use peer_status::Stats;
 pub(crate) use peer_status::lock;
 pub(crate) use versions::all_know;
@@ -86,6 +88,7 @@ pub(crate) struct Shared {
     signed: watch::Sender<Option<Arc<SignedNote>>>,
     signers: signers::Signers,
     leases: leases::Clock,
+    logs: logs::Requests,
     versions: versions::Versions,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
@@ -161,6 +164,7 @@ impl Federation {
             signed: watch::Sender::new(None),
             signers: signers::Signers::default(),
             leases: leases::Clock::default(),
+            logs: logs::Requests::default(),
             versions: versions::Versions::default(),
             domains: Domains::default(),
             probes: Mutex::default(),
@@ -186,6 +190,7 @@ impl Federation {
             (Method::Sign, sign),
             (Method::SignLease, sign_lease),
             ask_lease,
+            logs::method(self.shared.clone()),
             versions::method(self.shared.clone()),
             leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),
             contact,

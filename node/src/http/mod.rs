@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, TenantId};
 use tercet_core::quote::shown;
-use tercet_core::register::SECRETS;
+use tercet_core::register::values;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::Tenant;
 use tokio::sync::{Semaphore, SemaphorePermit, watch as signal};
@@ -218,7 +218,7 @@ impl Context {
 
     /// Refuses to show what clouds tell each other alone.
     fn may_show(tenant: &TenantId, key: &EventKey) -> Result<(), Problem> {
-        if tenant.is_reserved() && key.source() == SECRETS {
+        if tenant.is_reserved() && values::is_confidential(key) {
             return Err(Problem::new(
                 Code::Forbidden,
                 "secrets are shared only between the clouds; no route returns them",

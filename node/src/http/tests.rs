@@ -16,6 +16,7 @@ mod queues;
 mod reading;
 mod refusals;
 mod rights;
+mod secrets;
 mod services;
 mod sockets;
 mod submitting;

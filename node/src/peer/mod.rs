@@ -70,12 +70,14 @@ pub enum Method {
     Contact = 12,
     /// A node asks another member for its local alerts.
     LocalAlerts = 13,
+    /// A node passes a request for container logs, or a device's answer, to another member.
+    Logs = 14,
     /// A follower asks the leader whether the other clouds know some register rules.
     CloudVersions = 15,
 }
 
 impl Method {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -89,6 +91,7 @@ impl Method {
         Self::Queue,
         Self::Contact,
         Self::LocalAlerts,
+        Self::Logs,
         Self::CloudVersions,
     ];
 

@@ -30,6 +30,7 @@ pub mod domain {
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_PASS: &str = "tercet/v1/root-pass";
     pub const CHALLENGE: &str = "tercet/v1/challenge";
+    pub const DEVICE_REQUEST: &str = "tercet/v1/device-request";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }
 

@@ -6,6 +6,7 @@ pub mod agents;
 pub mod alerts;
 pub mod leases;
 pub(crate) mod scope;
+pub mod secrets;
 pub mod services;
 pub mod tenants;
 pub mod traffic;

@@ -6,7 +6,7 @@ use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
 use super::order::{self, Known};
 use super::{
     CHANGES, Command, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE,
-    motion, rules,
+    motion, rules, values,
 };
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
@@ -242,6 +242,7 @@ impl Register {
         let secrets = rules::secrets_of(kinds, &change, rules::learnt(tx.records)?);
         let waiting = Waiting { since: tx.ledger.now(), bytes: content.payload.len() as u32, secrets };
         self.waiting.insert(hash, waiting);
+        values::note(tx, &hash, &change)?;
         self.index.news = true;
         Ok(())
     }
@@ -391,6 +392,9 @@ impl Register {
                 }
                 return Ok(false);
             };
+            if !is_in_force && !values::are_held(tx, change, link.rules)? {
+                return Ok(false);
+            }
             // Under the link's older rules the change may name fewer secrets, and older programs do not wait for the others.
             if !has_secrets(tx, &waiting.secrets)?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?

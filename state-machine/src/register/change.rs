@@ -103,7 +103,7 @@ pub fn key(source: &str, named: &Hash) -> EventKey {
     EventKey::new(source, named.to_string()).expect("a hash is an id")
 }
 
-fn own(source: &str, json: Vec<u8>) -> Content {
+pub(super) fn own(source: &str, json: Vec<u8>) -> Content {
     let payload = canonical::canonicalise(&json).expect("what was read before is sound");
     Content {
         tenant: TenantId::new(SYSTEM).expect("a sound name"),
@@ -115,7 +115,7 @@ fn own(source: &str, json: Vec<u8>) -> Content {
     }
 }
 
-fn payload<'a>(content: &'a Content, source: &str) -> Result<&'a [u8], String> {
+pub(super) fn payload<'a>(content: &'a Content, source: &str) -> Result<&'a [u8], String> {
     let Content { tenant, key: at, attributes, content_type, payload, supersedes } = content;
     let plain = attributes.is_empty() && content_type == CONTENT_TYPE && supersedes.is_none();
     if tenant.as_str() != SYSTEM || at.source() != source || !plain {

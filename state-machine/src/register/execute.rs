@@ -247,10 +247,11 @@ fn check_references(
             None => OBJECTS.get(records, &key(needed))?.and_then(|object| object.spec),
         };
         let Some(spec) = there else {
-            return refuse(
-                Code::MissingReference,
-                format!("{id} names {needed}, which does not exist; declare it first or in the same file"),
-            );
+            let advice = match needed.kind == crate::domains::secrets::SECRET {
+                true => format!("set it first with `tercet secret set {} --file -`", needed.name),
+                false => "declare it first or in the same file".into(),
+            };
+            return refuse(Code::MissingReference, format!("{id} names {needed}, which does not exist; {advice}"));
         };
         let is_ledger = new.needs.ledgers.iter().any(|ledger| ledger.as_str() == needed.name);
         if is_ledger && !kinds.is_unsigned(needed, &spec) {

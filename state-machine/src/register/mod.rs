@@ -30,6 +30,7 @@ mod round;
 mod rules;
 mod stateful;
 mod turn;
+pub mod values;
 
 pub use apply::Register;
 pub(crate) use limits::Limit;

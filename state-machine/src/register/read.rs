@@ -89,6 +89,7 @@ pub fn admits(
     let refuse = |code, detail| Ok(Err(Rejection::Refused { code, detail }));
     let is_wanted = match content.key.source() {
         SECRETS => change::read_secret(content).map(|_| false),
+        _ if super::values::is_value(&content.key) => super::values::read(content).map(|_| false),
         _ => Change::read(content).and_then(|change| match change.key == *key {
             true => Ok(rights::has_root_quorum(&change, genesis, &genesis.fed_id())),
             false => Err("the change is not signed with the key that it names; sign it with that key".into()),

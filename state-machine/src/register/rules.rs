@@ -125,7 +125,9 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
     let moved = Motion::read(change).and_then(|Motion { operation, .. }| {
         of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes())
     });
-    Ok(of_change(kinds, change).chain(moved).max().filter(|needed| *needed > known))
+    // An older node would return a secret's value as it does any event.
+    let value = super::values::is_value(&change.key).then_some(crate::domains::secrets::SINCE);
+    Ok(of_change(kinds, change).chain(moved).chain(value).max().filter(|needed| *needed > known))
 }
 
 impl Register {

@@ -5,7 +5,7 @@ use super::apply::{Register, Waiting, has_secrets};
 use super::link::{Link, Place};
 use super::objects::{LINKS, key_of_link};
 use super::order::{Known, tip};
-use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, rules};
+use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, rules, values};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use crate::base::time::{Millis, WallMillis};
@@ -86,10 +86,11 @@ impl Register {
     /// The waiting changes that belong in a link. No cloud votes for a link whose secrets it lacks, so from rules 5 on a change that
     /// names a missing secret is left out: it would block all others.
     pub(super) fn listable(&self, tx: &Tx<'_>) -> Result<Vec<(&Hash, &Waiting)>, Broken> {
-        let lists_all = rules::learnt(tx.records)? < VALIDATED_SINCE;
+        let learnt = rules::learnt(tx.records)?;
+        let lists_all = learnt < VALIDATED_SINCE;
         let mut listable = Vec::with_capacity(self.waiting.len());
         for (change, waiting) in &self.waiting {
-            if lists_all || has_secrets(tx, &waiting.secrets)? {
+            if lists_all || (has_secrets(tx, &waiting.secrets)? && values::are_held(tx, change, learnt)?) {
                 listable.push((change, waiting));
             }
         }

@@ -14,6 +14,7 @@ mod motions;
 mod queues;
 mod replay;
 mod rights;
+mod secrets;
 mod traffic;
 mod upgrade;
 mod weights;

@@ -48,6 +48,9 @@ pub async fn run(globals: &Globals, command: &Apply) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let plan = cluster.compare(&command.file).await?;
     cluster.check_credentials(&plan, command.restore_keys).await?;
+    for warning in super::secret::warn_about_env(&plan.steps) {
+        tercet::tell!("warning: {warning}");
+    }
     if command.change.plan {
         foresee(&cluster, &plan).await?;
     }

@@ -27,6 +27,7 @@ mod queue;
 mod role;
 mod rollback;
 mod route;
+pub mod secret;
 mod service;
 mod status;
 mod tenant;

@@ -1,4 +1,4 @@
-//! Tenants, accounts, roles and agents.
+//! Tenants, accounts, roles, agents and secrets.
 
 use super::Type::{Bool, Choice, Duration, Integer, List, Map, Name, Table, Text, Time};
 use super::{Field, Kind, Scope, Spec, Transition};
@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use tercet_core::accounts::{self, Account, Named};
 use tercet_core::agents::AgentSpec;
 use tercet_core::leases::RoleSpec;
+use tercet_core::secrets::SecretSpec;
 use tercet_core::tenants::TenantSpec;
 
-pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT];
+pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT, SECRET];
 pub const ADMINISTRATION: &[Kind] = &[ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -75,6 +76,16 @@ const AGENT: Kind =
         ])
         .on_create("agent {name} may report, and lead roles")
         .on_delete("agent {name} can no longer report or lead roles");
+
+const SECRET: Kind = Kind::of::<SecretSpec>(
+    "secret",
+    Scope::Tenant,
+    "A credential of services. No file holds one: use `tercet secret set NAME --file -`.",
+)
+.fields(&[Field::new("value_id", Text, "Identifies a value that was set before, and reveals nothing of it.")
+    .required()
+    .example(HASH)])
+.on_delete("no service can name it; the clouds keep its values");
 
 const ADMINISTRATORS: Kind =
     Kind::of::<Named>(accounts::ADMINISTRATORS, Scope::Single(accounts::CLUSTER), "The cluster administrators.")

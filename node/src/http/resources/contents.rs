@@ -38,6 +38,7 @@ pub async fn contents(
     Search(search): Search<SourceSearch>,
 ) -> Result<Json<Contents>, Problem> {
     let key = EventKey::new(search.source, id)?;
+    Context::may_show(&tenant, &key)?;
     let known = context.tenant(&tenant).await?;
     let shown = context.api.replica.read(|view| match view.state.event(view.records, &tenant, &key)? {
         None => Ok(None),

@@ -62,6 +62,7 @@ pub async fn get(
     };
     let mut details = DeviceDetails::new(view, assignments);
     details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
+    details.log_requests = context.api.federation.log_requests(&name);
     Ok(Json(details))
 }
 

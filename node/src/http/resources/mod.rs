@@ -17,11 +17,13 @@ pub mod forms;
 pub mod health;
 pub mod leases;
 pub mod listing;
+pub mod logs;
 pub mod metrics;
 pub mod objects;
 pub mod openapi;
 pub mod queues;
 pub mod respelled;
+pub mod secrets;
 pub mod services;
 pub mod status;
 pub mod tenants;
@@ -50,10 +52,12 @@ pub fn routes() -> Routes {
         .and(health::routes())
         .and(leases::routes())
         .and(listing::routes())
+        .and(logs::routes())
         .and(metrics::routes())
         .and(objects::routes())
         .and(openapi::routes())
         .and(queues::routes())
+        .and(secrets::routes())
         .and(services::routes())
         .and(status::routes())
         .and(tenants::routes())

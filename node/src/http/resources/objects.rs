@@ -25,6 +25,7 @@ use tercet_api::objects::{
     ChangeAnswer, ChangeRequest, DEFAULT_OBJECTS, MAX_OBJECTS, Object as Shown, Objects, Standing,
 };
 use tercet_api::schemas::HashHex;
+use tercet_core::content::Content;
 use tercet_core::declared::ObjectId;
 use tercet_core::events::Submission;
 use tercet_core::ids::Hash;
@@ -33,6 +34,7 @@ use tercet_core::register::change::{Change, secret_content};
 use tercet_core::register::objects::Object;
 use tercet_core::register::{self, Progress};
 use tercet_core::rejection::Code;
+use tercet_core::tenants::TenantSignature;
 use tercet_core::traffic::ROUTE;
 use tokio::time::{Instant, timeout_at};
 use utoipa::IntoParams;
@@ -168,15 +170,29 @@ pub async fn put(
 }
 
 pub async fn submit(context: &Context, request: ChangeRequest) -> Result<Hash, Problem> {
+    submit_with(context, request, None).await
+}
+
+pub fn read_change(change: serde_json::Value) -> Result<Change, Problem> {
+    serde_json::from_value(change)
+        .map_err(|error| Problem::invalid(format!("the change is malformed: {error}; see PROTOCOL.md, section 18")))
+}
+
+/// Submits a change together with the event that carries a secret's value.
+pub async fn submit_with(
+    context: &Context,
+    request: ChangeRequest,
+    value: Option<(Content, TenantSignature)>,
+) -> Result<Hash, Problem> {
     if request.secrets.len() > MAX_SECRETS {
         return Err(Problem::invalid(format!("a change may carry at most {MAX_SECRETS} secrets; split it")));
     }
-    let change: Change = serde_json::from_value(request.change)
-        .map_err(|error| Problem::invalid(format!("the change is malformed: {error}; see PROTOCOL.md, section 18")))?;
+    let change = read_change(request.change)?;
+    super::secrets::expect_values(context, &change, value.as_ref().map(|(value, _)| &value.key))?;
     let content = change.content();
     let id: Hash = content.key.id().parse().map_err(Problem::from)?;
     let secrets = request.secrets.iter().map(|it| (secret_content(&it.secret.0), it.signature.clone()));
-    let all = secrets.chain([(content, request.signature)]);
+    let all = secrets.chain(value).chain([(content, request.signature)]);
     let mut items = Vec::new();
     for (content, signature) in all {
         context

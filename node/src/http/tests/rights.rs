@@ -133,8 +133,10 @@ async fn nobody_reads_or_changes_what_they_may_not() {
         let status = answer.status();
         assert_ne!(status, StatusCode::UNAUTHORIZED, "{method} {named}");
         let reads = method == "GET" || ["/levels", "/validate_sla_compliance"].iter().any(|end| path.ends_with(end));
-        let administers =
-            method == "PUT" && ["{tenant}", "/leases/{name}", "/agents/{agent}"].iter().any(|end| path.ends_with(end));
+        let administers = method == "PUT"
+            && ["{tenant}", "/leases/{name}", "/agents/{agent}", "/secrets/{name}"]
+                .iter()
+                .any(|end| path.ends_with(end));
         let needed = if reads {
             1
         } else if administers {

@@ -43,6 +43,7 @@ mod region;
 mod requirements;
 mod revision;
 mod search;
+mod secrets;
 mod service;
 mod sieve;
 mod spelling;

@@ -171,6 +171,7 @@ impl Declared for ServiceDefinition {
         let role = self.spec().lease(tenant.as_str())?.map(|role| ObjectId::new("role", format!("{tenant}/{role}")));
         let since = if role.is_some() { survey::SINCE } else { SINCE };
         let objects = [ObjectId::new("tenant", tenant.as_str())].into_iter().chain(own).chain(role).collect();
+        let objects = [objects, self.secret_objects(&tenant)?].concat();
         Ok(Needs { tenant: Some(tenant), objects, since, ..Needs::default() })
     }
 

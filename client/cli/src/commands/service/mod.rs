@@ -2,6 +2,7 @@
 
 mod compliance;
 pub mod fleet;
+mod logs;
 mod picture;
 mod place;
 mod plan;
@@ -23,6 +24,8 @@ pub enum Command {
     Place(place::Place),
     /// Show each service's replicas, their state, and the failures it survives
     Show(show::Show),
+    /// Show the output of a service's containers
+    Logs(logs::Logs),
     /// Declare a service, and wait until it is placed
     Provision(provision::Provision),
     /// Show latency, uptime, errors and diversity of a service, against its tier
@@ -38,6 +41,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Provision(command) => provision::run(globals, &command).await,
         Command::Compliance(command) => compliance::run(globals, &command).await,
         Command::Report(command) => requests::run(globals, &command).await,
+        Command::Logs(command) => logs::run(globals, &command).await,
         Command::Show(command) => show::run(globals, &command).await,
     }
 }

@@ -1,0 +1,30 @@
+//! `tercet secret delete`.
+
+use crate::declared::plan::Step;
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
+use crate::exit::{Failure, REFUSED};
+use crate::session::Globals;
+use clap::Args;
+use tercet_core::secrets::SECRET;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet secret delete shop/db --why 'the database is gone'
+
+A secret cannot be deleted while a service names it. The clouds keep its values, so revoke a leaked one where it is valid.")]
+pub struct Delete {
+    /// TENANT/NAME
+    #[arg(value_name = "SECRET")]
+    name: String,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Delete) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let (id, after) = (cluster.id(SECRET, Some(&command.name))?, cluster.height().await?);
+    let Some(step) = cluster.object(&id).await?.and_then(|secret| Step::to(secret, None)) else {
+        return Err(Failure::new(REFUSED, format!("{id} does not exist; see `tercet secret list`")));
+    };
+    carry_out(&cluster, &command.change, Plan { steps: vec![step], after, ..Plan::default() }).await
+}

@@ -1,0 +1,106 @@
+//! `tercet secret set`.
+
+use crate::declared::{ChangeArgs, Cluster, in_force};
+use crate::exit::{Failure, REFUSED};
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use std::io::{IsTerminal, Read};
+use std::path::{Path, PathBuf};
+use tercet::client::Route;
+use tercet::secrets::NewSecret;
+use tercet_core::declared::ObjectId;
+use tercet_core::secrets::{MAX_VALUE_BYTES, SECRET};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  openssl rand -hex 24 | tercet secret set shop/db --file -
+  tercet secret set shop/tls-key --file key.pem --why 'yearly rotation'
+  tercet secret set shop/registry --file config.json
+
+A value has 1 byte to 64 KiB and cannot be read back. If it is one line of text, its line ending is removed; anything else is stored \
+exactly. Every run makes a new version, which starts a rollout of the services that use the secret. No option takes the value itself, \
+because other users of a machine can read a command's arguments.")]
+pub struct Set {
+    /// TENANT/NAME
+    #[arg(value_name = "SECRET")]
+    name: String,
+    /// The file that holds the value, or - for stdin
+    #[arg(short = 'f', long, value_name = "FILE")]
+    file: PathBuf,
+    /// Keep the line ending of a single line
+    #[arg(long)]
+    exact: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let (id, bytes) = (cluster.id(SECRET, Some(&command.name))?, read(&command.file)?);
+    let mut secret = NewSecret::new(&id.name, if command.exact { &bytes[..] } else { single_line(&bytes) })?;
+    let tenant = ObjectId::new("tenant", id.in_tenant().map_err(Failure::usage)?.0.as_str());
+    if cluster.object(&tenant).await?.is_none() {
+        let why = format!("{tenant} is not declared, or you may not see it; see `tercet get tenant`");
+        return Err(Failure::new(REFUSED, why));
+    }
+    (secret.after, secret.why) = (cluster.height().await?, command.change.why()?);
+    let before = cluster.object(&id).await?;
+    secret.replaces = before.as_ref().map(|before| before.hash);
+    let version = before.map_or(0, |before| before.version) + 1;
+    let mut change = None;
+    if !command.change.plan {
+        let author = command.change.account.author(&cluster.context)?;
+        let answer = cluster.client.set_secret(&Route::Any, &author, secret).await?;
+        in_force(&answer)?;
+        cluster.follow(&answer.id).await.say_who_follows();
+        change = Some(answer.id);
+    }
+    if globals.is_json() {
+        let planned = command.change.plan;
+        return output::json(&json!({ "name": id.name, "version": version, "planned": planned, "change": change }));
+    }
+    output::print(&format!("{id} {} at version {version}", if command.change.plan { "would be" } else { "is" }))
+}
+
+/// Reads a little more than a value may have, so that a larger one is refused and never cut.
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true if std::io::stdin().is_terminal() => {
+            return Err(Failure::usage("stdin is a terminal, which would show the value; pipe it in, or name a file"));
+        }
+        true => Box::new(std::io::stdin()),
+        // The error does not quote the path, which may be the value given by mistake.
+        false => Box::new(std::fs::File::open(path).map_err(|error| {
+            Failure::usage(format!("cannot open the file of --file: {error}; it takes a path or -, never the value"))
+        })?),
+    };
+    let mut bytes = Vec::new();
+    let read = source.take(2 * MAX_VALUE_BYTES as u64).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::usage(format!("cannot read the value: {error}")))?;
+    Ok(bytes)
+}
+
+/// Removes what `echo` and editors add to one line of text: the line ending and a byte order mark.
+fn single_line(bytes: &[u8]) -> &[u8] {
+    let Ok(text) = std::str::from_utf8(bytes) else { return bytes };
+    let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);
+    let is_text = !line.contains(|it: char| it.is_control() && it != '\t');
+    if is_text { line.strip_prefix('\u{feff}').unwrap_or(line).as_bytes() } else { bytes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_of_text_loses_its_line_ending() {
+        for given in ["pw ", "pw \n", "\u{feff}pw \r\n"] {
+            assert_eq!(single_line(given.as_bytes()), b"pw ");
+        }
+        for exact in [&b"BEGIN\nkey\nEND\n"[..], b"\xff\xfe\n", b"a\0b\n", b"pw\n\n"] {
+            assert_eq!(single_line(exact), exact);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! `tercet service logs`.
+
+use crate::declared::Cluster;
+use crate::exit::{Failure, NO_QUORUM, REFUSED};
+use crate::output::{self, Colour, paint};
+use crate::session::Globals;
+use clap::Args;
+use futures::future::{LocalBoxFuture, join_all};
+use futures::stream::{FuturesUnordered, StreamExt};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tercet::Error;
+use tercet::client::Route;
+use tercet_api::logs::{DEFAULT_LINES, LogDevices, LogLine, LogQuery, LogTime, MAX_LINES};
+use tercet_core::quote::escape;
+use tercet_core::services::DeviceId;
+use tercet_core::services::kind::SERVICE;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// With `--follow`: how often the service's devices are listed again, and the least time between two requests to one device.
+const LIST_EVERY: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet service logs shop/web
+  tercet service logs shop/web --follow --tail 10
+  tercet service logs shop/web --device nyc-1 -o json
+
+Each line starts with its time, its device and the version of the service. The lines of removed containers are included, such as those \
+of a version that crashed and was reverted. The values of the service's secrets are replaced by [redacted]. Reading logs requires the \
+operator right. With -o json, each line is one JSON object.")]
+pub struct Logs {
+    /// TENANT/NAME
+    #[arg(value_name = "SERVICE")]
+    service: String,
+    /// Keep printing new lines until interrupted
+    #[arg(short = 'f', long)]
+    follow: bool,
+    /// Only this device
+    #[arg(long, value_name = "DEVICE")]
+    device: Option<DeviceId>,
+    /// How many of the latest lines to show from each device, at most 1000
+    #[arg(short = 'n', long, value_name = "LINES", default_value_t = DEFAULT_LINES as u16,
+        value_parser = clap::value_parser!(u16).range(1..=MAX_LINES as i64))]
+    tail: u16,
+}
+
+/// The position in one device's log.
+struct Reader {
+    query: LogQuery,
+    route: Route,
+    /// The latest problem that was reported, so that it is not repeated.
+    problem: Option<String>,
+}
+
+pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let service = cluster.id(SERVICE, Some(&command.service))?.name;
+    let known = cluster.client.log_devices(&globals.reading(), &service).await?;
+    let reader = |device: &DeviceId| Reader {
+        query: LogQuery::new(device.clone(), command.tail.into(), None),
+        route: globals.reading(),
+        problem: None,
+    };
+    let devices = command.device.clone().map_or_else(|| [&known.current[..], &known.former].concat(), |one| vec![one]);
+    if devices.is_empty() && !command.follow {
+        return Err(Failure::new(REFUSED, format!("service {service} is on no device; see `tercet service show`")));
+    }
+    let mut readers: Vec<Reader> = devices.iter().map(reader).collect();
+    let pages = join_all(readers.iter_mut().map(|reader| reader.next(&cluster, &service))).await;
+    let (mut lines, mut answers) = (Vec::<(&DeviceId, LogLine)>::new(), 0);
+    for (device, page) in devices.iter().zip(pages) {
+        let page = page?;
+        answers += usize::from(page.is_some());
+        lines.extend(page.into_iter().flatten().map(|line| (device, line)));
+    }
+    lines.sort_by_key(|(_, line)| line.time);
+    lines.iter().try_for_each(|(device, line)| print(globals, device, line))?;
+    if command.follow {
+        let is_followed = |it: &Reader| command.device.is_some() || known.current.contains(&it.query.device);
+        let (active, idle) = readers.into_iter().partition(is_followed);
+        return follow(&cluster, &service, command.device.is_none().then_some(known), active, idle).await;
+    }
+    if answers == 0 { Err(Failure::new(NO_QUORUM, format!("no device of {service} sent its logs"))) } else { Ok(()) }
+}
+
+/// Reads each device at its own pace, so that one that is down delays no other. With `known`, it follows the service as it moves.
+async fn follow(
+    cluster: &Cluster<'_>,
+    service: &str,
+    mut known: Option<LogDevices>,
+    active: Vec<Reader>,
+    mut idle: Vec<Reader>,
+) -> Result<(), Failure> {
+    let read = |mut reader: Reader| -> LocalBoxFuture<'_, _> {
+        reader.query.tail = MAX_LINES;
+        Box::pin(async move {
+            sleep(PAUSE).await;
+            let page = reader.next(cluster, service).await;
+            (reader, page)
+        })
+    };
+    let mut followed: BTreeSet<DeviceId> = active.iter().map(|reader| reader.query.device.clone()).collect();
+    let mut reading: FuturesUnordered<_> = active.into_iter().map(read).collect();
+    let mut next_list = Instant::now() + LIST_EVERY;
+    loop {
+        tokio::select! {
+            Some((reader, page)) = reading.next() => {
+                let (device, page) = (&reader.query.device, page?);
+                page.iter().flatten().try_for_each(|line| print(cluster.globals, device, line))?;
+                // A device that the service has left is read until it has nothing more.
+                let has_left = known.as_ref().is_some_and(|known| !known.current.contains(device));
+                if has_left && page.is_none_or(|lines| lines.is_empty()) {
+                    followed.remove(device);
+                    idle.push(reader);
+                } else {
+                    reading.push(read(reader));
+                }
+            }
+            () = sleep_until(next_list), if known.is_some() => {
+                let route = cluster.globals.reading();
+                known = cluster.client.log_devices(&route, service).await.ok().or(known);
+                next_list = Instant::now() + LIST_EVERY;
+                for device in known.iter().flat_map(|known| &known.current).filter(|it| followed.insert((*it).clone())) {
+                    let earlier = idle.iter().position(|reader| reader.query.device == *device);
+                    let query = LogQuery::new(device.clone(), MAX_LINES, None);
+                    let new = Reader { query, route: route.clone(), problem: None };
+                    reading.push(read(earlier.map_or(new, |at| idle.swap_remove(at))));
+                }
+            }
+        }
+    }
+}
+
+impl Reader {
+    /// The lines since the last call, or `None` if the device could not be reached.
+    async fn next(&mut self, cluster: &Cluster<'_>, service: &str) -> Result<Option<Vec<LogLine>>, Failure> {
+        let (page, cloud) = match cluster.client.logs(&self.route, service, &self.query).await {
+            Ok(answer) => answer,
+            Err(error) if error.is_retryable() => {
+                self.report(cluster.globals, Some(describe(error)));
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if !matches!(self.route, Route::Only(_)) {
+            self.route = Route::Prefer(cloud);
+        }
+        let has_gap = page.truncated && self.query.after.is_some();
+        let gap = has_gap.then(|| "lines were skipped, because the service writes faster than they are relayed".into());
+        self.report(cluster.globals, page.error.or(gap));
+        self.query.after = page.lines.last().map(|line| line.time).max(self.query.after);
+        Ok(Some(page.lines))
+    }
+
+    fn report(&mut self, globals: &Globals, problem: Option<String>) {
+        let device = &self.query.device;
+        match problem.as_ref().filter(|_| problem != self.problem) {
+            Some(problem) if globals.is_json() => tercet::tell!("{}", json!({ "warning": problem, "device": device })),
+            Some(problem) => tercet::tell!("warning: {device}: {}", escape(problem)),
+            None => {}
+        }
+        self.problem = problem;
+    }
+}
+
+fn describe(error: Error) -> String {
+    match error {
+        Error::OutcomeUnknown(_) => {
+            "the device did not answer; check that `tercet device run` is running there and is up to date".into()
+        }
+        other => other.to_string(),
+    }
+}
+
+fn print(globals: &Globals, device: &DeviceId, line: &LogLine) -> Result<(), Failure> {
+    if globals.is_json() {
+        let mut shown = json!(line);
+        shown["device"] = json!(device);
+        return output::print(&shown.to_string());
+    }
+    output::print(&format!("{} {}", paint(Colour::Dim, &prefix(device, line.time, line.version)), text(&line.text)))
+}
+
+fn prefix(device: &DeviceId, time: LogTime, version: u64) -> String {
+    format!("{:.23}Z {device} v{version}", time.to_string())
+}
+
+/// One line that cannot move the cursor or pass for another. Tabs are common in stack traces, so they become spaces.
+fn text(line: &str) -> String {
+    escape(&line.replace('\t', "    ")).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_stays_one_line_of_text() {
+        let shown = text("\tat main\x1b[2J\r\nforged \u{202e}");
+        assert!(shown.starts_with("    at main") && !shown.contains(['\x1b', '\r', '\n', '\u{202e}']), "{shown}");
+        let prefix = prefix(&"nyc-1".parse().unwrap(), LogTime(1_700_000_000_123_456_789), 3);
+        assert_eq!(prefix, "2023-11-14T22:13:20.123Z nyc-1 v3");
+    }
+}

@@ -1,0 +1,196 @@
+//! Fetches the secrets of a device's services, and shapes them into variables, files and registry credentials. Values stay in memory,
+//! so a container can be restarted while the clouds are unreachable, and so logs can be redacted. No error quotes a value.
+
+mod redact;
+mod registry;
+
+pub(super) use redact::Redactor;
+
+use super::Shared;
+use super::key::Secret;
+use crate::client::{Patience, Route};
+use crate::error::Error;
+use crate::http::{Answer, Call};
+use crate::{clock, lock};
+use futures::stream::{FuturesUnordered, StreamExt};
+use reqwest::Method;
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet_api::secrets::{SecretValues, SecretValuesRequest};
+use tercet_core::ids::CloudId;
+use tercet_core::secrets::{Proof, Purpose, SaltedValue};
+use tercet_core::services::{DeviceId, Revision};
+
+/// How long a cloud may take to answer.
+const CALL: Duration = Duration::from_secs(5);
+/// The most sets of values that are remembered for one service, and for all. The least recently used one is forgotten first.
+const MAX_SETS_PER_SERVICE: usize = 4;
+const MAX_SETS: usize = 256;
+
+type Values = Arc<BTreeMap<String, SaltedValue>>;
+
+/// What a container needs of its secrets. It has no `Debug`, so that it cannot be logged.
+#[derive(Default, Clone)]
+pub(super) struct Resolved {
+    /// `NAME=value`.
+    pub env: Vec<String>,
+    /// By path in the container.
+    pub files: BTreeMap<String, Vec<u8>>,
+    /// The `X-Registry-Auth` header for pulling the revision's image.
+    pub registry: Option<String>,
+}
+
+/// The secrets of one device.
+pub(super) struct Secrets {
+    pub shared: Arc<Shared>,
+    device: DeviceId,
+    key: Mutex<Secret>,
+    /// The most recently used one last.
+    known: Mutex<VecDeque<Known>>,
+}
+
+struct Known {
+    service: String,
+    versions: BTreeMap<String, u64>,
+    values: Values,
+}
+
+impl Secrets {
+    pub fn new(shared: Arc<Shared>, device: DeviceId) -> Self {
+        Self { key: Mutex::new(shared.secret.clone()), shared, device, known: Mutex::default() }
+    }
+
+    pub async fn resolve(&self, service: &str, revision: &Revision) -> Result<Resolved, String> {
+        shape(revision, &*self.values(service, revision).await?)
+    }
+
+    /// Hides every value of the service that this process has seen.
+    pub fn redact(&self, service: &str, text: &str) -> String {
+        let mut redactor = Redactor::default();
+        for known in lock(&self.known).iter().filter(|known| known.service == service) {
+            known.values.values().for_each(|value| redactor.add(value.value()));
+        }
+        redactor.apply(text, usize::MAX)
+    }
+
+    /// Hides the values of one revision.
+    pub async fn redactor(&self, service: &str, revision: &Revision) -> Result<Redactor, String> {
+        let mut redactor = Redactor::default();
+        self.values(service, revision).await?.values().for_each(|value| redactor.add(value.value()));
+        Ok(redactor)
+    }
+
+    /// Posts a body with a proof of the agent's key to one of this device's routes. It reads the key file again if the key is refused.
+    pub async fn post<T: Serialize>(
+        &self,
+        cloud: &CloudId,
+        route: &str,
+        purpose: Purpose<'_>,
+        body: impl Fn(Proof) -> T,
+    ) -> Result<Answer, Error> {
+        let mut key = lock(&self.key).clone();
+        loop {
+            let proof = Proof::new(&self.shared.fed, self.device.as_str(), purpose, clock::now(), &key.key.secret.0);
+            let call = Call::new(Method::POST, &["v1", "devices", self.device.as_str(), route]).json(&body(proof));
+            match self.shared.client.send_for(&Route::Only(cloud.clone()), &call, Patience::once(CALL)).await {
+                Err(error) if error.code() == Some("bad_signature") && key.reload() => *lock(&self.key) = key.clone(),
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn values(&self, service: &str, revision: &Revision) -> Result<Values, String> {
+        let versions = &revision.secrets;
+        if versions.is_empty() {
+            return Ok(Values::default());
+        }
+        let is_same = |known: &Known| known.service == service && known.versions == *versions;
+        let cached = lock(&self.known).iter().find(|known| is_same(known)).map(|known| known.values.clone());
+        let values = match cached {
+            Some(values) => values,
+            None => self.fetch(service, versions).await.map_err(|why| format!("cannot fetch its secrets: {why}"))?,
+        };
+        let mut known = lock(&self.known);
+        known.retain(|known| !is_same(known));
+        let own: Vec<usize> = (0..known.len()).filter(|at| known[*at].service == service).collect();
+        if own.len() >= MAX_SETS_PER_SERVICE {
+            known.remove(own[0]);
+        } else if known.len() >= MAX_SETS {
+            known.pop_front();
+        }
+        known.push_back(Known { service: service.to_owned(), versions: versions.clone(), values: values.clone() });
+        Ok(values)
+    }
+
+    /// Asks all clouds at once, because one may be down, or may not know of the assignment yet.
+    async fn fetch(&self, service: &str, versions: &BTreeMap<String, u64>) -> Result<Values, String> {
+        let request = |proof| SecretValuesRequest::new(service.to_owned(), versions.clone(), proof);
+        let mut asked = FuturesUnordered::new();
+        for cloud in self.shared.client.clouds() {
+            asked.push(self.post(&cloud.name, "secrets", Purpose::Secrets(service), request));
+        }
+        let mut errors = Vec::new();
+        while let Some(answer) = asked.next().await {
+            match answer.map(|answer| answer.json::<SecretValues>()) {
+                Ok(Ok(answer)) => return Ok(Arc::new(answer.values)),
+                // The parser's own error could quote a value.
+                Ok(Err(_)) => errors.push((false, "a cloud's answer is not understood; upgrade tercet".to_owned())),
+                Err(error) => errors.push((error.code().is_some(), error.to_string())),
+            }
+        }
+        // A refusal says more than a cloud that is down.
+        Err(errors.into_iter().max().map(|(_, why)| why).unwrap_or_default())
+    }
+}
+
+fn shape(revision: &Revision, values: &BTreeMap<String, SaltedValue>) -> Result<Resolved, String> {
+    let definition = &revision.definition;
+    let value = |name: &str| {
+        values.get(name).map(SaltedValue::value).ok_or_else(|| format!("the clouds sent no value for secret {name}"))
+    };
+    let mut resolved = Resolved::default();
+    for (variable, name) in &definition.secrets {
+        let text = std::str::from_utf8(value(name)?).ok().filter(|text| !text.contains('\0')).ok_or_else(|| {
+            format!("secret {name} is binary, so it cannot be the variable {variable}; use secret_files")
+        })?;
+        resolved.env.push(format!("{variable}={text}"));
+    }
+    for (path, name) in &definition.secret_files {
+        resolved.files.insert(path.clone(), value(name)?.to_vec());
+    }
+    if let Some((name, image)) = definition.registry_secret.as_ref().zip(definition.image.as_ref()) {
+        let header = registry::header(value(name)?, image);
+        resolved.registry = Some(header.map_err(|why| format!("registry secret {name} cannot be used: {why}"))?);
+    }
+    Ok(resolved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn shaped(definition: serde_json::Value) -> Result<Resolved, String> {
+        let values = [("db", &b"a=b\nc"[..]), ("key", &b"\xff\0"[..]), ("pull", &b"shop:pw"[..])];
+        let values = values.map(|(name, value)| (name.to_owned(), SaltedValue::new([1; 32], value).unwrap()));
+        shape(&Revision::new(1, serde_json::from_value(definition).unwrap(), BTreeMap::new()), &values.into())
+    }
+
+    #[test]
+    fn a_container_gets_its_variables_and_files_but_not_the_registry_credentials() {
+        let definition = json!({ "tier": "gold", "image": "web", "secrets": { "DB": "db" },
+            "secretFiles": { "/run/key": "key" }, "registrySecret": "pull" });
+        let resolved = shaped(definition).unwrap();
+        assert_eq!(resolved.env, ["DB=a=b\nc"]);
+        assert_eq!(resolved.files, BTreeMap::from([("/run/key".to_owned(), vec![0xff, 0])]));
+        assert!(resolved.registry.is_some());
+    }
+
+    #[test]
+    fn a_binary_value_cannot_be_a_variable() {
+        let error = shaped(json!({ "tier": "gold", "secrets": { "KEY": "key" } })).err().unwrap();
+        assert_eq!(error, "secret key is binary, so it cannot be the variable KEY; use secret_files");
+    }
+}

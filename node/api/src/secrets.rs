@@ -1,0 +1,75 @@
+//! Secrets of services: setting a value, and a device's request for the values of a service that it runs.
+
+#[cfg(feature = "schemas")]
+use crate::schemas::SignatureOfTenant;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use tercet_core::secrets::{Proof, SaltedValue};
+use tercet_core::tenants::TenantSignature;
+
+/// A change that puts one secret, and the value that it names. See PROTOCOL.md, section 18.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetSecretRequest {
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub change: Value,
+    #[cfg_attr(feature = "schemas", schema(value_type = SignatureOfTenant))]
+    pub signature: TenantSignature,
+    /// The base64 of 32 random bytes followed by the value, which has 1 to 65,536 bytes.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub value: SaltedValue,
+    /// The signature of the value's event.
+    #[cfg_attr(feature = "schemas", schema(value_type = SignatureOfTenant))]
+    pub value_signature: TenantSignature,
+}
+
+impl SetSecretRequest {
+    pub fn new(
+        change: Value,
+        signature: TenantSignature,
+        value: SaltedValue,
+        value_signature: TenantSignature,
+    ) -> Self {
+        Self { change, signature, value, value_signature }
+    }
+}
+
+/// Asks for versions of secrets that the device's assignment of a service names.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SecretValuesRequest {
+    /// `TENANT/NAME`.
+    pub service: String,
+    /// The version of each secret, by its name without the tenant.
+    pub versions: BTreeMap<String, u64>,
+    /// `sentAt` and `mac`, under the key of the device's agent.
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub proof: Proof,
+}
+
+impl SecretValuesRequest {
+    pub fn new(service: String, versions: BTreeMap<String, u64>, proof: Proof) -> Self {
+        Self { service, versions, proof }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SecretValues {
+    /// By name: the base64 of 32 random bytes followed by the value.
+    #[cfg_attr(feature = "schemas", schema(value_type = BTreeMap<String, String>))]
+    pub values: BTreeMap<String, SaltedValue>,
+}
+
+impl SecretValues {
+    pub fn new(values: BTreeMap<String, SaltedValue>) -> Self {
+        Self { values }
+    }
+}

@@ -1,0 +1,68 @@
+//! The secrets that a service names, as variables, as files or for its registry.
+
+use super::container::is_mount_path;
+use super::service::ServiceDefinition;
+use crate::base::declared::ObjectId;
+use crate::base::ids::{HolderId, TenantId};
+use std::collections::BTreeSet;
+
+/// The most variables and files of one service that hold secrets.
+const MAX_USES: usize = 64;
+const MAX_VARIABLE_BYTES: usize = 128;
+
+impl ServiceDefinition {
+    /// The names of its secrets, without the tenant.
+    pub fn secret_names(&self) -> BTreeSet<&str> {
+        let names = self.secrets.values().chain(self.secret_files.values()).chain(&self.registry_secret);
+        names.map(String::as_str).collect()
+    }
+
+    /// The objects of its secrets, or the reason why a container cannot get them.
+    pub(super) fn secret_objects(&self, tenant: &TenantId) -> Result<Vec<ObjectId>, String> {
+        if self.secrets.len() + self.secret_files.len() > MAX_USES {
+            return Err(format!("secrets and secret_files may have at most {MAX_USES} entries together"));
+        }
+        self.secrets.keys().try_for_each(|variable| self.check_secret_variable(variable))?;
+        self.secret_files.keys().try_for_each(|path| self.check_secret_file(path))?;
+        // The error does not quote the text, which may be a password in the wrong place.
+        let object = |name: &str| match HolderId::new(name) {
+            Ok(_) => Ok(ObjectId::new("secret", format!("{tenant}/{name}"))),
+            Err(_) => Err(format!(
+                "secrets, secret_files and registry_secret take the name of a secret without its tenant, never its value: \
+                 write \"db\" for the secret {tenant}/db"
+            )),
+        };
+        self.secret_names().into_iter().map(object).collect()
+    }
+
+    fn check_secret_variable(&self, variable: &str) -> Result<(), String> {
+        let is_name = variable.starts_with(|first: char| !first.is_ascii_digit())
+            && variable.len() <= MAX_VARIABLE_BYTES
+            && variable.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if !is_name {
+            return Err(format!(
+                "{variable:?} in secrets is not a variable name; use up to {MAX_VARIABLE_BYTES} letters, digits and '_', not \
+                 starting with a digit"
+            ));
+        }
+        if self.env.iter().any(|entry| entry.split('=').next() == Some(variable)) {
+            return Err(format!("{variable} is in both env and secrets; remove it from env"));
+        }
+        Ok(())
+    }
+
+    fn check_secret_file(&self, path: &str) -> Result<(), String> {
+        if !is_mount_path(path) {
+            return Err(format!(
+                "{path:?} in secret_files is not a file's path; use an absolute one without `..`, such as /run/secrets/db"
+            ));
+        }
+        let is_below = |other: &str| other.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
+        let file = self.secret_files.keys().find(|other| is_below(other));
+        let volume = self.volumes.iter().map(|volume| &volume.path).find(|other| *other == path || is_below(other));
+        match file.or(volume) {
+            Some(other) => Err(format!("{path} cannot be a secret file, because {other} needs it as a directory")),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The values of services' secrets. Each is an event of the tenant `system`, so it reaches every cloud as any event does.
+//!
+//! The event's source contains the secret's name, so an object that names another secret's value finds nothing. A cloud votes for a
+//! link only once it holds the values that the link's changes name, so a quorum holds every value in force. Executing a link needs none.
+
+use super::apply::{content, own};
+use super::change::{self, Change};
+use super::objects::{OBJECTS, VERSIONS, key};
+use super::{SECRETS, SYSTEM, rules};
+use crate::base::content::Content;
+use crate::base::declared::ObjectId;
+use crate::base::ids::{EventKey, Hash};
+use crate::base::records::{Broken, Records};
+use crate::base::table::{Record, Table};
+use crate::domains::secrets::{SECRET, SINCE, SaltedValue, SecretSpec};
+use crate::finality::ledger::{Ledger, Tx};
+use serde::{Deserialize, Serialize};
+
+/// The source of a value is this, followed by `TENANT/NAME`.
+const SOURCE: &str = "/secret-values/";
+
+/// The values that a change names, by its hash. Other changes have no row.
+const NAMED: Table<Named> = Table::new(b'S');
+
+#[derive(Serialize, Deserialize)]
+struct Named(Vec<EventKey>);
+
+impl Record for Named {}
+
+/// The event that carries a value of the secret `TENANT/NAME`, and the spec that names it.
+pub fn event(secret: &str, value: &SaltedValue) -> Result<(Content, SecretSpec), String> {
+    let source = format!("{SOURCE}{secret}");
+    EventKey::new(&source, "id").map_err(|_| format!("{secret:?} is not the name of a secret"))?;
+    let content = change::own(&source, serde_json::to_vec(value).expect("a string"));
+    let spec = SecretSpec::new(content.key.id().parse().expect("its id is a hash"));
+    Ok((content, spec))
+}
+
+/// Whether an event of the tenant `system` holds something that no route may return.
+pub fn is_confidential(key: &EventKey) -> bool {
+    key.source() == SECRETS || is_value(key)
+}
+
+pub(super) fn is_value(key: &EventKey) -> bool {
+    key.source().starts_with(SOURCE)
+}
+
+pub(super) fn read(content: &Content) -> Result<SaltedValue, String> {
+    let payload = change::payload(content, content.key.source())?;
+    serde_json::from_slice(payload).map_err(|_| "the payload is not a salted value".into())
+}
+
+/// The events that hold the values which a change names.
+pub fn named_by(change: &Change) -> Vec<EventKey> {
+    let secrets = change.operations.iter().filter(|operation| operation.kind == SECRET);
+    secrets.filter_map(|operation| key_of(&operation.name, operation.spec.as_ref()?.get().as_bytes())).collect()
+}
+
+/// Whether this cloud holds a value.
+pub fn is_held(ledger: &Ledger, records: &dyn Records, value: &EventKey) -> Result<bool, Broken> {
+    Ok(held(ledger, records, value)?.is_some())
+}
+
+/// The value of one version of a secret. `None` if there is no such version, or this cloud does not hold the value yet.
+pub fn value(
+    ledger: &Ledger,
+    records: &dyn Records,
+    secret: &str,
+    version: u64,
+) -> Result<Option<SaltedValue>, Broken> {
+    let object_key = key(&ObjectId::new(SECRET, secret));
+    let object = match OBJECTS.get(records, &object_key)? {
+        Some(current) if current.version == version => Some(current),
+        _ => VERSIONS.get(records, &[object_key, version.to_be_bytes().to_vec()].concat())?,
+    };
+    let Some(value) = object.and_then(|object| key_of(secret, &object.spec?)) else { return Ok(None) };
+    Ok(held(ledger, records, &value)?.and_then(|content| read(&content).ok()))
+}
+
+/// The 32 bytes that a declared agent or tenant names by this hash.
+pub fn declared_key(ledger: &Ledger, records: &dyn Records, named: &Hash) -> Result<Option<[u8; 32]>, Broken> {
+    Ok(held(ledger, records, &change::key(SECRETS, named))?.and_then(|content| change::read_secret(&content).ok()))
+}
+
+/// Records which values a new change names. Older programs list such a change at once and refuse it, so nothing is recorded until the
+/// Raft log says that this cloud has learnt the rules with secrets.
+pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), Broken> {
+    let named = named_by(change);
+    if !named.is_empty() && rules::learnt(tx.records)? >= SINCE {
+        NAMED.put(tx.records, &hash.0, &Named(named));
+    }
+    Ok(())
+}
+
+/// Whether this cloud holds every value that a change would put into force under these rules.
+pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, Broken> {
+    let named = if rules >= SINCE { NAMED.get(tx.records, &change.0)? } else { None };
+    for value in named.iter().flat_map(|named| &named.0) {
+        if content(tx, SYSTEM, value, None)?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn key_of(secret: &str, spec: &[u8]) -> Option<EventKey> {
+    let spec: SecretSpec = serde_json::from_slice(spec).ok()?;
+    EventKey::new(format!("{SOURCE}{secret}"), spec.value_id.to_string()).ok()
+}
+
+fn held(ledger: &Ledger, records: &dyn Records, key: &EventKey) -> Result<Option<Content>, Broken> {
+    Ok(ledger.event(records, &own(SYSTEM), key)?.and_then(|event| Some(event.bodies.into_iter().next()?.content)))
+}

@@ -1,0 +1,154 @@
+//! Secrets, registry credentials and logs, with a real engine and a registry that asks for a password.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde_json::Value;
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tercet_core::wire::sha256;
+use tercet_tests::cli::Cli;
+use tercet_tests::process::Process;
+use tercet_tests::wait::check;
+use tercet_tests::{Cluster, Engine, eventually};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const BUSYBOX: &str = "/usr/bin/busybox";
+const REGISTRY_PASSWORD: &str = "registry-password-1";
+/// The bcrypt hash of that password, for the user `shop`.
+const HTPASSWD: &str = "shop:$2b$04$9IaxM3WCptm0lyhoGD2uaO3xLQOTdemhcZc1FM8E3nm6SwPKSSwom\n";
+const PASSWORDS: [&str; 2] = ["first-hunter2", "the-second-hunter2"];
+const KEY: &str = "first-line-of-the-key";
+const SERVE: &str = "echo password $DB_PASSWORD of ${#DB_PASSWORD}; cat /run/secrets/key; printf '\\033[2Jready\\n'; \
+                     trap 'exit 0' TERM; sleep 999 & wait";
+const CRASH: &str = "echo FATAL: DB_URL is not set >&2; exit 3";
+
+/// Starts a registry, and pushes an image that the engine then no longer has. Leaves Docker's config.json in `folder`.
+fn private_image(engine: &Engine, folder: &Path) -> (Process, String) {
+    let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let config = format!(
+        "version: 0.1\nhttp: {{ addr: '{address}' }}\nstorage: {{ filesystem: {{ rootdirectory: '{}' }} }}\n\
+         auth: {{ htpasswd: {{ realm: test, path: '{}' }} }}\n",
+        path("registry"),
+        path("htpasswd")
+    );
+    fs::write(path("htpasswd"), HTPASSWD).unwrap();
+    fs::write(path("registry.yml"), config).unwrap();
+    let mut command = Command::new("docker-registry");
+    command.args(["serve", &path("registry.yml")]);
+    let registry = Process::start(command);
+    eventually("the registry listens", LIMIT, || TcpStream::connect(&address).map_err(|_| registry.output()));
+
+    fs::create_dir_all(path("root/bin")).unwrap();
+    fs::copy(BUSYBOX, path("root/bin/busybox")).unwrap();
+    for program in ["sh", "cat", "sleep"] {
+        std::os::unix::fs::symlink("busybox", path(&format!("root/bin/{program}"))).unwrap();
+    }
+    assert!(Command::new("tar").args(["-C", &path("root"), "-cf", &path("root.tar"), "."]).status().unwrap().success());
+    let image = format!("{address}/web:1");
+    let auth = base64::engine::general_purpose::STANDARD.encode(format!("shop:{REGISTRY_PASSWORD}"));
+    fs::write(path("config.json"), serde_json::json!({ "auths": { &address: { "auth": auth } } }).to_string()).unwrap();
+    engine.docker(&["import", &path("root.tar"), &image]).unwrap();
+    engine.docker(&["--config", &path(""), "push", &image]).unwrap();
+    engine.docker(&["rmi", &image]).unwrap();
+    (registry, image)
+}
+
+/// Waits until the service's log holds this text, and returns the log.
+fn until_logged(cli: &Cli, agent: &Process, text: &str) -> String {
+    eventually(text, LIMIT, || {
+        let logs = cli.run(&["service", "logs", "shop/web"]);
+        check(logs.text().contains(text), || format!("{}{}\n{}", logs.text(), logs.stderr, agent.output()))?;
+        Ok(logs.text())
+    })
+}
+
+#[test]
+fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
+    if !Path::new(BUSYBOX).exists() || Command::new("docker-registry").arg("--version").output().is_err() {
+        return eprintln!("skipped: busybox-static or docker-registry is not installed");
+    }
+    let Some([engine]) = Engine::some::<1>() else { return };
+    let mut cluster = Cluster::small();
+    let (cli, folder) = (cluster.cli(), cluster.scratch());
+    let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
+    let (_registry, image) = private_image(&engine, &folder);
+    let apply = |text: &str| {
+        fs::write(path("file.toml"), text).unwrap();
+        cli.run(&["apply", "-f", &path("file.toml")])
+    };
+    let declare = |script: &str| {
+        apply(&format!(
+            "[[service]]\nname = 'shop/web'\ntier = 'bronze'\nimage = '{image}'\nnetwork = 'none'\nmin_healthy = '1s'\n\
+             command = ['/bin/sh', '-c', {script:?}]\nsecrets = {{ DB_PASSWORD = 'db' }}\n\
+             secret_files = {{ '/run/secrets/key' = 'key' }}\nregistry_secret = 'pull'"
+        ))
+    };
+    let set = |name: &str, value: &str| {
+        fs::write(path("value"), value).unwrap();
+        cli.run(&["secret", "set", name, "--file", &path("value")])
+    };
+    apply("tenant = [{ name = 'shop' }]").ok();
+    cli.run(&["device", "enrol", "one", "--in", "aws", "--tenant", "shop", "--out", &path("one")]).ok();
+    let (socket, state) = (engine.socket(), path("state"));
+    let run = ["device", "run", "one", "--engine", socket.to_str().unwrap(), "--state", &state];
+    let mut agent = Cli::with_context(folder.join("one/context.toml")).start(&run);
+
+    let missing = declare(SERVE).expect(3);
+    assert!(missing.stderr.contains("tercet secret set shop/db --file -"), "{}", missing.stderr);
+    assert!(set("shop/db", "\n").expect(2).stderr.contains("empty"));
+    assert_eq!(set("shop/db", &format!("{}\n", PASSWORDS[0])).ok().text(), "secret shop/db is at version 1\n");
+    set("shop/key", &format!("{KEY}\nend\n")).ok();
+    cli.run(&["secret", "set", "shop/pull", "--file", &path("config.json")]).ok();
+    declare(SERVE).ok();
+    let mut seen = until_logged(&cli, &agent, "ready");
+    assert!(seen.contains(" one v1 password [redacted] of 13\n") && seen.contains(" one v1 [redacted]\n"), "{seen}");
+    assert!(!seen.contains('\x1b'), "{seen:?}");
+    assert!(
+        cli.run(&["secret", "delete", "shop/db"]).expect(3).stderr.contains("service shop/web needs secret shop/db")
+    );
+    assert_eq!(cli.json(&["secret", "list"])["secrets"][0]["usedBy"][0], "shop/web");
+
+    // An agent with an administrator's token adopts the container, and gets the next value.
+    assert!(agent.stop().success());
+    seen += &agent.output();
+    let agent = cli.start(&run);
+    let following = cli.start(&["service", "logs", "shop/web", "--follow"]);
+    set("shop/db", PASSWORDS[1]).ok();
+    eventually("the follower sees the new container, and each line once", LIMIT, || {
+        let counts = ["[redacted] of 13", "[redacted] of 18"].map(|line| following.output().matches(line).count());
+        check(counts == [1, 1], || format!("{}\n{}", following.output(), agent.output()))
+    });
+
+    // The lines of a version that crashed outlive its container, and are read with one cloud down.
+    declare(CRASH).ok();
+    until_logged(&cli, &agent, "FATAL: DB_URL is not set");
+    declare(&format!("echo repaired; {SERVE}")).ok();
+    cluster.kill_cloud("aws");
+    seen += &until_logged(&cli, &agent, "repaired");
+    let lines = cli.run(&["service", "logs", "shop/web", "--device", "one", "-o", "json"]).ok().text();
+    let mut lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    assert!(lines.any(|line| line["text"] == "FATAL: DB_URL is not set" && line["stream"] == "stderr"));
+
+    fs::write(path("file.toml"), "service = [{ name = 'shop/api', tier = 'bronze', env = ['DB_PASSWORD=x'] }]")
+        .unwrap();
+    let warned = cli.run(&["apply", "-f", &path("file.toml"), "--plan"]).ok().stderr;
+    assert!(warned.contains("DB_PASSWORD in env looks like a credential"), "{warned}");
+
+    seen.extend([agent.output(), following.output()]);
+    for command in ["get secret", "history secret shop/db", "history service shop/web", "service show", "alert list"] {
+        seen += &cli.json(&command.split(' ').collect::<Vec<_>>()).to_string();
+    }
+    for node in fs::read_dir(cluster.data_dir().join("nodes")).unwrap() {
+        seen += &fs::read_to_string(node.unwrap().path().join("log.txt")).unwrap();
+    }
+    for value in [PASSWORDS[0], PASSWORDS[1], KEY, REGISTRY_PASSWORD] {
+        let hash = sha256(value.as_bytes()).to_string();
+        for trace in [value.to_owned(), STANDARD_NO_PAD.encode(value), hex::encode(value), hash] {
+            assert_eq!(seen.lines().find(|line| line.contains(&trace)), None, "{trace}");
+        }
+    }
+}
