@@ -29,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const NOTICE: Duration = Duration::from_secs(2);
 /// How long a cloud may take until it is whole again, with other faults coming and going.
 const RECOVERY: Duration = Duration::from_secs(1200);
+/// How long that may take once no more faults begin. Clients keep running meanwhile, so simulated time is expensive.
+const LAST_RECOVERY: Duration = Duration::from_secs(240);
 const LOOK: Duration = Duration::from_millis(50);
 /// The most epochs that end in one run: often more than one of the same cloud.
 const MAX_ENDED: usize = 4;
@@ -43,6 +45,8 @@ pub struct Nemesis {
     pub recorder: Arc<Recorder>,
     pub swarm: Arc<Swarm>,
     pub numbers: Arc<AtomicU64>,
+    /// No fault begins after this.
+    until: Instant,
     /// Clouds whose data is being harmed now.
     damaged: Arc<Mutex<BTreeSet<String>>>,
     /// How many epochs ended so far, and whether one is ending now.
@@ -66,13 +70,15 @@ impl Nemesis {
         monitor: Arc<Monitor>,
         recorder: Arc<Recorder>,
         swarm: Arc<Swarm>,
+        until: Instant,
     ) -> Self {
         let (numbers, damaged, ended, renewed) = Default::default();
-        Self { cluster, port, monitor, recorder, swarm, numbers, damaged, ended, renewed }
+        Self { cluster, port, monitor, recorder, swarm, numbers, until, damaged, ended, renewed }
     }
 
     /// Harms until the time is over, then ends what still lasts.
-    pub async fn run(&self, until: Instant) {
+    pub async fn run(&self) {
+        let until = self.until;
         let mut random = Random::new(self.cluster.seed, 2);
         let mut storms = JoinSet::new();
         let mut number = 0;

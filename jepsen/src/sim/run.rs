@@ -180,7 +180,7 @@ async fn storm(
     for actor in workload::actors(workloads, world) {
         actors.spawn(actor);
     }
-    let nemesis = Nemesis::new(cluster.clone(), port.clone(), monitor.clone(), recorder.clone(), swarm.clone());
+    let nemesis = Nemesis::new(cluster.clone(), port.clone(), monitor.clone(), recorder.clone(), swarm.clone(), until);
     let liar = swarm.liar.clone().map(|(cloud, lie)| {
         let (cluster, port, monitor, recorder) = (cluster.clone(), port.clone(), monitor.clone(), recorder.clone());
         (Liar { cluster, port, monitor, recorder, cloud }, lie)
@@ -190,7 +190,7 @@ async fn storm(
             liar.run(*lie, until).await;
         }
     };
-    tokio::join!(nemesis.run(until), lying);
+    tokio::join!(nemesis.run(), lying);
     nemesis.restart_all().await;
     if let Some((liar, _)) = &liar {
         liar.note_detectable().await;
@@ -212,6 +212,12 @@ pub fn watch_panics() {
         let mut panics = PANICS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         panics.push((std::thread::current().id(), info.to_string()));
     }));
+}
+
+/// Whether a task of the run on this thread has panicked.
+pub(super) fn has_panicked() -> bool {
+    let me = std::thread::current().id();
+    PANICS.lock().unwrap_or_else(std::sync::PoisonError::into_inner).iter().any(|(thread, _)| *thread == me)
 }
 
 fn take_panics() -> Vec<String> {

@@ -78,7 +78,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, REPLICATION_BYTES)
+        let mut entries = self.read(start, end, REPLICATION_BYTES)?;
+        // A superseded replication stream may ask for purged entries (`network.rs`). It would send the later ones across the gap.
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + Send

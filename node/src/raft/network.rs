@@ -8,7 +8,7 @@ use super::{Shared, reverted};
 use crate::peer::{Method, PeerClient};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt, future};
+use futures::{FutureExt, Stream, StreamExt, future, stream};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -16,7 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use openraft::{LogIdOptionExt, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
@@ -168,6 +168,23 @@ fn unremembered(asked: &Vote, answered: Vote, from: u64) -> Vote {
     }
 }
 
+/// Ends a stream of requests once the entries that it would send next are purged.
+///
+/// If a member loses its log while its stream waits out a backoff, Raft sends a snapshot and stops keeping entries for that stream.
+/// openraft 0.10.0-alpha.37 looks for newer work only when a stream has caught up or ended, so the member would get no more entries.
+fn until_purged<S>(requests: S, store: Arc<Store>) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
+{
+    stream::unfold(Some((requests, store)), |open| async move {
+        let (mut requests, store) = open?;
+        let request = requests.next().await?;
+        let next = request.prev_log_id.next_index();
+        let is_stuck = request.entries.is_empty() && store.log.state().purged.is_some_and(|last| last.index >= next);
+        Some((request, (!is_stuck).then_some((requests, store))))
+    })
+}
+
 impl RaftNetworkV2<TypeConfig> for Member {
     type SnapshotData = SnapshotData;
 
@@ -223,7 +240,8 @@ impl RaftNetworkV2<TypeConfig> for Member {
             let result = std::mem::replace(goes_on, next).then_some(result);
             future::ready(result)
         };
-        let answers = input.then(append).buffered(PIPELINE_REQUESTS).scan(true, until_refused);
+        let answers =
+            until_purged(input, self.store.clone()).then(append).buffered(PIPELINE_REQUESTS).scan(true, until_refused);
         future::ready(Ok(answers.boxed())).boxed()
     }
 

@@ -1,10 +1,11 @@
 //! Failing disks, nodes that lose their data, and clouds that lose all of it.
 
-use super::{CLOUDS, Fault, LOOK, MAX_ENDED, NOTICE, Nemesis, PATIENCE, RECOVERY, any_cloud};
+use super::{CLOUDS, Fault, LAST_RECOVERY, LOOK, MAX_ENDED, NOTICE, Nemesis, PATIENCE, RECOVERY, any_cloud};
 use crate::random::Random;
 use crate::sim::disk::{Backup, Trouble};
 use crate::sim::lane::Seat;
 use crate::sim::port::CALL_LIMIT;
+use crate::sim::run::has_panicked;
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -110,11 +111,15 @@ impl Nemesis {
         all.is_some_and(|all| all.len() == 1 && !all.contains(&0)) && self.cluster.leader(seats).is_some()
     }
 
-    /// What has to come true, whatever else is harmed meanwhile: faults end, and nodes are started again.
+    /// What has to come true, whatever else is harmed meanwhile: faults end, and nodes are started again. A panic fails the run
+    /// in any case, and often is the reason why it never comes true, so it ends the wait.
     async fn must(&self, done: impl Fn() -> bool, what: &str, seats: &[Seat]) {
-        if !self.until(RECOVERY, done).await {
+        let begun = Instant::now();
+        let limit = RECOVERY.min(self.until.saturating_duration_since(begun) + LAST_RECOVERY);
+        self.until(limit, || done() || has_panicked()).await;
+        if !done() {
             let states: Vec<String> = seats.iter().map(|seat| self.describe(seat)).collect();
-            let why = format!("not within {} s: {}", RECOVERY.as_secs(), states.join("; "));
+            let why = format!("not within {} s: {}", begun.elapsed().as_secs(), states.join("; "));
             self.monitor.violated(what, why);
         }
     }

@@ -137,3 +137,34 @@ async fn one_node_keeps_its_log_while_no_checkpoint_can_be_written() {
     assert_eq!(purged(&group, 0), before);
     group.put(0, "goes-on").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_wiped_member_gets_new_entries_although_the_log_was_purged_during_the_leaders_backoff() {
+    // The backoff lasts a second. The member returns at different points of it.
+    for away_ms in (3_000..4_000).step_by(200) {
+        let mut group = Group::started(3, memory(3)).await;
+        let leader = group.leader().await;
+        let wiped = (leader + 1) % 3;
+        group.put(leader, "early").await;
+        group.purge_all("early").await;
+        group.kill(wiped).await;
+        group.wipe(wiped);
+        let mut last = 0;
+        for _ in 0..away_ms / 100 {
+            sleep(Duration::from_millis(100)).await;
+            last = group.put(leader, "missed").await.index;
+        }
+        // Raft postpones this purge for as long as it replicates these entries to the member.
+        let raft = group.replica(leader).inner.shared.raft.get().unwrap().clone();
+        raft.trigger().snapshot().await.unwrap();
+        raft.wait(Some(MINUTE)).metrics(|now| now.snapshot.is_some_and(|id| id.index >= last), "").await.unwrap();
+        raft.trigger().purge_log(last).await.unwrap();
+        group.start(wiped).await;
+        for tenant in ["during", "after"] {
+            group.put(leader, tenant).await;
+            sleep(Duration::from_secs(2)).await;
+        }
+        group.until_known(wiped, "after").await;
+        assert!(purged(&group, leader) >= last);
+    }
+}
