@@ -22,6 +22,7 @@ pub mod contents;
 pub mod context;
 mod credentials;
 pub mod descendants;
+mod dry_runs;
 pub mod duration;
 pub mod error;
 pub mod events;

@@ -45,7 +45,7 @@ pub use base::{
 };
 pub use domains::*;
 pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read};
-pub use parts::{may_become, needs_of};
+pub use parts::{KINDS, may_become, needs_of};
 pub use register::accounts;
 
 /// What happened.

@@ -231,6 +231,14 @@ macro_rules! kinds {
             }
         }
 
+        /// The names of all kinds of objects.
+        pub const KINDS: &[&str] = &[
+            register::accounts::ACCOUNT,
+            register::accounts::ADMINISTRATORS,
+            $(<$materialized>::KIND,)*
+            $(<$other>::KIND,)*
+        ];
+
         impl Declarable {
             const ORDER: &[&str] = &[$(<$materialized>::KIND),*];
 
@@ -275,6 +283,7 @@ kinds! {
         alerts::AlertSpec;
         alerts::AcknowledgementSpec;
         alerts::SilenceSpec;
+        sets::SetSpec;
         traffic::ZoneDefinition;
         traffic::EndpointSpec;
         traffic::RouteDefinition;
@@ -290,6 +299,7 @@ const LIMITS: &[Limit] = &[
     // The register's own two tenants count towards the limit.
     Limit { kind: tenants::TenantSpec::KIND, most: tenants::MAX_TENANTS - 2, is_per_tenant: false },
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
+    Limit { kind: sets::SET, most: sets::MAX_SETS, is_per_tenant: true },
     Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },

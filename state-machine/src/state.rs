@@ -118,6 +118,11 @@ impl State {
         Ok(Applied { reply, facts })
     }
 
+    /// Prepares to judge changes as a link of these rules and this time would.
+    pub fn dry_run(&self, rules: u32, time: WallMillis) -> register::DryRun {
+        register::DryRun::new(self.register(), &Declarable, Genesis::clone(self.genesis()), rules, time)
+    }
+
     /// Whether this cloud has to [learn](register::Command::Learn) newer rules before it takes a change.
     pub fn is_unlearnt(&self, records: &dyn Records, change: &Content) -> Result<bool, Broken> {
         Ok(self.unlearnt_rules(records, change)?.is_some())

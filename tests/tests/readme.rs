@@ -8,11 +8,12 @@ use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
-const GUIDES: [&str; 10] = [
+const GUIDES: [&str; 11] = [
     "docs/events.md",
     "docs/roles.md",
     "docs/tenants.md",
     "docs/objects.md",
+    "docs/files.md",
     "docs/services.md",
     "docs/secrets.md",
     "docs/devices.md",

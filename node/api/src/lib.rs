@@ -13,6 +13,7 @@ pub mod compliance;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;
+pub mod dry_runs;
 pub mod events;
 pub mod evidence;
 pub mod health;

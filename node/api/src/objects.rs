@@ -30,7 +30,7 @@ pub struct Object {
     /// The hash that a change must name to replace this version.
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub hash: Hash,
-    /// Absent if this version is a deletion.
+    /// Absent if this version is a deletion. The schema `spec.KIND` describes its fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Value>,
     /// The change that created this version. It is an event of the tenant `system`, so it has a certificate.

@@ -131,7 +131,7 @@ pub async fn read_json<T: DeserializeOwned>(headers: &HeaderMap, body: Body, lim
 pub fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     // Checks first what serde would let through, such as a name that occurs twice.
     let bytes = canonical::canonicalise(bytes)?;
-    serde_json::from_slice(&bytes).map_err(|error| {
+    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_slice(&bytes)).map_err(|error| {
         let text = error.to_string();
         let reason = text.split(" at line ").next().unwrap_or_default();
         Problem::invalid(format!("the JSON body does not match this route's schema: {reason}"))

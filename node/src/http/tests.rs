@@ -7,6 +7,7 @@ mod contents;
 mod declaring;
 mod deployments;
 mod device_status;
+mod dry_runs;
 mod fixture;
 mod leases;
 mod observing;

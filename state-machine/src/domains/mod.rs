@@ -8,5 +8,6 @@ pub mod leases;
 pub(crate) mod scope;
 pub mod secrets;
 pub mod services;
+pub mod sets;
 pub mod tenants;
 pub mod traffic;

@@ -17,6 +17,7 @@ mod advance;
 mod apply;
 pub mod change;
 mod credentials;
+mod dry_run;
 mod execute;
 mod limits;
 pub mod link;
@@ -33,6 +34,7 @@ mod turn;
 pub mod values;
 
 pub use apply::Register;
+pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
 pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, why, written,

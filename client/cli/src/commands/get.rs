@@ -16,7 +16,7 @@ use tercet_api::objects::Object;
   tercet get account ann
   tercet get role shop/primary -o json > primary.json
 
-The output of -o json can be edited and passed to `tercet apply`.")]
+The output of -o json can be edited and passed to `tercet apply`. With --restore, it undoes later changes.")]
 pub struct Get {
     /// tenant, account, role, agent, administrators, ... [default: all kinds]
     #[arg(value_name = "KIND")]
@@ -41,10 +41,9 @@ pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
         return output::json(&found);
     }
     if found.objects.is_empty() {
-        tercet::tell!(
-            "nothing is declared{}; see `tercet apply --help`",
-            kind.map_or_else(String::new, |kind| format!(" as {kind}"))
-        );
+        let mistyped = kind.as_deref().and_then(|kind| tercet_api::kinds::known(kind).err());
+        let advice = mistyped.unwrap_or_else(|| "see `tercet apply --help`".into());
+        tercet::tell!("nothing is declared{}; {advice}", kind.map_or_else(String::new, |kind| format!(" as {kind}")));
         return Ok(());
     }
     let rows = found.objects.iter().map(|object| {

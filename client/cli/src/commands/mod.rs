@@ -16,6 +16,7 @@ mod drill;
 pub mod event;
 mod evidence;
 pub mod exec;
+mod explain;
 mod get;
 mod guard;
 mod help;
@@ -27,6 +28,7 @@ mod queue;
 mod role;
 mod rollback;
 mod route;
+mod schema;
 pub mod secret;
 mod service;
 mod status;
@@ -93,6 +95,10 @@ enum Command {
     Delete(delete::Delete),
     /// Turn objects that were created on each cloud separately into declared objects
     Adopt(adopt::Adopt),
+    /// Describe a kind of object and its fields
+    Explain(explain::Explain),
+    /// Print the JSON Schema of configuration files, for editors
+    Schema(schema::Schema),
     /// Show your account and its permissions
     Whoami(whoami::Whoami),
     /// Verify a certificate or evidence offline
@@ -157,6 +163,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Rollback(command) => rollback::run(globals, &command).await,
         Command::Delete(command) => delete::run(globals, &command).await,
         Command::Adopt(command) => adopt::run(globals, &command).await,
+        Command::Explain(command) => explain::run(globals, &command),
+        Command::Schema(command) => schema::run(&command),
         Command::Whoami(command) => whoami::run(globals, &command).await,
         Command::Verify(command) => verify::run(globals, &command),
         Command::Status(_) => status::run(globals).await,

@@ -3,7 +3,7 @@
 
 use super::accounts::read;
 use super::kinds::{ACCOUNT, Spec};
-use super::{Cluster, Plan, file};
+use super::{Cluster, Plan, sources};
 use crate::exit::{Failure, REFUSED};
 use serde_json::{Value, json};
 use tercet_api::objects::{MAX_OBJECTS, Object};
@@ -46,7 +46,7 @@ impl Cluster<'_> {
             let versions = self.client.object_history(&self.globals.reading(), &step.id, MAX_OBJECTS).await?;
             if let Some(why) = restored(&after, &versions, may_restore_keys)? {
                 let why = format!("{}: {why}", step.id);
-                return Err(Failure::new(REFUSED, file::place(plan.file.as_deref(), step.line, &why)));
+                return Err(Failure::new(REFUSED, sources::place(plan.file.as_ref(), step.line, &why)));
             }
         }
         Ok(())

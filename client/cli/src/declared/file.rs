@@ -1,7 +1,8 @@
-//! Parses configuration files. TOML and JSON are detected from the content, and the output of `tercet get -o json` is accepted too.
+//! Parses configuration files. TOML, YAML and JSON are detected from the content, and the output of `tercet get -o json` is accepted too.
 //! Each object and field keeps its line number for error messages.
 
 use super::kinds::{kind_of, only_name};
+use super::yaml;
 use crate::exit::{Failure, USAGE};
 use crate::session::read_at_most;
 use serde_json::value::RawValue;
@@ -16,6 +17,8 @@ use toml::de::{DeTable, DeValue};
 
 /// The largest file: about half a million devices.
 const MAX_BYTES: u64 = 128 << 20;
+
+pub const NOTHING_DECLARED: &str = "nothing is declared here; write for example `[[tenant]]` and `name = \"shop\"`";
 
 /// What is wrong, and in which line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +51,15 @@ pub struct Entry {
     pub fields: BTreeMap<String, Field>,
 }
 
+impl Entry {
+    /// The same entry, in a text that has `offset` more lines before it.
+    pub fn behind(mut self, offset: usize) -> Self {
+        self.line += offset;
+        self.fields.values_mut().for_each(|field| field.line += offset);
+        self
+    }
+}
+
 /// Reads a file, or stdin if it is called `-`.
 pub fn read(path: &Path) -> Result<Vec<Entry>, Failure> {
     parse(&text_of(path)?).map_err(|wrong| Failure::usage(place(Some(path), wrong.line, &wrong.why)))
@@ -70,11 +82,7 @@ pub fn place(path: Option<&Path>, line: usize, text: &str) -> String {
 }
 
 pub fn parse(text: &str) -> Result<Vec<Entry>, Wrong> {
-    // A TOML file may begin with `[[tenant]]`, and a list in JSON with `[{`.
-    let begin: String = text.chars().filter(|char| !char.is_whitespace()).take(2).collect();
-    let is_json = begin.starts_with('{') || begin == "[{" || begin == "[]";
-    let mut entries = if is_json { from_json(text)? } else { from_toml(text)? };
-    entries.sort_by_key(|entry| entry.line);
+    let entries = entries(text)?;
     let mut lines = BTreeMap::new();
     for entry in &entries {
         if let Some(first) = lines.insert(&entry.id, entry.line) {
@@ -85,7 +93,29 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Wrong> {
         }
     }
     if entries.is_empty() {
-        return Err(Wrong::new(1, "nothing is declared here; write for example `[[tenant]]` and `name = \"shop\"`"));
+        return Err(Wrong::new(1, NOTHING_DECLARED));
+    }
+    Ok(entries)
+}
+
+/// The objects of a text in any of the formats, by line. There may be none, and one may occur twice.
+pub fn entries(text: &str) -> Result<Vec<Entry>, Wrong> {
+    // A TOML file may begin with `[[tenant]]`, and a list in JSON with `[{`.
+    let begin: String = text.chars().filter(|char| !char.is_whitespace()).take(2).collect();
+    let mut entries = match begin.starts_with('{') || begin == "[{" || begin == "[]" {
+        true => from_json(text)?,
+        false if yaml::is_yaml(text) => from_yaml(text)?,
+        false => from_toml(text)?,
+    };
+    entries.sort_by_key(|entry| entry.line);
+    Ok(entries)
+}
+
+fn from_yaml(text: &str) -> Result<Vec<Entry>, Wrong> {
+    let mut entries = Vec::new();
+    for yaml::Document { offset, json } in yaml::documents(text)? {
+        let found = from_json(&json).map_err(|wrong| Wrong { line: wrong.line + offset, ..wrong })?;
+        entries.extend(found.into_iter().map(|entry| entry.behind(offset)));
     }
     Ok(entries)
 }
@@ -172,7 +202,8 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
         return list(objects, line(objects))?.into_iter().map(|raw| printed(raw, &line)).collect();
     }
     let mut entries = Vec::new();
-    for (kind, value) in &members {
+    // Editors read `$schema`. A kind with nothing under it is null in YAML.
+    for (kind, value) in members.iter().filter(|(kind, value)| *kind != "$schema" && value.get() != "null") {
         let items = if value.get().starts_with('[') { list(value, line(value))? } else { vec![*value] };
         for item in items {
             if !item.get().starts_with('{') {
@@ -245,19 +276,30 @@ fn printed(raw: &RawValue, line: &dyn Fn(&RawValue) -> usize) -> Result<Entry, W
         ));
     };
     let version = members.get("version").map(|raw| read_json(raw.get(), line(raw))).transpose()?;
-    Ok(Entry { id: ObjectId::new(kind_of(&kind), name), line: at, version, fields: fields(spec, line)? })
+    let mut fields = fields(spec, line)?;
+    // With its hash it is a saved version, which is complete: a field that it lacks is not set.
+    if let Some(kind) = tercet_api::kinds::find(&kind).filter(|_| members.contains_key("hash")) {
+        let given: Vec<&str> = fields.keys().filter_map(|name| Some(kind.field(name).ok()?.name)).collect();
+        let lacking = kind.fields.iter().filter(|it| !it.is_required && !it.is_generated && !given.contains(&it.name));
+        fields.extend(lacking.map(|field| (field.name.to_owned(), Field { line: at, value: Value::Null })));
+    }
+    Ok(Entry { id: ObjectId::new(kind_of(&kind), name), line: at, version, fields })
 }
 
 fn entry(kind: &str, line: usize, mut fields: BTreeMap<String, Field>) -> Result<Entry, Wrong> {
     let kind = kind_of(kind);
-    let name = match fields.remove("name") {
+    let mut take = |name: &str| {
+        let written = fields.keys().find(|written| written.eq_ignore_ascii_case(name))?.clone();
+        fields.remove(&written)
+    };
+    let name = match take("name") {
         Some(Field { value: Value::String(name), .. }) => name,
         Some(Field { line, value }) => return Err(Wrong::new(line, format!("`name` must be a string, not {value}"))),
         None => only_name(&kind)
             .ok_or_else(|| Wrong::new(line, format!("this {kind} has no name; add `name = \"...\"`")))?
             .to_owned(),
     };
-    let version = match fields.remove("version") {
+    let version = match take("version") {
         None => None,
         Some(Field { line, value }) => {
             let whole =
@@ -269,8 +311,10 @@ fn entry(kind: &str, line: usize, mut fields: BTreeMap<String, Field>) -> Result
 }
 
 fn no_object(kind: &str, line: usize) -> Wrong {
-    let why =
-        format!("{} is not an object; write `[[{kind}]]` followed by its fields, beginning with `name`", shown(kind));
+    let why = format!(
+        "{} is not an object; write `[[{kind}]]` followed by its fields, beginning with `name`, or in YAML a list of them",
+        shown(kind)
+    );
     Wrong::new(line, why)
 }
 
@@ -321,7 +365,9 @@ accounts = ["ann"]
             "role": [{"name": "shop/primary", "scope": "global",
               "lease": "3s"}],
             "administrators": {"accounts": ["ann"]}}"#;
-        for text in [TOML, &TOML.replace('\n', "\r\n"), json] {
+        let yaml = "Tenants:\n- Name: shop\naccount: {name: ann, rights: {shop: tenant-admin}}\nqueue:\nrole:\n  - name: shop/primary\n    \
+                    scope: global\n    lease: 3s\nadministrators:\n  accounts: [ann]\n";
+        for text in [yaml, TOML, &TOML.replace('\n', "\r\n"), json] {
             assert_eq!(seen(&parse(text).unwrap()), expected, "{text}");
         }
         let lines: Vec<usize> = parse(TOML).unwrap().iter().map(|entry| entry.line).collect();
@@ -336,7 +382,7 @@ accounts = ["ann"]
             let entries = parse(&text).unwrap();
             assert_eq!(
                 (entries[0].version, seen(&entries)),
-                (Some(3), vec![("role shop/primary".into(), json!({"leaseMs": 3000}))])
+                (Some(3), vec![("role shop/primary".into(), json!({"leaseMs": 3000, "ledger": null, "scope": null}))])
             );
         }
     }

@@ -12,7 +12,9 @@ use tercet::tenants::{NewTenant, add_key, prepare, prepare_with_keys, read_or_ma
 use tercet_core::accounts::AccountId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::register::change::secret_content;
+use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::{Confirm, Tenant};
+use tercet_core::wire::sha256;
 
 /// What was made for a change.
 #[derive(Debug, Default)]
@@ -88,7 +90,7 @@ impl Made {
 
     fn account(&mut self, context: &Context, step: &mut Step) -> Result<(), Failure> {
         let id = AccountId::new(&step.id.name)?;
-        let path = context.folder().join("accounts").join(id.as_str()).with_extension("key");
+        let path = account_key(context, &id);
         let is_new = !path.exists();
         let key = read_or_make_key(&path)?;
         self.files.extend(is_new.then_some(path));
@@ -101,6 +103,35 @@ impl Made {
         set(step, "secret", json!(secret_content(&secret).key.id()));
         self.secrets.push(secret);
     }
+}
+
+/// The step with stand-ins for its generated fields, for a dry run. It writes no file.
+pub fn with_placeholders(context: &Context, step: &Step) -> Result<Step, Failure> {
+    let mut step = step.clone();
+    if step.makes.is_empty() {
+        return Ok(step);
+    }
+    let field = |name: &str| step.after.as_ref().and_then(|spec| spec.get(name)).cloned().unwrap_or_default();
+    let mut keys: Vec<PublicKey> = serde_json::from_value(field("keys")).unwrap_or_default();
+    // An invalid name fails here, as it does when the files are made.
+    let key_file = match step.id.kind.as_str() {
+        ACCOUNT => Some(account_key(context, &AccountId::new(&step.id.name)?)),
+        TENANT => Some(context.tenant_files(&TenantId::new(&step.id.name)?).0),
+        AGENT => HolderId::new(step.id.in_tenant().map_err(Failure::usage)?.1).map(|_| None)?,
+        _ => None,
+    };
+    let stand_in = sha256(format!("{} {}", step.id, super::accounts::new_token()).as_bytes());
+    // An existing key is reused, and may belong to another account.
+    let existing = key_file.filter(|path| step.makes.contains(&"keys") && path.exists());
+    let key = existing.map_or_else(|| Ok(SigningKey::from_seed(&stand_in.0)), |path| read_or_make_key(&path))?;
+    add_key(&mut keys, key.public());
+    set(&mut step, "keys", json!(keys));
+    set(&mut step, "secret", json!(stand_in));
+    Ok(step)
+}
+
+fn account_key(context: &Context, id: &AccountId) -> PathBuf {
+    context.folder().join("accounts").join(id.as_str()).with_extension("key")
 }
 
 /// Lets each agent that the clouds already know keep the key file that an earlier version wrote for it.

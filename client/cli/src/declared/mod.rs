@@ -1,10 +1,12 @@
-//! The command line's side of the register. `file.rs` parses files, `kinds.rs` knows the syntax of each kind, `plan.rs` compares a file
-//! with the cluster, `make.rs` generates keys and secrets, and `send.rs` submits the changes. `one.rs` serves commands that create a single
-//! object, `adopt.rs` declares objects that exist on each cloud separately, and `credentials.rs` guards revoked credentials.
+//! The command line's side of the register. `sources.rs` finds files and `file.rs` parses them, `plan.rs` compares them with the cluster,
+//! `sets.rs` adds what is pruned, and `split.rs` divides the plan into changes. `dry_run.rs` has a node judge those; or `make.rs`
+//! generates keys and secrets, and `send.rs` submits them. `one.rs` serves commands that create a single object, `adopt.rs` declares
+//! objects that exist on each cloud separately, and `credentials.rs` guards revoked credentials.
 
 pub mod accounts;
 mod adopt;
 pub mod credentials;
+mod dry_run;
 mod existing;
 pub mod file;
 pub mod kinds;
@@ -12,6 +14,10 @@ mod make;
 pub mod one;
 pub mod plan;
 mod send;
+mod sets;
+mod sources;
+mod split;
+mod yaml;
 
 pub use send::{carry_out, in_force, send_one};
 
@@ -21,6 +27,7 @@ use crate::session::Globals;
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use plan::Step;
+use sources::Sources;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,7 +56,7 @@ pub struct AccountArgs {
 /// What all commands take that change something.
 #[derive(Debug, Clone, Args)]
 pub struct ChangeArgs {
-    /// Show the plan and change nothing
+    /// Show the plan, have a node check it, and change nothing
     #[arg(long)]
     pub plan: bool,
     /// The reason for the change, recorded in the history
@@ -57,6 +64,23 @@ pub struct ChangeArgs {
     why: Option<String>,
     #[command(flatten)]
     pub account: AccountArgs,
+}
+
+/// The files of `apply` and `diff`.
+#[derive(Debug, Clone, Args)]
+pub struct FileArgs {
+    /// A TOML, YAML or JSON file, a folder of them, or - for stdin; may be repeated
+    #[arg(short = 'f', long = "file", value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Record the objects as members of this set, for --prune
+    #[arg(long, value_name = "NAME")]
+    set: Option<String>,
+    /// Delete the set's objects that are no longer in the files
+    #[arg(long, requires = "set")]
+    prune: bool,
+    /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets and what the clouds decide
+    #[arg(long, conflicts_with = "set")]
+    restore: bool,
 }
 
 impl AccountArgs {
@@ -89,7 +113,7 @@ pub struct Plan {
     /// How long the list of links was.
     pub after: u64,
     /// Where the lines of the steps are.
-    pub file: Option<PathBuf>,
+    pub file: Option<Sources>,
     /// What cannot be done, where that is told.
     pub left: Option<Vec<adopt::Left>>,
 }
@@ -111,38 +135,59 @@ impl<'a> Cluster<'a> {
 
     /// The same for one that has to be there.
     pub async fn known(&self, id: &ObjectId) -> Result<Object, Failure> {
-        let missing = || Failure::new(REFUSED, format!("{id} was never declared; see `tercet get {}`", id.kind));
+        let advice = || {
+            tercet_api::kinds::known(&id.kind).map_or_else(|why| why, |kind| format!("see `tercet get {}`", kind.name))
+        };
+        let missing = || Failure::new(REFUSED, format!("{id} was never declared; {}", advice()));
         self.object(id).await?.ok_or_else(missing)
     }
 
-    /// Compares a file with what the clouds have.
+    /// Compares a file or folder with what the clouds have.
     pub async fn compare(&self, path: &Path) -> Result<Plan, Failure> {
-        let entries = file::read(path)?;
+        let (sources, entries) = Sources::read(&[path.to_owned()])?;
+        self.compare_entries(sources, &entries).await
+    }
+
+    /// The plan of `apply` and `diff`.
+    pub async fn compare_files(&self, args: &FileArgs, account: &AccountArgs) -> Result<Plan, Failure> {
+        let (sources, mut entries) = Sources::read(&args.files)?;
+        if args.restore {
+            entries.retain(|entry| entry.id.kind != tercet_core::secrets::SECRET && !sets::is_by_clouds(entry));
+            entries.iter_mut().for_each(|entry| entry.version = None);
+        }
+        let mut plan = self.compare_entries(sources, &entries).await?;
+        if let Some(set) = &args.set {
+            self.add_set(&mut plan, &entries, set, args.prune, account).await?;
+        }
+        Ok(plan)
+    }
+
+    async fn compare_entries(&self, sources: Sources, entries: &[file::Entry]) -> Result<Plan, Failure> {
         let after = self.height().await?;
-        let there = self.objects_of(&entries).await?;
+        let there = self.objects_of(&entries.iter().map(|entry| &entry.id).collect::<Vec<_>>()).await?;
         let (mut steps, mut wrong, mut code) = (Vec::new(), Vec::new(), REFUSED);
         for (entry, before) in entries.iter().zip(there) {
             match Step::put(entry, before) {
                 Ok(step) => steps.extend(step),
                 Err(why) => {
                     code = code.min(why.code);
-                    wrong.push(file::place(Some(path), why.line, &why.why));
+                    wrong.push(sources::place(Some(&sources), why.line, &why.why));
                 }
             }
         }
         if !wrong.is_empty() {
             return Err(Failure::new(code, first_of(wrong)));
         }
-        Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(path.to_owned()), left: None })
+        Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(sources), left: None })
     }
 
-    /// What the clouds have for each entry.
-    async fn objects_of(&self, entries: &[file::Entry]) -> Result<Vec<Option<Object>>, Failure> {
+    /// What the clouds have under each name.
+    async fn objects_of(&self, ids: &[&ObjectId]) -> Result<Vec<Option<Object>>, Failure> {
         let mut kinds: BTreeMap<&str, BTreeMap<&str, usize>> = BTreeMap::new();
-        for (at, entry) in entries.iter().enumerate() {
-            kinds.entry(&entry.id.kind).or_default().insert(&entry.id.name, at);
+        for (at, id) in ids.iter().enumerate() {
+            kinds.entry(&id.kind).or_default().insert(&id.name, at);
         }
-        let (route, mut there) = (self.globals.reading(), vec![None; entries.len()]);
+        let (route, mut there) = (self.globals.reading(), vec![None; ids.len()]);
         for (kind, names) in kinds {
             let mut keep = |object: Object| {
                 if let Some(at) = names.get(object.name.as_str()) {
@@ -150,7 +195,7 @@ impl<'a> Cluster<'a> {
                 }
             };
             if names.len() <= MAX_ASKED_SINGLY {
-                let asked = iter(names.values()).map(|at| self.object(&entries[*at].id)).buffered(AT_ONCE);
+                let asked = iter(names.values()).map(|at| self.object(ids[*at])).buffered(AT_ONCE);
                 asked.try_collect::<Vec<_>>().await?.into_iter().flatten().for_each(keep);
                 continue;
             }

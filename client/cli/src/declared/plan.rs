@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use tercet_api::kinds::{Kind, find};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
+use tercet_core::sets::SET;
 
 /// So many objects of one kind are shown to people as created, and as many as changed and as deleted.
 const MAX_SHOWN: u64 = 50;
@@ -78,7 +79,7 @@ impl Step {
         if let (Some(wanted), Some(there)) = (entry.version, &before)
             && wanted != there.version
         {
-            return Err(Wrong { code: REFUSED, ..wrong(overtaken(wanted, there)) });
+            return Err(Wrong { code: REFUSED, ..wrong(overtaken(wanted, there) + ", or pass --restore") });
         }
         let (after, makes) = kinds::merged(entry, spec_of(before.as_ref()))?;
         let step = Self { id: entry.id.clone(), line: entry.line, before, after: Some(after), makes };
@@ -138,6 +139,15 @@ impl Step {
         find(&self.id.kind).map(effects).unwrap_or_default()
     }
 
+    /// The plan shows a set's objects by themselves, so the set only counts them.
+    fn members_text(&self) -> String {
+        let count = |spec: &Spec| {
+            let by_kind = spec.get("members").and_then(Value::as_object).into_iter().flat_map(Spec::values);
+            output::grouped(by_kind.filter_map(Value::as_array).map(|names| names.len() as u64).sum())
+        };
+        self.held().iter().chain(&self.after).map(count).collect::<Vec<_>>().join(" -> ")
+    }
+
     /// For people: a head, and a line for each difference and for what it causes.
     pub fn text(&self) -> String {
         let (sign, colour) = match self.what() {
@@ -147,7 +157,9 @@ impl Step {
         };
         let mut out = paint(colour, &format!("{sign} {}", self.id));
         let mut rows: Vec<(String, String)> = Vec::new();
-        if self.after.is_some() {
+        if self.id.kind == SET && self.after.is_some() {
+            rows.push(("objects".into(), self.members_text()));
+        } else if self.after.is_some() {
             rows.extend(self.differences().iter().flat_map(|difference| difference.rows(&self.id.kind)));
             rows.extend(self.makes.iter().map(|name| ((*name).to_owned(), "will be generated".to_owned())));
         }

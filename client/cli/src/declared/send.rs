@@ -1,40 +1,34 @@
-//! Submits a plan. A plan that fits into one change is atomic. A larger one is split, and objects that refer to each other stay in the
-//! same change.
+//! Shows a plan and submits its changes, wave by wave.
 
 use super::adopt::Left;
 use super::kinds::TENANT;
 use super::make::Made;
 use super::one::no_secret;
 use super::plan::{self, Shown, Step};
-use super::{ChangeArgs, Cluster, Plan, file, first_of};
-use crate::exit::{Failure, REFUSED, WAITING};
+use super::sources::{self, Sources};
+use super::split::split;
+use super::{ChangeArgs, Cluster, Plan, first_of};
+use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, Colour, grouped, paint};
 use futures::future::join_all;
 use futures::stream::{StreamExt, iter};
 use serde::Serialize;
-use serde_json::Value;
 use serde_json::value::to_raw_value;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::error::Outcome;
 use tercet::objects::{Author, Draft};
 use tercet::tenants::described;
 use tercet::{Client, Error};
+use tercet_api::kinds;
 use tercet_api::objects::{ChangeAnswer, Standing};
 use tercet_core::canonical::canonicalise;
-use tercet_core::content::MAX_PAYLOAD_BYTES;
 use tercet_core::ids::{CloudId, Hash, TenantId};
-use tercet_core::register::MAX_OPERATIONS;
 use tercet_core::register::change::Operation;
 use tokio::time::{Instant, sleep};
 
 /// So many changes are on their way at a time.
 const AT_ONCE: usize = 8;
-/// What a change has beside its operations, and an operation beside its spec, at most.
-const HEAD_BYTES: usize = 4 << 10;
-const OPERATION_BYTES: usize = 512;
 /// How long a cloud may take to say what it knows of a change.
 const LOOK: Duration = Duration::from_secs(1);
 /// The pause between two looks whether every cloud has seen a change.
@@ -56,12 +50,11 @@ struct Sent {
 }
 
 /// Everything that one change needs beside its steps.
-struct Sender<'a> {
-    cluster: &'a Cluster<'a>,
-    author: Author,
+pub(super) struct Sender<'a> {
+    pub cluster: &'a Cluster<'a>,
     why: String,
     after: u64,
-    file: Option<&'a Path>,
+    pub file: Option<&'a Sources>,
     begun: Instant,
 }
 
@@ -87,27 +80,38 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         }
         output::json(&value)
     };
-    if args.plan || steps.is_empty() {
+    if steps.is_empty() {
+        return shown(&steps, &[]);
+    }
+    let sender = Sender { cluster, why, after, file: file.as_ref(), begun: Instant::now() };
+    if args.plan {
+        sender.dry_run(&split(steps.clone())?, &args.account).await?;
         return shown(&steps, &[]);
     }
     let author = args.account.author(&cluster.context)?;
-    let sender = Sender { cluster, author, why, after, file: file.as_deref(), begun: Instant::now() };
     let (total, mut done, mut told) = (steps.len() as u64, 0, Instant::now());
-    let mut changes = iter(split(steps)?).map(|steps| sender.send(steps)).buffered(AT_ONCE);
-
-    let (mut applied, mut sent, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    while let Some((steps, result)) = changes.next().await {
-        done += steps.len() as u64;
-        match result {
-            Ok(one) => {
-                applied.extend(steps);
-                sent.push(one);
-            }
-            Err(failure) => failures.push(failure),
+    let (mut applied, mut sent, mut failures) = (Vec::new(), Vec::<Sent>::new(), Vec::new());
+    for wave in split(steps)? {
+        // A change that waits could come into force after those that depend on it.
+        let is_waiting = sent.iter().any(|sent| sent.answer.standing == Standing::Waiting);
+        if is_waiting || wave.needs_success && !failures.is_empty() {
+            tercet::tell!("{} objects were not sent; apply the files again", grouped(total - done));
+            break;
         }
-        if done < total && told.elapsed() >= TELL {
-            told = Instant::now();
-            tercet::tell!("applied {} of {} objects", grouped(applied.len() as u64), grouped(total));
+        let mut changes = iter(wave.changes).map(|steps| sender.send(&author, steps)).buffered(AT_ONCE);
+        while let Some((steps, result)) = changes.next().await {
+            done += steps.len() as u64;
+            match result {
+                Ok(one) => {
+                    applied.extend(steps);
+                    sent.push(one);
+                }
+                Err(failure) => failures.push(failure),
+            }
+            if done < total && told.elapsed() >= TELL {
+                told = Instant::now();
+                tercet::tell!("applied {} of {} objects", grouped(applied.len() as u64), grouped(total));
+            }
         }
     }
     shown(&applied, &sent)?;
@@ -120,13 +124,22 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
         tercet::tell!("in force");
     }
     let all = failures.len() + sent.len();
-    let Some(mut worst) = failures.pop() else { return waiting.map_or(Ok(()), Err) };
+    summed_up(failures, all, "failed; correct the file and apply it again")?;
+    match waiting {
+        // The usual exit code would promise that the whole plan completes by itself.
+        Some(waiting) if done < total => Err(Failure::new(TIMED_OUT, waiting.message)),
+        waiting => waiting.map_or(Ok(()), Err),
+    }
+}
+
+/// The last failure among `all` changes. The others are printed.
+pub(super) fn summed_up(mut failures: Vec<Failure>, all: usize, verdict: &str) -> Result<(), Failure> {
+    let Some(mut worst) = failures.pop() else { return Ok(()) };
     if !failures.is_empty() {
         tercet::tell!("{}", first_of(failures.iter().map(|failure| failure.message.clone()).collect()));
     }
     if all > 1 {
-        worst.message +=
-            &format!("\n{} of {all} changes failed; correct the file and apply it again", failures.len() + 1);
+        worst.message += &format!("\n{} of {all} changes {verdict}", failures.len() + 1);
     }
     Err(worst)
 }
@@ -139,9 +152,8 @@ pub async fn send_one(
     after: u64,
     steps: Vec<Step>,
 ) -> Result<ChangeAnswer, Failure> {
-    let (author, why) = (author.clone(), why.to_owned());
-    let sender = Sender { cluster, author, why, after, file: None, begun: Instant::now() };
-    let (_, sent) = sender.send(steps).await;
+    let sender = Sender { cluster, why: why.to_owned(), after, file: None, begun: Instant::now() };
+    let (_, sent) = sender.send(author, steps).await;
     let sent = sent?;
     if sent.waits { Err(sent.waiting()) } else { Ok(sent.answer) }
 }
@@ -167,14 +179,14 @@ impl Sent {
 }
 
 impl Sender<'_> {
-    async fn send(&self, mut steps: Vec<Step>) -> (Vec<Step>, Result<Sent, Failure>) {
+    async fn send(&self, author: &Author, mut steps: Vec<Step>) -> (Vec<Step>, Result<Sent, Failure>) {
         let mut made = Made::default();
-        let filled = match self.check_tenants(&steps).await {
+        let filled = match self.check_tenants(&steps, false).await {
             Ok(()) => steps.iter_mut().try_for_each(|step| made.fill(&self.cluster.context, step)),
             Err(failure) => Err(failure),
         };
         let sent = match filled {
-            Ok(()) => self.send_filled(&steps, &made).await,
+            Ok(()) => self.send_filled(author, &steps, &made).await,
             Err(failure) => Err((failure, true)),
         };
         let result = match sent {
@@ -194,8 +206,11 @@ impl Sender<'_> {
     }
 
     /// A tenant that was put on each cloud alone has a secret already, which has to be in the files here: it never changes.
-    async fn check_tenants(&self, steps: &[Step]) -> Result<(), Failure> {
-        super::make::recognise_agent_keys(self.cluster, steps).await?;
+    /// Trying a secret writes to a cloud, which a plan leaves out.
+    pub(super) async fn check_tenants(&self, steps: &[Step], is_plan: bool) -> Result<(), Failure> {
+        if !is_plan {
+            super::make::recognise_agent_keys(self.cluster, steps).await?;
+        }
         let (client, context) = (&self.cluster.client, &self.cluster.context);
         for step in steps.iter().filter(|step| step.id.kind == TENANT && step.makes.contains(&"secret")) {
             let tenant = TenantId::new(&step.id.name)?;
@@ -203,10 +218,13 @@ impl Sender<'_> {
                 continue;
             }
             let (_, description) = context.tenant_files(&tenant);
-            let refuse = |why: String| Failure::new(REFUSED, file::place(self.file, step.line, &why));
+            let refuse = |why: String| Failure::new(REFUSED, sources::place(self.file, step.line, &why));
             let Some(known) = described(context, &tenant)? else {
                 return Err(refuse(no_secret(&tenant, &description)));
             };
+            if is_plan {
+                continue;
+            }
             let asked = client.clouds().iter().map(|cloud| client.is_secret_of(&cloud.name, &tenant, &known.secret));
             let told = join_all(asked).await;
             if told.iter().any(|is_its| matches!(is_its, Ok(false))) {
@@ -221,12 +239,12 @@ impl Sender<'_> {
     }
 
     /// The error says whether certainly nothing happened.
-    async fn send_filled(&self, steps: &[Step], made: &Made) -> Result<Sent, (Failure, bool)> {
+    async fn send_filled(&self, author: &Author, steps: &[Step], made: &Made) -> Result<Sent, (Failure, bool)> {
         let operations = steps.iter().map(|step| self.operation(step)).collect::<Result<_, _>>();
         let operations = operations.map_err(|failure| (failure, true))?;
         let draft = Draft { after: self.after, operations, secrets: made.secrets.clone(), why: self.why.clone() };
         let client = &self.cluster.client;
-        let mut answer = client.change(&Route::Any, &self.author, draft).await.map_err(|error| {
+        let mut answer = client.change(&Route::Any, author, draft).await.map_err(|error| {
             let is_nothing = error.outcome() == Outcome::None;
             (self.refused(steps, error), is_nothing)
         })?;
@@ -239,11 +257,12 @@ impl Sender<'_> {
         Ok(Sent { answer, waits_for, waits })
     }
 
-    fn operation(&self, step: &Step) -> Result<Operation, Failure> {
+    pub(super) fn operation(&self, step: &Step) -> Result<Operation, Failure> {
         let raw = step.after.as_ref().map(|spec| {
             // Numbers that other readers would see differently are refused here, with their line.
-            canonicalise(&serde_json::to_vec(spec).unwrap_or_default())
-                .map_err(|error| Failure::usage(file::place(self.file, step.line, &format!("{}: {error}", step.id))))?;
+            canonicalise(&serde_json::to_vec(spec).unwrap_or_default()).map_err(|error| {
+                Failure::usage(sources::place(self.file, step.line, &format!("{}: {error}", step.id)))
+            })?;
             to_raw_value(spec).map_err(|error| Failure::usage(error.to_string()))
         });
         Ok(Operation {
@@ -254,12 +273,18 @@ impl Sender<'_> {
         })
     }
 
-    /// Names the line of the object that a refusal is about.
-    fn refused(&self, steps: &[Step], error: Error) -> Failure {
+    /// Names the line of the object that a refusal is about, and its fields as files write them.
+    pub(super) fn refused(&self, steps: &[Step], error: Error) -> Failure {
         let mut failure = Failure::from(error);
-        if let Some(step) = culprit(steps, &failure.message).filter(|step| step.line > 0) {
-            failure.message = file::place(self.file, step.line, &failure.message);
-        }
+        let Some(step) = culprit(steps, &failure.message) else { return failure };
+        let message = match (kinds::find(&step.id.kind), kinds::suggestion(&step.id.kind)) {
+            (Some(kind), _) => kind.in_file_terms(&failure.message),
+            (None, Some(suggestion)) => {
+                format!("{}; {suggestion}", failure.message.trim_end_matches("; check the spelling"))
+            }
+            (None, None) => failure.message.clone(),
+        };
+        failure.message = sources::place(self.file, step.line, &message);
         failure
     }
 
@@ -312,119 +337,10 @@ async fn missing(client: &Client, change: &Hash) -> Vec<CloudId> {
     if silent.is_empty() { names(&behind) } else { silent }
 }
 
-/// Changes that are within the limits. Steps that name each other stay together.
-fn split(steps: Vec<Step>) -> Result<Vec<Vec<Step>>, Failure> {
-    let size = |steps: &[Step]| steps.iter().map(bytes).sum::<usize>();
-    let fits = |count: usize, bytes: usize| count <= MAX_OPERATIONS && HEAD_BYTES + bytes <= MAX_PAYLOAD_BYTES;
-    if fits(steps.len(), size(&steps)) {
-        return Ok(vec![steps]);
-    }
-    let mut changes: Vec<Vec<Step>> = Vec::new();
-    let (mut groups, mut last_bytes) = (groups(steps), 0);
-    // To list a page of objects a node reads each change that made one of them, so neighbours go into the same.
-    groups.sort_by(|a, b| a[0].id.cmp(&b[0].id));
-    for group in groups {
-        let group_bytes = size(&group);
-        if !fits(group.len(), group_bytes) {
-            return Err(Failure::usage(format!(
-                "{} objects refer to each other, starting with {}, and do not fit into one change (at most {MAX_OPERATIONS} objects and \
-                 {MAX_PAYLOAD_BYTES} bytes); first apply a file with the objects that the others depend on",
-                group.len(),
-                group[0].id
-            )));
-        }
-        last_bytes += group_bytes;
-        match changes.last_mut().filter(|last| fits(last.len() + group.len(), last_bytes)) {
-            Some(last) => last.extend(group),
-            None => {
-                changes.push(group);
-                last_bytes = group_bytes;
-            }
-        }
-    }
-    Ok(changes)
-}
-
-fn bytes(step: &Step) -> usize {
-    OPERATION_BYTES + step.after.as_ref().map_or(0, |spec| serde_json::to_vec(spec).map_or(0, |json| json.len()))
-}
-
-/// Steps that name each other, whatever their kind: a text of one is the name of another, or its tenant.
-fn groups(steps: Vec<Step>) -> Vec<Vec<Step>> {
-    let mut named: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (at, step) in steps.iter().enumerate() {
-        named.entry(step.id.name.clone()).or_default().push(at);
-    }
-    let mut first: Vec<usize> = (0..steps.len()).collect();
-    fn root(first: &mut [usize], mut at: usize) -> usize {
-        while first[at] != at {
-            first[at] = first[first[at]];
-            at = first[at];
-        }
-        at
-    }
-    for (at, step) in steps.iter().enumerate() {
-        let mut texts = BTreeSet::from([step.id.name.split('/').next().unwrap_or_default()]);
-        let specs = [step.after.as_ref(), step.before.as_ref().and_then(|before| before.spec.as_ref()?.as_object())];
-        specs.into_iter().flatten().flat_map(|spec| spec.values()).for_each(|value| collect(value, &mut texts));
-        for other in texts.into_iter().filter_map(|text| named.get(text)).flatten() {
-            let (one, other) = (root(&mut first, at), root(&mut first, *other));
-            first[one.max(other)] = one.min(other);
-        }
-    }
-    let mut groups: BTreeMap<usize, Vec<Step>> = BTreeMap::new();
-    for (at, step) in steps.into_iter().enumerate() {
-        groups.entry(root(&mut first, at)).or_default().push(step);
-    }
-    groups.into_values().collect()
-}
-
-fn collect<'a>(value: &'a Value, texts: &mut BTreeSet<&'a str>) {
-    match value {
-        Value::String(text) => drop(texts.insert(text)),
-        Value::Array(list) => list.iter().for_each(|value| collect(value, texts)),
-        Value::Object(members) => members.iter().for_each(|(name, value)| {
-            texts.insert(name);
-            collect(value, texts);
-        }),
-        _ => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::declared::file::parse;
-
-    fn steps(text: &str) -> Vec<Step> {
-        parse(text).unwrap().iter().filter_map(|entry| Step::put(entry, None).unwrap()).collect()
-    }
-
-    fn names(changes: &[Vec<Step>]) -> Vec<Vec<&str>> {
-        changes.iter().map(|steps| steps.iter().map(|step| step.id.name.as_str()).collect()).collect()
-    }
-
-    const TEXT: &str = "[[tenant]]\nname = \"shop\"\n[[account]]\nname = \"eve\"\n[[role]]\nname = \"shop/primary\"\n\
-        [[account]]\nname = \"ann\"\nrights = { shop = \"viewer\" }\n[administrators]\naccounts = [\"eve\"]\n";
-
-    #[test]
-    fn what_names_each_other_stays_together() {
-        assert_eq!(names(&groups(steps(TEXT))), [vec!["shop", "shop/primary", "ann"], vec!["eve", "cluster"]]);
-        assert_eq!(split(steps(TEXT)).unwrap().len(), 1, "a file that fits is one change");
-    }
-
-    #[test]
-    fn a_large_file_is_several_changes_within_the_limits() {
-        let account = |at| format!("[[account]]\nname = \"a{at}\"\n");
-        let changes = split(steps(&(0..2_500).map(account).collect::<String>())).unwrap();
-        assert_eq!(changes.iter().map(Vec::len).sum::<usize>(), 2_500);
-        assert!(changes.len() > 2 && changes.iter().all(|steps| steps.len() <= MAX_OPERATIONS));
-        let role = |at| format!("[[role]]\nname = \"shop/r{at}\"\n");
-        let together = format!("[[tenant]]\nname = \"shop\"\n{}", (0..1_024).map(role).collect::<String>());
-        assert!(
-            split(steps(&together)).unwrap_err().message.contains("refer to each other, starting with tenant shop")
-        );
-    }
+    use crate::declared::split::tests::{TEXT, steps};
 
     #[test]
     fn a_refusal_is_about_the_object_that_it_names_first() {

@@ -1,10 +1,12 @@
 //! Devices, and the sources of verified facts about them.
 
-use super::Type::{Asn, Bool, Choice, Decimal, Files, Integer, List, Map, Name, Table, Text, Time};
+use super::Type::{
+    Asn, Bool, Checked, Choice, Cores, Decimal, Files, Integer, List, Map, Name, Size, Table, Text, Time,
+};
 use super::{Field, Kind, Scope, Transition};
 use tercet_core::services::{
-    AttestationSpec, DeviceSpec, EnrolmentSpec, GridSpec, HardwareRootSpec, NetworkSpec, OWN_GRID, SurveySpec, kind,
-    normalize_places,
+    AttestationSpec, DeviceDefinition, EnrolmentSpec, GridSpec, HardwareRootSpec, NetworkSpec, OWN_GRID, SurveySpec,
+    check_address, kind, normalize_places,
 };
 
 pub const KINDS: &[Kind] = &[GRID, NETWORK, HARDWARE_ROOT, ENROLMENT, DEVICE, ATTESTATION, SURVEY];
@@ -13,12 +15,15 @@ const ASN: Field = Field::new("asn", Asn, "The autonomous system of its network.
 const COUNTRY: Field = Field::new("country", Text, "The country, by ISO 3166 code or name.").example("US");
 const STATE: Field = Field::new("state", Text, "The state or province, by code or name.").example("NY");
 
-const DEVICE: Kind = Kind::of::<DeviceSpec>(kind::DEVICE, Scope::Cluster, "A machine that can run services.")
+const DEVICE: Kind = Kind::of::<DeviceDefinition>(kind::DEVICE, Scope::Cluster, "A machine that can run services.")
     .fields(&[
         Field::new("cloud", Name, "The cloud that it belongs to.").required().example("aws"),
-        Field::new("address", Text, "Its IP address or host name.").example("192.0.2.1"),
+        Field::new("address", Checked(check_address), "Its IP address or host name.").example("192.0.2.1"),
         Field::new("agent", Name, "The agent that runs its containers and reports for it, as TENANT/NAME."),
         Field::new("cost", Decimal, "Its cost, in any unit. Placement prefers cheaper devices.").default("0"),
+        Field::new("memory", Size, "The memory that services may reserve. Without it there is no limit.")
+            .example("8GiB"),
+        Field::new("cpu", Cores, "The cores that services may reserve. Without it there is no limit.").example("4"),
         Field::new("declared", Table(DECLARED), "Facts that you state. Verified facts override them."),
         Field::new("drained", Bool, "Move its services away, and place no new ones on it.").default("false"),
     ])

@@ -10,6 +10,7 @@ mod field;
 mod queues;
 mod schema;
 mod services;
+mod sets;
 mod tenants;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         traffic::KINDS,
         queues::KINDS,
         alerts::KINDS,
+        sets::KINDS,
         // Last, because the author of a file may lose their rights by it.
         tenants::ADMINISTRATION,
     ];

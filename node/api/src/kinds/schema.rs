@@ -44,6 +44,7 @@ pub fn file_schema() -> Value {
         properties.insert(kind.name.into(), either);
         definitions.insert(kind.name.into(), kind.object_schema());
     }
+    properties.insert("$schema".into(), json!({ "type": "string" }));
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Tercet configuration file",

@@ -1,27 +1,44 @@
 //! Services, their tiers, and where they run.
 
-use super::Type::{Choice, Cores, Duration, Environment, Factor, Integer, List, Map, Name, Percent, Port, Size, Text};
+use super::Type::{
+    Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size, Text,
+};
 use super::{Field, Kind, Scope, Transition};
-use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierSpec, kind};
+use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierDefinition, kind};
 
 pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, CREDIT];
 
-const TIER: Kind = Kind::of::<TierSpec>(kind::TIER, Scope::Cluster, "A custom service level, based on a built-in one.")
-    .fields(&[
-        Field::new("like", Choice(&["bronze", "silver", "gold"]), "The built-in tier that supplies omitted fields.")
-            .required(),
-        Field::new("replicas", Integer, "The number of replicas, 1 to 9."),
-        Field::new(
-            "level",
-            Choice(&["NONE", "BASIC", "ENHANCED", "GOLD", "GOLD_STRICT"]),
-            "How diverse its devices must be.",
-        ),
-        Field::new("evidence", Choice(&["declared", "verified"]), "Whether facts about its devices must be verified."),
-        Field::new("p95", Duration, "The latency target for 95% of requests.").example("400ms"),
-        Field::new("uptime", Percent, "The availability target.").example("99.9%"),
-        Field::new("errors", Percent, "The highest error rate.").example("0.1%"),
-        Field::new("price", Factor, "Its price as a multiple of the base price.").example("2.5x"),
-    ]);
+const TIER: Kind = Kind::of::<TierDefinition>(
+    kind::TIER,
+    Scope::Cluster,
+    "A custom service level, based on a built-in one.",
+)
+.fields(&[
+    Field::new("like", Choice(&["bronze", "silver", "gold"]), "The built-in tier that supplies omitted fields.")
+        .required(),
+    Field::new("replicas", Integer, "The number of replicas, 1 to 9."),
+    Field::new(
+        "level",
+        Choice(&["NONE", "BASIC", "ENHANCED", "GOLD", "GOLD_STRICT"]),
+        "How diverse its devices must be.",
+    ),
+    Field::new("evidence", Choice(&["declared", "verified"]), "Whether facts about its devices must be verified."),
+    Field::new("min_networks", Integer, "The replicas span at least this many networks."),
+    Field::new("min_vendors", Integer, "The replicas span at least this many hardware vendors."),
+    Field::new("min_power_regions", Integer, "The replicas span at least this many power regions."),
+    Field::new("min_countries", Integer, "The replicas span at least this many countries."),
+    Field::new("min_clouds", Integer, "The replicas span at least this many clouds."),
+    Field::new("max_per_network", Integer, "The most replicas in one network."),
+    Field::new("max_per_vendor", Integer, "The most replicas on one vendor's hardware."),
+    Field::new("max_per_power_region", Integer, "The most replicas in one power region."),
+    Field::new("max_per_country", Integer, "The most replicas in one country."),
+    Field::new("max_per_cloud", Integer, "The most replicas in one cloud."),
+    Field::new("min_confidence", Fraction, "The lowest confidence in a device's facts, from 0 to 1.").example("0.9"),
+    Field::new("p95", Duration, "The latency target for 95% of requests.").example("400ms"),
+    Field::new("uptime", Percent, "The availability target.").example("99.9%"),
+    Field::new("errors", Percent, "The highest error rate.").example("0.1%"),
+    Field::new("price", Factor, "Its price as a multiple of the base price.").example("2.5x"),
+]);
 
 const SERVICE: Kind =
     Kind::of::<ServiceDefinition>(kind::SERVICE, Scope::Tenant, "A container that runs on several devices.")

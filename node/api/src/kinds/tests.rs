@@ -54,6 +54,14 @@ fn assert_same_fields(kind: &Kind, fields: &[Field], place: &dyn Fn(Value) -> Va
 }
 
 #[test]
+fn each_kind_of_the_core_has_one_descriptor() {
+    let (mut described, mut of_core) = (all().map(|kind| kind.name).collect::<Vec<_>>(), tercet_core::KINDS.to_vec());
+    described.sort_unstable();
+    of_core.sort_unstable();
+    assert_eq!(described, of_core, "describe each new kind in this folder");
+}
+
+#[test]
 fn each_descriptor_has_the_fields_of_its_rust_type() {
     all().for_each(|kind| assert_same_fields(kind, kind.fields, &|table| table));
 }
@@ -131,6 +139,8 @@ fn errors_use_the_names_of_files_and_suggest_a_spelling() {
         ("tier", json!({ "like": "gold", "p95": "100d" }), "p95: invalid value"),
         ("tier", json!({ "uptime": 99.9 }), "uptime: write it in percent"),
         ("zone", json!({ "records": [{ "name": "a", "type": "A" }] }), "records[0]: missing field `value`"),
+        ("device", json!({ "address": "10.1.0.777" }), "address: \"10.1.0.777\" is neither an IP address"),
+        ("service", json!({ "env": ["PORT: 80"] }), "env: \"PORT: 80\" is not a variable"),
         ("service", json!({ "command": "nginx -g" }), "command: expected a list"),
         ("service", json!({ "tier": "gold", "ports": [0] }), "ports[0]: \"0\" is not a port mapping"),
     ] {

@@ -5,6 +5,7 @@ use super::{Spec, units};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_core::quote::{escape, shown};
+use tercet_core::services::check_variable;
 use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 
@@ -160,6 +161,7 @@ fn environment(value: &Value) -> Result<Value, String> {
         }
         _ => return Err(format!("expected [\"PORT=80\"] or {{ PORT = \"80\" }}, not {}", found(value))),
     };
+    entries.iter().try_for_each(|entry| check_variable(entry))?;
     Ok(entries.into())
 }
 

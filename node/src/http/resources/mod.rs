@@ -11,6 +11,7 @@ pub mod decisions;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;
+pub mod dry_runs;
 pub mod events;
 pub mod evidence;
 pub mod forms;
@@ -47,6 +48,7 @@ pub fn routes() -> Routes {
         .and(deployments::routes())
         .and(device_status::routes())
         .and(devices::routes())
+        .and(dry_runs::routes())
         .and(events::routes())
         .and(evidence::routes())
         .and(health::routes())

@@ -11,7 +11,14 @@ use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement
 use utoipa::{Modify, OpenApi};
 
 /// It never changes while a node runs.
-static DOCUMENT: LazyLock<String> = LazyLock::new(|| document().to_json().expect("it has string keys"));
+static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+    let mut document = serde_json::to_value(document()).expect("it has string keys");
+    // The descriptors give plain JSON Schema, which OpenAPI 3.1 takes as it is.
+    for kind in tercet_api::kinds::all() {
+        document["components"]["schemas"][format!("spec.{}", kind.name)] = kind.wire_schema();
+    }
+    document.to_string()
+});
 
 #[derive(OpenApi)]
 #[openapi(

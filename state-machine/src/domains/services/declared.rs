@@ -9,7 +9,7 @@ use super::requirements::{Constraints, Requirements};
 use super::service::ServiceDefinition;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
-use super::{ROLLOUTS_SINCE, bounds, kind};
+use super::{ROLLOUTS_SINCE, bounds, checks, kind};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Others, Writers, since_unless};
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, Rejection};
@@ -177,6 +177,7 @@ impl Declared for DeviceDefinition {
     }
 
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        checks::new_values(edits, objects, "address", |device| device.address.as_slice(), checks::check_address)?;
         for Edit { id, before, after } in edits {
             let [before, after] = [before, after].map(|spec| spec.as_ref().map(Self::capacity).unwrap_or_default());
             if after != before && after != Resources::default() {

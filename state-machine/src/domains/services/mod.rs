@@ -24,6 +24,7 @@ macro_rules! texts {
 mod atlas;
 mod bounds;
 mod capacity;
+mod checks;
 mod choose;
 mod classify;
 mod compliance;
@@ -73,6 +74,7 @@ pub mod kind {
 pub use crate::base::address::{Probe, Range};
 pub use crate::base::severity::Severity;
 pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
+pub use checks::{check_address, check_variable};
 pub use choose::{Placement, Request, STEPS, choose};
 pub use classify::Reason;
 pub use compliance::{Burn, CreditSpec, LAG_MS, Month, Promise};

@@ -184,6 +184,13 @@ impl Declared for ServiceDefinition {
                 return refuse(Code::InvalidRequest, format!("{id}: network {network:?} is not allowed; {advice}"));
             }
         }
+        super::checks::new_values(
+            edits,
+            objects,
+            "env",
+            |service| service.env.as_slice(),
+            super::checks::check_variable,
+        )?;
         let reserving = edits.iter().filter(|edit| edit.after.as_ref().is_some_and(Self::reserves_anything));
         capacity::check_updated(reserving.map(|edit| edit.id), objects)
     }

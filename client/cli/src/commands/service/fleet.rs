@@ -1,26 +1,57 @@
 //! Loads devices, services and tiers from a file or from the cluster.
 
 use crate::declared::Cluster;
-use crate::declared::file::{self, Wrong, place};
+use crate::declared::file::{self, Entry, Wrong, place};
 use crate::declared::kinds::stored;
 use crate::exit::Failure;
 use futures::future::try_join_all;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
-use tercet_core::services::{Device, DeviceId, Fleet};
+use tercet_core::services::{Device, DeviceId, Fleet, NetworkSpec, Range, kind};
 
-/// Reads a file, or stdin if it is called `-`. What else it declares does not matter.
+/// Reads a file, or stdin if it is called `-`. Other kinds are ignored, but a mistyped one is refused.
 pub fn read(path: &Path) -> Result<Fleet, Failure> {
-    let mut fleet = Fleet::default();
-    for entry in file::read(path)?.into_iter().filter(|entry| Fleet::KINDS.contains(&entry.id.kind.as_str())) {
-        let read = stored(&entry)
-            .and_then(|spec| add(&mut fleet, &entry.id, &spec.into()).map_err(|why| Wrong::new(entry.line, why)));
-        read.map_err(|wrong| Failure::usage(place(Some(path), wrong.line, &wrong.why)))?;
-    }
+    let (mut fleet, mut networks) = (Fleet::default(), BTreeMap::new());
+    let mut take = |entry: &Entry| {
+        let wrong = |why: String| Wrong::new(entry.line, why);
+        match tercet_api::kinds::known(&entry.id.kind).map_err(wrong)?.name {
+            kind::NETWORK => {
+                let json = Value::from(stored(entry)?).to_string();
+                tercet_core::needs_of(&entry.id, json.as_bytes())
+                    .transpose()
+                    .map_err(|why| wrong(format!("{}: {why}", entry.id)))?;
+                let network: NetworkSpec = serde_json::from_str(&json).map_err(|error| wrong(error.to_string()))?;
+                networks.insert(network.range, (entry.id.name.clone(), network));
+                Ok(())
+            }
+            kind if Fleet::KINDS.contains(&kind) => add(&mut fleet, &entry.id, &stored(entry)?.into()).map_err(wrong),
+            _ => Ok(()),
+        }
+    };
+    let taken: Result<(), Wrong> = file::read(path)?.iter().try_for_each(&mut take);
+    taken.map_err(|wrong| Failure::usage(place(Some(path), wrong.line, &wrong.why)))?;
+    survey(&mut fleet, &networks).map_err(Failure::usage)?;
     Ok(fleet)
+}
+
+/// Gives each device the facts of the networks that hold its address, as the clouds would.
+fn survey(fleet: &mut Fleet, networks: &BTreeMap<Range, (String, NetworkSpec)>) -> Result<(), String> {
+    let addresses = fleet.declared.iter().filter_map(|(device, spec)| Some((device.clone(), spec.address.clone()?)));
+    for (device, address) in addresses.filter(|_| !networks.is_empty()).collect::<Vec<_>>() {
+        let Ok(ip) = address.trim().parse() else { continue };
+        let mut survey = fleet.surveys.get(&device).cloned().unwrap_or_default();
+        for (name, network) in Range::around(ip).filter_map(|range| networks.get(&range)) {
+            network.correct(name, &mut survey.found);
+            survey.address = Some(address.clone());
+        }
+        if !survey.found.is_empty() {
+            add(fleet, &ObjectId::new(kind::SURVEY, device.as_str()), &serde_json::json!(survey))?;
+        }
+    }
+    Ok(())
 }
 
 pub fn of(objects: Vec<Object>) -> Result<Fleet, Failure> {
@@ -86,6 +117,17 @@ mod tests {
         assert_eq!((&one, one.cost_milli), (&other, 12_500));
         assert!(read(r#"state = "NY""#).expect_err("no country").message.contains(":1: device a: state"));
         assert!(read(r#"asn = "fast""#).expect_err("no number").message.contains("AS14671"));
+    }
+
+    #[test]
+    fn networks_count_and_a_mistyped_kind_is_refused() {
+        let text = "device = [{ name = 'a', cloud = 'aws', address = '10.1.0.7', declared.asn = 1 }]\nqueue = [{ name = 't/q' }]\n\
+            network = [{ name = 'rack', range = '10.1.0.0/24', asn = 3 }, { name = 'all', range = '10.0.0.0/8', asn = 2, country = 'DE' }]";
+        let device = fleet(text).expect("a file").devices.pop_first().expect("a device").1;
+        assert_eq!(device.network, Some(tercet_core::services::Known::verified(3)));
+        assert_eq!(device.country.map(|country| country.value.to_string()), Some("DE".into()));
+        let mistyped = fleet(&text.replace("device", "devise")).expect_err("no such kind").message;
+        assert!(mistyped.ends_with(":1: `devise` is not a kind of object; did you mean `device`?"), "{mistyped}");
     }
 
     #[test]

@@ -1,0 +1,26 @@
+//! Asks a node how the register would judge changes, without signing or submitting them.
+
+use crate::client::{Client, Route};
+use crate::error::Error;
+use crate::http::Call;
+use reqwest::Method;
+use std::time::Duration;
+use tercet_api::dry_runs::{DryRunAnswer, DryRunRequest};
+
+/// The largest dry run executes tens of thousands of operations.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// `None` if the node is too old to have dry runs.
+    pub async fn dry_run(&self, route: &Route, request: &DryRunRequest) -> Result<Option<DryRunAnswer>, Error> {
+        let mut call = Call::new(Method::POST, &["v1", "dry-runs"]).json(request);
+        if request.changes.len() > 1 {
+            call = call.attempt_timeout(ATTEMPT_TIMEOUT);
+        }
+        match self.send(route, &call).await {
+            Ok(answer) => answer.json().map(Some),
+            Err(Error::Refused(problem)) if problem.code == "not_found" => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}

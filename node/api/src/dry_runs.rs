@@ -1,0 +1,60 @@
+//! Dry runs: a node judges changes as the register would, and writes nothing.
+
+use crate::Problem;
+use serde::{Deserialize, Serialize};
+use tercet_core::register::change::Operation;
+use tercet_core::signature::PublicKey;
+
+/// The most changes of one dry run.
+pub const MAX_CHANGES: usize = 32;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DryRunRequest {
+    /// The public key that would sign the changes. Unless the caller is an administrator, it must belong to the caller's account.
+    /// Without it, the caller's account is the author.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
+    pub key: Option<PublicKey>,
+    /// The `operations` of each change, in order. See PROTOCOL.md, section 18.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Vec<serde_json::Value>>))]
+    pub changes: Vec<Vec<Operation>>,
+}
+
+impl DryRunRequest {
+    pub fn new(key: Option<PublicKey>, changes: Vec<Vec<Operation>>) -> Self {
+        Self { key, changes }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct DryRunAnswer {
+    /// The changes that would be refused. It is empty if all would be accepted.
+    pub refusals: Vec<RefusedChange>,
+}
+
+impl DryRunAnswer {
+    pub fn new(refusals: Vec<RefusedChange>) -> Self {
+        Self { refusals }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct RefusedChange {
+    /// Its position in `changes`, from 0.
+    pub change: usize,
+    /// The error that submitting it would return.
+    pub problem: Problem,
+}
+
+impl RefusedChange {
+    pub fn new(change: usize, problem: Problem) -> Self {
+        Self { change, problem }
+    }
+}
