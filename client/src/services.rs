@@ -1,6 +1,6 @@
 //! Reads the status of services, devices and alerts. To change them, use the objects API.
 
-use crate::client::{Client, Route};
+use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::http::Call;
 use reqwest::Method;
@@ -10,9 +10,14 @@ use std::time::Duration;
 use tercet_api::alerts::{Alert, Alerts};
 use tercet_api::devices::{DeviceDetails, DeviceView};
 use tercet_api::services::{
-    Compliance, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList, Services, Tiers,
+    Compliance, ProvisionDetails, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList, Services,
+    TierList, Tiers,
 };
-use tercet_core::services::{DeviceId, Tier};
+use tercet_core::services::{Constraints, DeviceId, Tier};
+use tokio::time::Instant;
+
+/// One request waits at most this long for a placement.
+const PROVISION_TURN: Duration = Duration::from_secs(1);
 
 impl Client {
     pub async fn services(&self, route: &Route) -> Result<Vec<Service>, Error> {
@@ -40,8 +45,33 @@ impl Client {
 
     /// Waits for at most so long until a service that is declared has its devices.
     pub async fn provisioned(&self, route: &Route, service: &str, wait: Duration) -> Result<Provisioned, Error> {
-        let call = of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default());
-        self.send(route, &crate::objects::waiting(call, wait)).await?.json()
+        Ok(self.provision_details(route, service, wait).await?.summary)
+    }
+
+    /// Like [`Client::provisioned`], with the effect of losing each cloud.
+    pub async fn provision_details(
+        &self,
+        route: &Route,
+        service: &str,
+        wait: Duration,
+    ) -> Result<ProvisionDetails, Error> {
+        let (call, begun) =
+            (of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default()), Instant::now());
+        loop {
+            let turn = wait.saturating_sub(begun.elapsed()).min(PROVISION_TURN);
+            // A cloud gets half of the patience, so a node that waits as it was asked to must not use that up.
+            let patience = Patience { total: self.patience().total.map(|total| total + 2 * turn), ..self.patience() };
+            let answer: ProvisionDetails =
+                self.send_for(route, &crate::objects::waiting(call.clone(), turn), patience).await?.json()?;
+            if answer.summary.success || begun.elapsed() >= wait {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// The constraints of the custom tiers that have any.
+    pub async fn tier_constraints(&self, route: &Route) -> Result<BTreeMap<String, Constraints>, Error> {
+        self.pages(route, "tiers", |list: TierList| (list.constraints, list.page.next)).await
     }
 
     pub async fn tiers(&self, route: &Route) -> Result<BTreeMap<String, Tier>, Error> {

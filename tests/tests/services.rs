@@ -243,3 +243,24 @@ fn a_plan_names_the_typos_that_the_clouds_would_refuse() {
         assert!(said.contains(why), "{text}: {said}");
     }
 }
+
+#[test]
+fn provision_says_why_there_is_no_place_and_a_manual_placement_needs_a_free_port() {
+    let cluster = Cluster::small();
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("fleet.toml"));
+    let fleet = "device = [{ name = 'a', cloud = 'aws' }, { name = 'b', cloud = 'gcp' }]\n\
+        service = [{ name = 'default/one', tier = 'bronze', ports = ['80'] }, { name = 'default/two', tier = 'bronze', ports = ['80'] }]";
+    std::fs::write(&file, fleet).unwrap();
+    let planned = cli.run(&["service", "plan", "-f", file.to_str().unwrap(), "--without", "AWS"]).expect(3);
+    let planned = String::from_utf8(planned.stdout).unwrap();
+    assert!(planned.contains("without cloud gcp: 0 of 1 remain") && planned.contains("port 80 is taken"), "{planned}");
+
+    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    eventually("the clouds say why", LIMIT, || {
+        let said = cli.run(&["service", "provision", "three", "--tier", "gold"]).expect(7).stderr;
+        check(said.contains("has no place yet: no placement meets the requirements"), || said)
+    });
+    assert_eq!(cli.json(&["service", "provision", "two"])["cloud_losses"][0]["cloud"], "gcp");
+    let refused = cli.run(&["service", "place", "one", "--without", "aws"]).expect(3).stderr;
+    assert!(refused.contains("port 80 is taken on 1 device"), "{refused}");
+}

@@ -48,6 +48,9 @@ pub struct DeviceDetails {
     /// Its declared address, on which it publishes ports.
     #[serde(default)]
     pub address: Option<String>,
+    /// Why its agent cannot run containers, if it says so. Such a device gets no new replica.
+    #[serde(default)]
+    pub engine_error: Option<String>,
     /// Readers who wait for logs at this cloud. The device answers each with `POST /v1/devices/{name}/logs`.
     #[serde(default, rename = "logRequests", skip_serializing_if = "Vec::is_empty")]
     pub log_requests: Vec<LogRequest>,
@@ -55,7 +58,7 @@ pub struct DeviceDetails {
 
 impl DeviceDetails {
     pub fn new(view: DeviceView, assignments: BTreeMap<String, Assignment>) -> Self {
-        Self { view, assignments, address: None, log_requests: Vec::new() }
+        Self { view, assignments, address: None, engine_error: None, log_requests: Vec::new() }
     }
 }
 

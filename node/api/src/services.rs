@@ -7,7 +7,8 @@ use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::services::{
-    Device, DeviceId, Evidence, Judgement, Promise, ReplicaStatus, ServiceDefinition, ServiceSpec, Tier,
+    CloudLoss, Constraints, Device, DeviceId, Evidence, Judgement, Promise, ReplicaStatus, ServiceDefinition,
+    ServiceSpec, Tier,
 };
 use tercet_core::time::WallMillis;
 
@@ -51,6 +52,13 @@ pub struct ServiceDetails {
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub replicas: BTreeMap<DeviceId, ReplicaStatus>,
+    /// For each `cloud` that has a replica: how many are `remaining` if it fails.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
+    pub cloud_losses: Vec<CloudLoss>,
+    /// Each requirement of its tier that its placement does not meet, as text. Unlike `judgement.missing`, it includes clouds.
+    #[serde(default)]
+    pub unmet: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -64,7 +72,7 @@ pub struct ServiceList {
 
 impl ServiceDetails {
     pub fn new(summary: Service) -> Self {
-        Self { summary, definition: None, replicas: BTreeMap::new() }
+        Self { summary, definition: None, replicas: BTreeMap::new(), cloud_losses: Vec::new(), unmet: Vec::new() }
     }
 }
 
@@ -173,6 +181,45 @@ pub struct Provisioned {
     pub test_root: bool,
     /// The reason, if `success` is false.
     pub reason: Option<String>,
+}
+
+/// The result of provisioning, with the effect of losing each cloud.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ProvisionDetails {
+    #[serde(flatten)]
+    pub summary: Provisioned,
+    /// For each `cloud` that has a replica: how many are `remaining` if it fails.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<serde_json::Value>))]
+    pub cloud_losses: Vec<CloudLoss>,
+}
+
+impl ProvisionDetails {
+    pub fn new(summary: Provisioned, cloud_losses: Vec<CloudLoss>) -> Self {
+        Self { summary, cloud_losses }
+    }
+}
+
+/// A page of tiers, with the constraints of custom tiers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct TierList {
+    #[serde(flatten)]
+    pub page: Tiers,
+    /// By tier, if it has any: `minDistinct` and `maxDevices` for `network`, `vendor`, `powerRegion`, `country` and `cloud`, and
+    /// `minConfidencePermille`.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
+    pub constraints: BTreeMap<String, Constraints>,
+}
+
+impl TierList {
+    pub fn new(page: Tiers, constraints: BTreeMap<String, Constraints>) -> Self {
+        Self { page, constraints }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

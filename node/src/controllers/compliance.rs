@@ -62,7 +62,7 @@ impl Compliance {
     fn judge(&mut self, round: &Round<'_>, name: &str) -> Result<Option<measured::Command>, Broken> {
         let (fleet, before) = (&round.objects.fleet, |ms| WallMillis(round.now.0.saturating_sub(ms)));
         let service = &fleet.services[name];
-        let (Ok(tier), Ok(rule)) = (fleet.tier(service), fleet.rule(service)) else { return Ok(None) };
+        let (Ok(tier), Ok(requirements)) = (fleet.tier(service), fleet.requirements(service)) else { return Ok(None) };
         let course = round.replica.read(|view| Course::of(view.records, name))?;
         for (promise, burn) in round.replica.read(|view| course.burning(view.records, &tier, before(LAG_MS)))? {
             let what = promise.as_str();
@@ -81,7 +81,7 @@ impl Compliance {
         {
             self.credits.entry(format!("{tenant}/{}", month.name)).or_default().insert(short.into(), percent);
         }
-        let score = fleet.placements.get(name).map(|placed| fleet.judge(&rule, placed).score.total);
+        let score = fleet.placements.get(name).map(|placed| requirements.judge(&fleet.named(placed)).score.total);
         let news = score.filter(|score| course.scores.last().is_none_or(|(_, last)| last != score));
         Ok(news.map(|score| measured::Command::Score { service: name.into(), at: round.now, score }))
     }

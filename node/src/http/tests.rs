@@ -13,6 +13,7 @@ mod leases;
 mod observing;
 mod older;
 mod overload;
+mod placement;
 mod queues;
 mod reading;
 mod refusals;

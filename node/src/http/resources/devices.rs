@@ -51,10 +51,11 @@ pub async fn get(
         Ok((around_device(view.records, &name)?, assignments(view.records, &name)?, attestation, height(&view)))
     })?;
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
+    let reports = Reports::of(&context.api.replica, &fleet)?;
     let view = DeviceView {
         reasons: fleet.reasons(&device),
         test_root: fleet.has_test_root(&name),
-        status: Reports::of(&context.api.replica, &fleet)?.status(&name),
+        status: reports.status(&name),
         challenge: challenge(&context.fed, &name, attestation.map(|latest| latest.change)),
         services: assignments.iter().map(|(service, it)| (service.clone(), it.run.definition.spec())).collect(),
         device,
@@ -63,6 +64,7 @@ pub async fn get(
     let mut details = DeviceDetails::new(view, assignments);
     details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
     details.log_requests = context.api.federation.log_requests(&name);
+    details.engine_error = reports.cannot_run_containers(&name).map(str::to_owned);
     Ok(Json(details))
 }
 

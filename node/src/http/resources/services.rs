@@ -18,8 +18,8 @@ use std::sync::Arc;
 use tercet_api::objects::Standing;
 use tercet_api::schemas::Name;
 use tercet_api::services::{
-    Compliance, ComplianceWindow, DiversityScore, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList,
-    ServiceReplica, Tiers,
+    Compliance, ComplianceWindow, DiversityScore, ProvisionDetails, ProvisionRequest, Provisioned, Service,
+    ServiceDetails, ServiceList, ServiceReplica, TierList, Tiers,
 };
 use tercet_core::agents::Status;
 use tercet_core::declared::ObjectId;
@@ -28,7 +28,7 @@ use tercet_core::records::Broken;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{SERVICE, TIER};
 use tercet_core::services::measured::{Course, DAY_MS, Sum};
-use tercet_core::services::{Device, DeviceId, LAG_MS, Standard, TierDefinition};
+use tercet_core::services::{CloudLoss, Constraints, Device, DeviceId, LAG_MS, Standard, TierDefinition};
 use tercet_core::time::WallMillis;
 use tokio::time::timeout_at;
 
@@ -83,7 +83,8 @@ pub async fn compliance(
     State(context): State<Arc<Context>>,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<Compliance>, Problem> {
-    let Service { name, guarantees, judgement, devices, .. } = known(&context, &named)?.summary;
+    let ServiceDetails { summary, unmet, .. } = known(&context, &named)?;
+    let Service { name, guarantees, judgement, devices, .. } = summary;
     let end = WallMillis(context.api.env.wall.now().0.saturating_sub(LAG_MS));
     let month_ago = WallMillis(end.0.saturating_sub(30 * DAY_MS));
     let window = |window: &str, sum: Sum| ComplianceWindow {
@@ -102,7 +103,7 @@ pub async fn compliance(
         windows.push(window(name, replica.read(|view| course.minutes(view.records, minutes, end))?));
     }
     let month = window("30d", replica.read(|view| course.days(view.records, month_ago, end))?);
-    let compliant = month.broken.is_empty() && judgement.missing.is_empty();
+    let compliant = month.broken.is_empty() && unmet.is_empty();
     windows.push(month);
     let then = course.scores.iter().rfind(|(since, _)| *since <= month_ago).or(course.scores.first());
     let trend = then.map_or(0, |(_, then)| i64::from(judgement.score.total) - i64::from(*then));
@@ -116,7 +117,7 @@ pub async fn compliance(
     post, path = "/v1/tenants/{tenant}/services/{name}/provision", tag = "services",
     params(("tenant" = Name, Path), ("name" = Name, Path), TimeSearch),
     request_body = ProvisionRequest,
-    responses((status = 200, body = Provisioned)),
+    responses((status = 200, body = ProvisionDetails)),
 )]
 pub async fn provision(
     State(context): State<Arc<Context>>,
@@ -125,7 +126,7 @@ pub async fn provision(
     Search(search): Search<TimeSearch>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Provisioned>, Problem> {
+) -> Result<Json<ProvisionDetails>, Problem> {
     let (deadline, mut agreed) = (search.deadline(), context.api.replica.agreed());
     if let ProvisionRequest { declare: Some(change) } = read_json(&headers, body, MAX_SUBMIT_BODY_BYTES).await? {
         let id = objects::submit(&context, change).await?;
@@ -137,8 +138,8 @@ pub async fn provision(
         }
     }
     loop {
-        let answer = provisioned(known(&context, &named)?.summary);
-        let has_news = !answer.success
+        let answer = provisioned(known(&context, &named)?);
+        let has_news = !answer.summary.success
             && tokio::select! {
                 changed = timeout_at(deadline, agreed.changed()) => matches!(changed, Ok(Ok(()))),
                 () = stopping.wait() => false,
@@ -150,25 +151,28 @@ pub async fn provision(
 }
 
 /// Lists the SLA targets of the three built-in tiers and of custom tiers.
-#[utoipa::path(get, path = "/v1/tiers", tag = "services", params(AfterSearch), responses((status = 200, body = Tiers)))]
+#[utoipa::path(get, path = "/v1/tiers", tag = "services", params(AfterSearch), responses((status = 200, body = TierList)))]
 pub async fn tiers(
     State(context): State<Arc<Context>>,
     Search(search): Search<AfterSearch>,
-) -> Result<Json<Tiers>, Problem> {
+) -> Result<Json<TierList>, Problem> {
     let (own, next) = search.page(&context, TIER, |_| true)?;
-    let mut tiers = BTreeMap::new();
+    let (mut tiers, mut constraints) = (BTreeMap::new(), BTreeMap::new());
     for name in ["bronze", "silver", "gold"].map(String::from).into_iter().chain(own) {
         let own = context.api.replica.read(|view| spec::<TierDefinition>(view.records, &ObjectId::new(TIER, &name)))?;
-        let tier = own.and_then(|own| own.spec().tier().ok()).or(Standard::named(&name).map(Standard::tier));
+        let (tier, added) = own.and_then(|own| own.resolve().ok()).unzip();
+        constraints.extend(added.filter(|added| *added != Constraints::default()).map(|added| (name.clone(), added)));
+        let tier = tier.or(Standard::named(&name).map(Standard::tier));
         tiers.extend(tier.map(|tier| (name, tier)));
     }
-    Ok(Json(Tiers { tiers, next }))
+    Ok(Json(TierList::new(Tiers { tiers, next }, constraints)))
 }
 
-fn provisioned(Service { guarantees, devices, judgement, alerts, .. }: Service) -> Provisioned {
-    let success = judgement.missing.is_empty();
+fn provisioned(ServiceDetails { summary, cloud_losses, unmet, .. }: ServiceDetails) -> ProvisionDetails {
+    let Service { guarantees, devices, judgement, alerts, .. } = summary;
+    let success = unmet.is_empty();
     let obstacle = alerts.into_iter().find(|alert| alert.name.ends_with(".no-place"));
-    Provisioned {
+    let summary = Provisioned {
         success,
         test_root: devices.iter().any(|replica| replica.test_root),
         allocated_devices: devices.into_iter().map(|replica| replica.device).collect(),
@@ -177,7 +181,8 @@ fn provisioned(Service { guarantees, devices, judgement, alerts, .. }: Service) 
         guarantees,
         rests_on: judgement.rests_on,
         reason: (!success).then(|| obstacle.map_or("two clouds have not placed it yet".into(), |alert| alert.says)),
-    }
+    };
+    ProvisionDetails::new(summary, cloud_losses)
 }
 
 fn known(context: &Context, (tenant, name): &(TenantId, HolderId)) -> Result<ServiceDetails, Problem> {
@@ -198,6 +203,7 @@ fn view(context: &Context, name: &str) -> Result<Option<ServiceDetails>, Broken>
     let replicas = |devices: &BTreeSet<DeviceId>| fleet.named(devices).into_iter().map(replica).collect();
     let [placed, target] = [&fleet.placements, &fleet.moves].map(|all| all.get(name).cloned().unwrap_or_default());
     let running = placed.iter().filter(|device| reports.state(device, name, service) == ReplicaState::Runs);
+    let (requirements, devices) = (fleet.requirements(service).map_err(Broken)?, fleet.named(&placed));
     let mut details = ServiceDetails::new(Service {
         name: name.into(),
         service: service.clone(),
@@ -205,9 +211,10 @@ fn view(context: &Context, name: &str) -> Result<Option<ServiceDetails>, Broken>
         devices: replicas(&placed),
         joining: replicas(&(&target - &placed)),
         has_quorum: 2 * running.count() > placed.len(),
-        judgement: fleet.judge(&fleet.rule(service).map_err(Broken)?, &placed),
+        judgement: requirements.judge(&devices),
         alerts: alerts::about(context, name)?,
     });
+    (details.cloud_losses, details.unmet) = (CloudLoss::of(&devices), requirements.unmet(&devices));
     details.definition = fleet.definitions.get(name).cloned();
     let alive = placed.union(&target).filter(|device| reports.status(device) == Some(Status::Alive));
     details.replicas =

@@ -76,6 +76,8 @@ impl Declared {
 struct Decided {
     plan: Plan,
     obstacles: Vec<String>,
+    /// The devices with an agent that would get a new container.
+    arrivals: BTreeSet<DeviceId>,
 }
 
 pub async fn run(globals: &Globals, command: &Place) -> Result<(), Failure> {
@@ -84,7 +86,7 @@ pub async fn run(globals: &Globals, command: &Place) -> Result<(), Failure> {
         return watch(&cluster, command).await;
     }
     let declared = Declared::of(&cluster).await?;
-    let Decided { plan, mut obstacles } = decide(&cluster, command, &declared).await?;
+    let Decided { plan, mut obstacles, .. } = decide(&cluster, command, &declared).await?;
     if declared.fleet.devices.is_empty() && !obstacles.is_empty() {
         obstacles.push(
             "if devices are declared, this account cannot see them: only a cluster administrator places services"
@@ -102,8 +104,8 @@ async fn watch(cluster: &Cluster<'_>, command: &Place) -> Result<(), Failure> {
     let (mut declared, mut said) = (Declared::default(), Vec::new());
     loop {
         let told = match look(cluster, command, &mut declared).await {
-            Ok(Decided { plan, obstacles }) if plan.steps.is_empty() => obstacles,
-            Ok(Decided { plan, obstacles }) => {
+            Ok(Decided { plan, obstacles, .. }) if plan.steps.is_empty() => obstacles,
+            Ok(Decided { plan, obstacles, .. }) => {
                 let (after, steps) = (plan.after, plan.steps);
                 let text: Vec<String> = steps.iter().map(Step::text).collect();
                 // The key file may have been replaced since the last change.
@@ -135,19 +137,42 @@ async fn look(cluster: &Cluster<'_>, command: &Place, declared: &mut Declared) -
 }
 
 async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> Result<Decided, Failure> {
-    let Declared { fleet, placements: there, silent, height } = declared;
-    let mut unusable = fleet::without(fleet, &command.without)?;
-    let reports = Reports::of(cluster, fleet).await;
+    let mut availability = Availability::new(fleet::without(&declared.fleet, &command.without)?, BTreeSet::new());
+    let reports = Reports::of(cluster, &declared.fleet).await;
+    availability.unusable.extend(reports.dead(&declared.fleet).union(&declared.silent).cloned());
+    // Only the chosen devices are asked about, because each takes a request.
+    let mut asked = BTreeSet::new();
+    loop {
+        let decided = choose(cluster, command, declared, &reports, &availability)?;
+        let known = availability.without_engine.len();
+        for device in &decided.arrivals {
+            if asked.insert(device.clone())
+                && cluster.client.device_details(&cluster.globals.reading(), device).await?.engine_error.is_some()
+            {
+                availability.without_engine.insert(device.clone());
+            }
+        }
+        if availability.without_engine.len() == known {
+            return Ok(decided);
+        }
+    }
+}
+
+fn choose(
+    cluster: &Cluster<'_>,
+    command: &Place,
+    Declared { fleet, placements: there, height, .. }: &Declared,
+    reports: &Reports,
+    availability: &Availability,
+) -> Result<Decided, Failure> {
     let dead = reports.dead(fleet);
-    unusable.extend(dead.union(silent).cloned());
     let wanted = command.service.as_deref().map(|name| cluster.id(SERVICE, Some(name))).transpose()?;
     if let Some(wanted) = wanted.as_ref().filter(|wanted| !fleet.services.contains_key(&wanted.name)) {
         return Err(Failure::new(REFUSED, format!("{wanted} is not declared; see `tercet get services`")));
     }
     let is_wanted = |name: &str| wanted.as_ref().is_none_or(|wanted| wanted.name == name);
     let (mut steps, mut unchanged, mut obstacles) = (Vec::new(), 0, Vec::new());
-    let availability = Availability::new(unusable, BTreeSet::new());
-    let mut planner = Planner::new(fleet, &availability);
+    let (mut planner, mut arrivals) = (Planner::new(fleet, availability), BTreeSet::new());
     for (name, service) in fleet.services.iter().filter(|(name, _)| is_wanted(name)) {
         let running = fleet.placements.get(name).cloned().unwrap_or_default();
         let requirements = fleet.requirements(service).map_err(Failure::usage)?;
@@ -167,6 +192,8 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
                     continue;
                 }
                 planner.reassign(name, &devices);
+                let has_container = |device: &&DeviceId| service.image.is_some() && fleet.agents.contains_key(*device);
+                arrivals.extend(devices.difference(&running).filter(has_container).cloned());
                 let spec = json!({ "devices": devices }).as_object().cloned();
                 steps.extend(step(name, there.get(name), spec));
             }
@@ -176,7 +203,7 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
     // A service that is gone runs nowhere.
     let gone = fleet.placements.keys().filter(|name| !fleet.services.contains_key(*name) && is_wanted(name));
     steps.extend(gone.filter_map(|name| step(name, there.get(name), None)));
-    Ok(Decided { plan: Plan { steps, unchanged, after: *height, file: None, left: None }, obstacles })
+    Ok(Decided { plan: Plan { steps, unchanged, after: *height, file: None, left: None }, obstacles, arrivals })
 }
 
 /// The next step towards the devices that were chosen: first the new ones start beside those that will stop, then these stop, once

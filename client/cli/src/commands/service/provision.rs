@@ -13,7 +13,7 @@ use serde_json::json;
   tercet service provision shop/checkout --tier gold --image shop/checkout:1.4 --comply SOC2
   tercet service provision shop/checkout -o json      # already declared: only wait
 
-Exit code 7 means that the service is not placed yet. It stays declared, and is placed as soon as suitable devices exist.")]
+Exit code 7 means that the service has no place yet, and the error says why. It stays declared, and is placed as soon as suitable devices exist.")]
 pub struct Provision {
     /// The service, as TENANT/NAME
     #[arg(value_name = "SERVICE")]
@@ -47,13 +47,14 @@ pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> 
         cluster.follow(&answer.id).await.say_who_follows();
     }
     let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
-    let answer = cluster.client.provisioned(&globals.reading(), &id.name, wait).await?;
+    let answer = cluster.client.provision_details(&globals.reading(), &id.name, wait).await?;
     if globals.is_json() {
         output::json(&answer)?;
-    } else if answer.success {
+    } else if answer.summary.success {
         output::print(&super::show::page(&cluster.client.service(&globals.reading(), &id.name).await?))?;
     }
     answer
+        .summary
         .reason
-        .map_or(Ok(()), |why| Err(Failure::new(WAITING, format!("{id} is declared but not placed yet: {why}"))))
+        .map_or(Ok(()), |why| Err(Failure::new(WAITING, format!("{id} is declared but has no place yet: {why}"))))
 }

@@ -21,8 +21,9 @@ To declare a custom tier, apply a [[tier]] with `like = \"gold\"` and the fields
 pub async fn run(globals: &Globals, Command::List: Command) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
     let tiers = client.tiers(&globals.reading()).await?;
+    let constraints = client.tier_constraints(&globals.reading()).await?;
     if globals.is_json() {
-        return output::json(&json!({ "tiers": tiers }));
+        return output::json(&json!({ "tiers": tiers, "constraints": constraints }));
     }
     let mut tiers: Vec<_> = tiers.into_iter().collect();
     tiers.sort_by_key(|(_, tier)| tier.price_milli);
@@ -38,5 +39,7 @@ pub async fn run(globals: &Globals, Command::List: Command) -> Result<(), Failur
             format!("{:?}x", f64::from(tier.price_milli) / 1000.0),
         ]
     });
-    output::print(&output::table(&["tier", "p95", "uptime", "errors", "replicas", "level", "evidence", "price"], rows))
+    let table = output::table(&["tier", "p95", "uptime", "errors", "replicas", "level", "evidence", "price"], rows);
+    let added: String = constraints.iter().map(|(tier, added)| format!("\n{tier} also requires {added}")).collect();
+    output::print(&(table.trim_end().to_owned() + &added))
 }
