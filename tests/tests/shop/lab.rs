@@ -1,0 +1,106 @@
+//! A private network for one test, with machines that each run a container engine. The test runs itself again in new network, mount
+//! and process namespaces, so its addresses and ports are its own, and every process ends with it.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tercet_tests::process::Process;
+use tercet_tests::{eventually, programs, slots};
+
+const INSIDE: &str = "TERCET_LAB";
+const NEEDED: [&str; 9] =
+    ["busybox", "curl", "dig", "docker", "docker-registry", "dockerd", "ip", "iptables", "unbound"];
+pub const LIMIT: Duration = Duration::from_secs(180);
+
+pub struct Lab {
+    folder: PathBuf,
+}
+
+impl Lab {
+    /// In the test's own process, runs the test again in the namespaces and returns `None`. There it returns the lab.
+    pub fn enter() -> Option<Self> {
+        if let Some(folder) = std::env::var_os(INSIDE) {
+            let lab = Self { folder: folder.into() };
+            lab.sh("ip link set lo up; mkdir -p /etc/docker; for it in /run /etc/docker /opt; do mount -t tmpfs none $it; done");
+            return Some(lab);
+        }
+        let unshare = || {
+            let mut command = Command::new("unshare");
+            command.args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+            command
+        };
+        let check = format!("for it in {}; do command -v $it || exit; done", NEEDED.join(" "));
+        if !unshare().args(["sh", "-c", &check]).output().is_ok_and(|output| output.status.success()) {
+            eprintln!("skipped: it needs root and {}; .ci/setup installs them", NEEDED.join(", "));
+            return None;
+        }
+        let (programs, _slot) = (programs::folder(), slots::large());
+        let folder = tempfile::Builder::new().prefix("tercet-lab-").tempdir().unwrap();
+        // A shell is the first process, because it reaps orphans.
+        let status = unshare()
+            .args(["bash", "-c", "\"$@\" & wait $!", "lab"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
+            .env(INSIDE, folder.path())
+            .env("TERCET_PROGRAMS", programs)
+            .status();
+        assert!(status.unwrap().success(), "the test failed in its namespaces; its output is above");
+        None
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &format!("exec 2>&1\nset -euo pipefail\n{script}")]).current_dir(&self.folder).env_clear();
+        bash.env("PATH", format!("{}:{}", programs::folder().display(), std::env::var("PATH").unwrap()));
+        bash.env("HOME", &self.folder).env("DOCKER_BUILDKIT", "0").stdin(Stdio::null());
+        bash
+    }
+
+    /// The output of a script, as an error if it failed.
+    pub fn try_sh(&self, script: &str) -> Result<String, String> {
+        let output = self.shell(script).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    pub fn sh(&self, script: &str) -> String {
+        self.try_sh(script).unwrap_or_else(|output| panic!("{script}\nfailed:\n{output}"))
+    }
+
+    /// Repeats a script until it succeeds.
+    pub fn until(&self, script: &str) -> String {
+        eventually(script, LIMIT, || self.try_sh(script))
+    }
+
+    pub fn start(&self, script: &str) -> Process {
+        Process::start(self.shell(script))
+    }
+
+    /// Starts a container engine with its socket at `/run/NAME.sock`. `prefix` can enter a network namespace.
+    pub fn engine(&self, name: &str, prefix: &str, options: &str) -> Process {
+        let engine = self.start(&format!(
+            "exec {prefix} dockerd --data-root /run/{name}-data --exec-root /run/{name}-exec --pidfile /run/{name}.pid \
+             -H unix:///run/{name}.sock --storage-driver vfs --cgroup-parent /tercet-test {options}"
+        ));
+        let answers = || self.try_sh(&format!("docker -H unix:///run/{name}.sock version"));
+        eventually("the engine answers", LIMIT, || answers().map_err(|_| engine.output()));
+        self.sh(&format!(
+            "mkdir -p root/bin; cp $(command -v busybox) root/bin; for it in sh httpd mkdir sleep; do ln -sf busybox root/bin/$it; done
+             tar -C root -c . | docker -H unix:///run/{name}.sock import - busybox"
+        ));
+        engine
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state = "set +e; for it in 'service show' 'route show' 'alert list' 'get rollouts'; do timeout 9 tercet $it; done; tail -n 25 *.log";
+            eprintln!("{}", self.try_sh(state).unwrap_or_else(|output| output));
+        }
+    }
+}
