@@ -63,8 +63,8 @@ async fn simulate(seed: u64) -> Outcome {
     let (port, recorder) = (SimPort::new(cluster.clone()), Arc::new(Recorder::default()));
     let monitor = Monitor::start(cluster.clone(), recorder.clone(), &[]);
     form(&cluster, &port).await.expect("nothing keeps the cluster from forming");
-    let world = World::new(port, recorder.clone(), swarm.mix, seed, CLOUDS.map(ToOwned::to_owned).to_vec());
-    if timeout(LIMIT, delete_during_snapshot(&cluster, &world)).await.is_err() {
+    let world = World::new(port.clone(), recorder.clone(), swarm.mix, seed, CLOUDS.map(ToOwned::to_owned).to_vec());
+    if timeout(LIMIT, delete_during_snapshot(&cluster, &port, &world)).await.is_err() {
         monitor.violated("a follower catches up", format!("not within {} s", LIMIT.as_secs()));
     }
     monitor.compare_replicas();
@@ -79,7 +79,7 @@ async fn simulate(seed: u64) -> Outcome {
 }
 
 /// Returns when all replicas of the cloud have applied the same entries.
-async fn delete_during_snapshot(cluster: &Cluster, world: &World) {
+async fn delete_during_snapshot(cluster: &Cluster, port: &SimPort, world: &World) {
     while !declare(world, CLOUD, 0).await {
         sleep(PAUSE).await;
     }
@@ -87,6 +87,8 @@ async fn delete_during_snapshot(cluster: &Cluster, world: &World) {
     let leader = cluster.leader(&seats).expect("it has just answered");
     let follower = seats.iter().find(|seat| **seat != leader).expect("a cloud has three nodes");
     cluster.kill(follower);
+    // A request to the follower would wait until it has caught up, and the consumer must not.
+    port.keep_out(std::slice::from_ref(follower));
     for batch in 0..BATCHES {
         let message = |n| json!({ "id": format!("{batch}-{n}"), "payload": "x".repeat(100) });
         let messages = Vec::from_iter((0..BATCH_MESSAGES).map(message));
