@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::alerts::{Alert, Alerts};
 use tercet_api::devices::{DeviceDetails, DeviceView};
+use tercet_api::rollouts::Rollout;
 use tercet_api::services::{
     Compliance, ProvisionDetails, ProvisionRequest, Provisioned, Service, ServiceDetails, ServiceList, Services,
     TierList, Tiers,
@@ -37,6 +38,11 @@ impl Client {
     /// Like [`Client::service`], with the whole definition and the status of each replica.
     pub async fn service_details(&self, route: &Route, service: &str) -> Result<ServiceDetails, Error> {
         self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
+    }
+
+    /// How far a service is from its declared version.
+    pub async fn rollout(&self, route: &Route, service: &str) -> Result<Rollout, Error> {
+        self.send(route, &of_service(Method::GET, service, &["rollout"])?).await?.json()
     }
 
     pub async fn compliance(&self, route: &Route, service: &str) -> Result<Compliance, Error> {

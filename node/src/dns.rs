@@ -1,6 +1,10 @@
 //! Connects the committed answers to the DNS. Every node serves them, and each cloud's leader publishes them to the name servers listed
 //! in dns.toml. Whatever fails raises a local alert, and is retried.
 
+mod published;
+
+pub use published::Published;
+
 use crate::local_alerts::LocalAlerts;
 use crate::raft::Replica;
 use crate::traffic::{self, Committed};
@@ -26,9 +30,10 @@ const RETRY: Duration = Duration::from_secs(2);
 
 type Zones = watch::Receiver<Arc<Vec<Zone>>>;
 
-pub async fn run(replica: Replica, host: String, folder: PathBuf) {
+pub async fn run(replica: Replica, host: String, folder: PathBuf, published: Published) {
     let (mut committed, all) = (traffic::follow(&replica), watch::Sender::new(Arc::default()));
-    let _publishing = AbortOnDropHandle::new(tokio::spawn(publish(replica.clone(), folder, all.subscribe())));
+    let _publishing =
+        AbortOnDropHandle::new(tokio::spawn(publish(replica.clone(), folder, all.subscribe(), published)));
     let Ok(cluster) = replica.read(|view| Ok(view.state.genesis().fed_id().to_string())) else { return };
     let (mut listeners, mut zone_alerts) = (BTreeMap::<u16, Listener>::new(), BTreeMap::new());
     loop {
@@ -130,13 +135,13 @@ fn claim(_: &str, _: SocketAddr) -> io::Result<UnixDatagram> {
 }
 
 /// Runs the publishers of dns.toml while this node leads its cloud and a zone is declared.
-async fn publish(replica: Replica, folder: PathBuf, mut zones: Zones) {
+async fn publish(replica: Replica, folder: PathBuf, mut zones: Zones, published: Published) {
     let mut leadership = replica.leadership();
     let mut publishers = None;
     loop {
         let is_active = leadership.borrow_and_update().is_leader & !zones.borrow_and_update().is_empty();
         if is_active {
-            let new = || Publishers::new(replica.local_alerts(), zones.clone());
+            let new = || Publishers::new(replica.local_alerts(), zones.clone(), published.clone());
             publishers.get_or_insert_with(new).reload(&folder).await;
         } else {
             publishers = None;
@@ -153,6 +158,7 @@ async fn publish(replica: Replica, folder: PathBuf, mut zones: Zones) {
 struct Publishers {
     alerts: LocalAlerts,
     zones: Zones,
+    published: Published,
     /// The text that the tasks were started from, and the errors of its other entries.
     loaded: (String, Vec<String>),
     tasks: Vec<AbortOnDropHandle<()>>,
@@ -162,10 +168,10 @@ struct Publishers {
 }
 
 impl Publishers {
-    fn new(alerts: LocalAlerts, zones: Zones) -> Self {
+    fn new(alerts: LocalAlerts, zones: Zones, published: Published) -> Self {
         let (loaded, tasks, server_alerts) = Default::default();
         let file_alert = Alert::new(alerts.clone(), FILE.into(), "invalid");
-        Self { alerts, zones, loaded, tasks, server_alerts, file_alert }
+        Self { alerts, zones, published, loaded, tasks, server_alerts, file_alert }
     }
 
     /// If the file cannot be read at all, the publishers that run keep running.
@@ -199,6 +205,7 @@ impl Publishers {
         let report = move |result: Result<(), String>| {
             alert.set(result.err().map(|why| format!("publishing zone {name} fails: {why}")));
         };
+        let publisher = self.published.track(publisher);
         AbortOnDropHandle::new(tokio::spawn(async move { keep_published(&*publisher, zones, report).await }))
     }
 }

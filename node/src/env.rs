@@ -33,6 +33,11 @@ pub trait PeerNetwork: Send + Sync + 'static {
     fn certificates(&self) -> Vec<CertificateEnd> {
         Vec::new()
     }
+
+    /// Whether devices' addresses can be probed from this network. A simulated one has only nodes.
+    fn reaches_devices(&self) -> bool {
+        false
+    }
 }
 
 /// The largest frame in either direction, in bytes.

@@ -34,8 +34,16 @@ pub fn around_service(records: &dyn Records, name: &str) -> Result<Fleet, Broken
         add(&mut fleet, records, &[TIER], &tier)?;
     }
     let devices: Vec<DeviceId> = fleet.placements.values().chain(fleet.moves.values()).flatten().cloned().collect();
-    devices.iter().try_for_each(|device| add(&mut fleet, records, &[SURVEY, DEVICE], device.as_str()))?;
+    add_devices(&mut fleet, records, &devices)?;
     Ok(fleet)
+}
+
+pub fn add_devices<'a>(
+    fleet: &mut Fleet,
+    records: &dyn Records,
+    devices: impl IntoIterator<Item = &'a DeviceId>,
+) -> Result<(), Broken> {
+    devices.into_iter().try_for_each(|device| add(fleet, records, &[SURVEY, DEVICE], device.as_str()))
 }
 
 /// One device, and the services that are to run on it.

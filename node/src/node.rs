@@ -3,6 +3,7 @@
 
 use crate::config::{Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR};
 use crate::controllers::Controllers;
+use crate::dns::Published;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
@@ -40,6 +41,7 @@ pub struct Core {
     pub replica: Replica,
     pub federation: Arc<Federation>,
     controllers: AbortOnDropHandle<()>,
+    published: Published,
     _server: PeerServer,
 }
 
@@ -78,9 +80,10 @@ impl Core {
         let same_cloud = Arc::new(move |peer: &NodeId| mates.contains(peer));
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
-        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
+        let published = Published::default();
+        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run_with(published.clone())));
         let server = PeerServer::start(env, same_cloud, methods, federation.streams());
-        Ok(Self { replica, federation, controllers, _server: server })
+        Ok(Self { replica, federation, controllers, published, _server: server })
     }
 
     /// Stops signing and pulling, then the replica. Peers are served until the end.
@@ -135,7 +138,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         }
     };
     alerts.get_or_init(|| core.replica.local_alerts());
-    let dns = crate::dns::run(core.replica.clone(), client.host().to_string(), config.root.clone());
+    let dns =
+        crate::dns::run(core.replica.clone(), client.host().to_string(), config.root.clone(), core.published.clone());
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
     let api = Api {
         directory,

@@ -154,6 +154,11 @@ planted! {
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
     GoesOnFromAny, Core, "state-machine/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
     NumbersNotAscending, Core, "state-machine/src/register/order.rs", "a cloud votes for a lower number after a higher one";
+    // ---- rollouts ----
+    LastReplicaIsUpdated, Core, "state-machine/src/domains/services/rollout/rule.rs", "a rollout takes the last healthy replica out of service";
+    StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";
+    FailedRolloutGoesOn, Core, "state-machine/src/domains/services/rollout/rule.rs", "a crash of the new version does not end its rollout";
+    RolloutIsIgnored, Node, "node/src/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
 }
 /// The variable was not looked at yet.

@@ -273,6 +273,7 @@ kinds! {
         services::ServiceDefinition;
         services::PlacementSpec;
         services::MoveSpec;
+        services::rollout::RolloutSpec;
         services::SurveySpec;
         services::AttestationSpec;
         services::HardwareRootSpec;

@@ -9,6 +9,7 @@ mod clouds;
 mod domains;
 mod events;
 mod leases;
+mod rollouts;
 mod run;
 
 const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];

@@ -92,7 +92,7 @@ async fn work(world: Arc<World>, at: String, number: u64) {
 async fn ask(world: &World, at: &str) -> Option<(u64, BTreeSet<String>)> {
     let routes: HostRoutes =
         serde_json::from_value(world.port.call(at, Call::get(&["v1", "routes"])).await.ok()?).ok()?;
-    if let Some(host) = routes.hosts.first() {
+    if let Some(host) = routes.hosts.iter().find(|host| host.host == ZONE) {
         let answered = host.shares.iter().filter(|share| share.permille > 0);
         return Some((routes.height, answered.map(|share| share.cloud.to_string()).collect()));
     }

@@ -23,6 +23,7 @@ pub mod logs;
 pub mod objects;
 pub mod problem;
 pub mod queues;
+pub mod rollouts;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 pub mod secrets;

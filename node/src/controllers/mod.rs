@@ -9,10 +9,12 @@ mod motions;
 mod placement;
 mod probes;
 mod queues;
+mod rollouts;
 mod survey;
 mod traffic;
 mod unapplied;
 
+use crate::dns::Published;
 use crate::env::Env;
 use crate::federation::Federation;
 use crate::fleet::Reports;
@@ -21,6 +23,7 @@ use crate::raft::Replica;
 use alerts::Raised;
 use futures::future::BoxFuture;
 use motions::{Desired, Motions};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,19 +79,30 @@ struct Round<'a> {
     alerts: Vec<Raised>,
     /// Commands for this cloud's own Raft log.
     commands: Vec<Command>,
+    /// By service, for those that have a rollout.
+    rollouts: BTreeMap<String, rollouts::Current>,
+    /// By endpoint, for those that answered this cloud's latest probe.
+    answers: BTreeMap<String, probes::Answered>,
     /// Whether a controller needs the next round even if no object changes.
     is_active: bool,
 }
 
 impl Controllers {
+    /// Without external name servers.
+    #[cfg(test)]
     pub async fn run(self) {
-        tokio::join!(self.run_while_leading(), unapplied::run(&self.replica));
+        self.run_with(Published::default()).await;
+    }
+
+    pub async fn run_with(self, published: Published) {
+        tokio::join!(self.run_while_leading(&published), unapplied::run(&self.replica));
     }
 
     /// In the order in which they run. `Alerts` comes last, because it reconciles what the others raised.
-    fn controllers(&self) -> Vec<Box<dyn Controller>> {
+    fn controllers(&self, published: &Published) -> Vec<Box<dyn Controller>> {
         vec![
             Box::new(survey::Survey::new(self.databases.clone())),
+            Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
             Box::new(traffic::Failover::default()),
             Box::new(compliance::Compliance::default()),
@@ -98,20 +112,20 @@ impl Controllers {
         ]
     }
 
-    async fn run_while_leading(&self) {
+    async fn run_while_leading(&self, published: &Published) {
         let mut leadership = self.replica.leadership();
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(|now| !now.is_leader) => {}
                 // The replica has stopped, and says why.
-                _ = self.lead() => return,
+                _ = self.lead(published) => return,
             }
         }
     }
 
-    async fn lead(&self) -> Result<(), Broken> {
-        let (mut controllers, mut motions) = (self.controllers(), Motions::default());
+    async fn lead(&self, published: &Published) -> Result<(), Broken> {
+        let (mut controllers, mut motions) = (self.controllers(published), Motions::default());
         let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
@@ -130,6 +144,8 @@ impl Controllers {
                 desired: Vec::new(),
                 alerts: Vec::new(),
                 commands: Vec::new(),
+                rollouts: BTreeMap::new(),
+                answers: BTreeMap::new(),
                 is_active: false,
             };
             for controller in &mut controllers {

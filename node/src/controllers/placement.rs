@@ -1,12 +1,14 @@
 //! Keeps each service on live devices that satisfy its tier and have room for it, and raises alerts where that fails.
 
 use super::{Controller, Desired, Raised, Reconciling, Round};
+use crate::fleet::ReplicaState;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::agents::Status;
 use tercet_core::alerts::{self, ALERT, SILENT, Severity};
 use tercet_core::services::kind::{DEVICE, GRID, MOVE, PLACEMENT, SURVEY, TIER};
+use tercet_core::services::rollout::Stage;
 use tercet_core::services::{
     Availability, DeviceId, FailedSearches, Fleet, NoPlace, Observed, PlacementSpec, Planner, ServiceSpec, Step,
 };
@@ -158,7 +160,20 @@ fn observe(round: &Round<'_>, name: &str, service: &ServiceSpec) -> Observed {
     let (objects, fleet) = (round.objects, &round.objects.fleet);
     let involved = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
     let mut observed = Observed::default();
-    observed.running.extend(involved.filter(|it| round.reports.state(it, name, service).counts()).cloned());
+    let rollout = round.rollouts.get(name);
+    let runs = |device: &&DeviceId| {
+        let state = round.reports.state(device, name, service);
+        let is_placed = fleet.placements.get(name).is_some_and(|placed| placed.contains(*device));
+        match rollout.map(|rollout| (rollout.spec.stage(device), rollout.spec.is_trial())) {
+            // A planned absence raises no alert.
+            Some((Some(Stage::Updating), _)) if is_placed => state.counts() || state == ReplicaState::Starts,
+            // A move waits until a new version has proven itself.
+            Some((Some(Stage::Updating), _) | (None, true)) if !is_placed => false,
+            _ => state.counts(),
+        }
+    };
+    observed.running.extend(involved.filter(runs).cloned());
+    observed.avoid.extend(rollout.iter().flat_map(|rollout| rollout.avoid.iter().cloned()));
     observed.is_overdue = objects.version(MOVE, name).is_some_and(|it| it.time.0 + MOVE_LIMIT_MS < round.now.0);
     observed.is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
     observed

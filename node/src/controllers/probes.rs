@@ -4,11 +4,13 @@ use crate::env::PeerNetwork;
 use futures::future::BoxFuture;
 use reqwest::redirect::Policy;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::services::Probe;
 use tercet_core::traffic::{Probed, Subject, TRIES};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -19,51 +21,113 @@ const LIMIT: Duration = Duration::from_millis(1_400);
 const MAX_UNDER_WAY: usize = 32;
 /// From this `load` on an endpoint is busy.
 const BUSY: f64 = 0.9;
+/// The pause between probes of a replica that this cloud has never reached.
+const UNREACHABLE_PAUSE: Duration = Duration::from_secs(15);
 
-/// Whether it is busy; `None` if it failed.
-pub type Asking = BoxFuture<'static, Option<bool>>;
+/// `None` if the probe failed.
+pub type Asking = BoxFuture<'static, Option<Outcome>>;
+
+/// Why a subject counts as up.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Outcome {
+    /// An endpoint answered over the network.
+    Reached { load: Option<f64> },
+    /// It is known without a probe of an endpoint.
+    Known,
+    /// A replica that this cloud has never reached did not answer, but its agent says that it is healthy.
+    Unreachable,
+}
+
+/// An endpoint's answer to its latest probe.
+#[derive(Debug, Clone, Copy)]
+#[allow(dead_code)]
+pub struct Answered {
+    /// When it was asked.
+    pub at: Instant,
+    pub took: Duration,
+    /// The field `load` of its JSON body.
+    pub load: Option<f64>,
+}
 
 #[derive(Default)]
 pub struct Probes {
     known: BTreeMap<Subject, Streak>,
-    under_way: JoinSet<(Subject, Option<bool>, Duration)>,
+    under_way: JoinSet<(Subject, Option<Outcome>, Instant, Duration)>,
     http: Option<reqwest::Client>,
 }
 
 struct Streak {
     asked: Instant,
-    is_under_way: bool,
+    under_way: u32,
     /// When it answered last, or was asked first.
     heard: Instant,
     probed: Option<Probed>,
-    took: Option<Duration>,
+    /// Of the latest probe, unless it failed: the outcome, when it was asked, and how long it took.
+    latest: Option<(Outcome, Instant, Duration)>,
+    was_reached: bool,
+    unreachable: Option<Instant>,
+}
+
+impl Streak {
+    fn new(asked: Instant) -> Self {
+        Self { asked, under_way: 0, heard: asked, probed: None, latest: None, was_reached: false, unreachable: None }
+    }
+
+    fn failures(&self) -> u32 {
+        self.probed.map_or(0, |probed| probed.failures)
+    }
+
+    /// A subject that has just begun to fail is asked again at once. A dead machine answers nothing, so its tries overlap: three
+    /// timeouts in a row would take longer than `down_after`.
+    fn is_due(&self) -> bool {
+        match self.under_way {
+            0 => self.asked.elapsed() >= EVERY || (1..TRIES).contains(&self.failures()),
+            under_way => self.was_reached && under_way.saturating_add(self.failures()) < TRIES,
+        }
+    }
+
+    fn record(&mut self, outcome: Option<Outcome>, asked: Instant, took: Duration) {
+        self.under_way = self.under_way.saturating_sub(1);
+        if self.latest.is_some_and(|(_, later, _)| later > asked) {
+            return;
+        }
+        let failures = if outcome.is_some() { 0 } else { self.failures().saturating_add(1) };
+        let is_busy = matches!(outcome, Some(Outcome::Reached { load: Some(load) }) if load >= BUSY);
+        self.probed = Some(Probed { failures, failing_ms: 0, is_busy });
+        self.latest = outcome.map(|outcome| (outcome, asked, took));
+        self.heard = outcome.map_or(self.heard, |_| asked + took);
+        self.was_reached |= matches!(outcome, Some(Outcome::Reached { .. }));
+        if outcome == Some(Outcome::Unreachable) {
+            self.unreachable = Some(asked);
+        }
+    }
 }
 
 impl Probes {
     /// Takes the answers that came, and begins those of these probes whose turn it is. Other subjects are forgotten.
     pub fn run(&mut self, all: BTreeMap<Subject, Asking>) {
         self.known.retain(|subject, _| all.contains_key(subject));
-        while let Some(Ok((subject, answer, took))) = self.under_way.try_join_next() {
-            let Some(streak) = self.known.get_mut(&subject) else { continue };
-            let failures =
-                if answer.is_some() { 0 } else { streak.probed.map_or(0, |it| it.failures).saturating_add(1) };
-            streak.heard = answer.map_or(streak.heard, |_| streak.asked + took);
-            streak.probed = Some(Probed { failures, failing_ms: 0, is_busy: answer == Some(true) });
-            (streak.is_under_way, streak.took) = (false, answer.map(|_| took));
+        while let Some(Ok((subject, outcome, asked, took))) = self.under_way.try_join_next() {
+            if let Some(streak) = self.known.get_mut(&subject) {
+                streak.record(outcome, asked, took);
+            }
         }
-        // What has just begun to fail is asked again at once.
-        let is_in_doubt = |streak: &Streak| streak.probed.is_some_and(|it| (1..TRIES).contains(&it.failures));
-        let is_due = |it: &Streak| !it.is_under_way && (it.asked.elapsed() >= EVERY || is_in_doubt(it));
         let mut due: Vec<_> =
-            all.into_iter().filter(|(subject, _)| self.known.get(subject).is_none_or(is_due)).collect();
+            all.into_iter().filter(|(subject, _)| self.known.get(subject).is_none_or(Streak::is_due)).collect();
         due.sort_by_key(|(it, _)| (matches!(it, Subject::Endpoint(_)), self.known.get(it).map(|streak| streak.asked)));
         for (subject, asking) in due.into_iter().take(MAX_UNDER_WAY - self.under_way.len()) {
             let asked = Instant::now();
-            let new = Streak { asked, is_under_way: true, heard: asked, probed: None, took: None };
-            let streak = self.known.entry(subject.clone()).or_insert(new);
-            (streak.asked, streak.is_under_way) = (asked, true);
+            let streak = self.known.entry(subject.clone()).or_insert_with(|| Streak::new(asked));
+            (streak.asked, streak.under_way) = (asked, streak.under_way + 1);
             self.under_way
-                .spawn(async move { (subject, timeout(LIMIT, asking).await.ok().flatten(), asked.elapsed()) });
+                .spawn(async move { (subject, timeout(LIMIT, asking).await.ok().flatten(), asked, asked.elapsed()) });
+        }
+    }
+
+    /// After a change of an endpoint, whose new address may be out of reach.
+    pub fn forget_address(&mut self, subject: &Subject) {
+        if let Some(streak) = self.known.get_mut(subject) {
+            (streak.was_reached, streak.unreachable) = (false, None);
         }
     }
 
@@ -75,7 +139,12 @@ impl Probes {
     }
 
     pub fn took(&self, subject: &Subject) -> Option<Duration> {
-        self.known.get(subject)?.took
+        self.known.get(subject)?.latest.map(|(_, _, took)| took)
+    }
+
+    pub fn answered(&self, subject: &Subject) -> Option<Answered> {
+        let (Outcome::Reached { load }, at, took) = self.known.get(subject)?.latest? else { return None };
+        Some(Answered { at, took, load })
     }
 
     /// A new connection each time, as a new client would make. What it answers leads nowhere else.
@@ -91,17 +160,73 @@ impl Probes {
             let mut answer = request.send().await.and_then(reqwest::Response::error_for_status).ok()?;
             let begin = answer.chunk().await.ok()?.unwrap_or_default();
             let said: serde_json::Value = serde_json::from_slice(&begin).unwrap_or_default();
-            Some(said["load"].as_f64().is_some_and(|load| load >= BUSY))
+            Some(Outcome::Reached { load: said["load"].as_f64() })
         })
     }
+
+    /// Checks a replica that its agent calls healthy. Its address may be private, so a failure counts only once this cloud has reached
+    /// it, or if `is_suspect`.
+    pub fn replica(&self, subject: &Subject, probe: Asking, is_suspect: bool) -> Asking {
+        match self.known.get(subject) {
+            _ if is_suspect => probe,
+            Some(streak) if streak.was_reached => probe,
+            Some(streak) if streak.unreachable.is_some_and(|at| at.elapsed() < UNREACHABLE_PAUSE) => known(true),
+            _ => Box::pin(async { timeout(LIMIT * 9 / 10, probe).await.ok().flatten().or(Some(Outcome::Unreachable)) }),
+        }
+    }
+}
+
+pub fn tcp(address: SocketAddr) -> Asking {
+    Box::pin(async move { TcpStream::connect(address).await.ok().map(|_| Outcome::Reached { load: None }) })
 }
 
 /// The node that serves a cloud's log proves that it still runs. A stream alone says nothing while no event passes.
 pub fn cloud(network: Arc<dyn PeerNetwork>, via: Option<NodeId>) -> Asking {
-    Box::pin(async move { network.dial(via?).await.ok().map(|_| false) })
+    Box::pin(async move { network.dial(via?).await.ok().map(|_| Outcome::Known) })
 }
 
 /// What is known without asking.
 pub fn known(is_up: bool) -> Asking {
-    Box::pin(std::future::ready(is_up.then_some(false)))
+    Box::pin(std::future::ready(is_up.then_some(Outcome::Known)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::TICK;
+    use super::*;
+    use tercet_core::traffic::{Health, Timing};
+
+    /// Probes a replica for some rounds. Returns after how long this cloud wanted it down, if it did.
+    async fn down_after(probes: &mut Probes, rounds: u32, answers: bool) -> Option<Duration> {
+        let (subject, begun) = (Subject::Endpoint("a".into()), Instant::now());
+        for _ in 0..rounds {
+            let probe: Asking = match answers {
+                true => Box::pin(async { Some(Outcome::Reached { load: None }) }),
+                false => Box::pin(std::future::pending()),
+            };
+            let asking = probes.replica(&subject, probe, false);
+            probes.run(BTreeMap::from([(subject.clone(), asking)]));
+            let timing = Timing { down_after_ms: 3_000, return_after_ms: 1_000 };
+            if probes.probed(&subject).is_some_and(|probed| Health::Up.next(probed, timing, 0).0 == Health::Down) {
+                return Some(begun.elapsed());
+            }
+            tokio::time::sleep(TICK).await;
+        }
+        None
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_machine_that_stops_answering_is_down_in_time_for_two_clouds_to_agree() {
+        for rounds in [4, 5] {
+            let mut probes = Probes::default();
+            assert_eq!(down_after(&mut probes, rounds, true).await, None);
+            let took = down_after(&mut probes, 20, false).await.unwrap();
+            assert!(took <= Duration::from_millis(3_500), "{took:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_was_never_reached_is_not_down() {
+        assert_eq!(down_after(&mut Probes::default(), 200, false).await, None);
+    }
 }

@@ -18,6 +18,7 @@ mod queues;
 mod reading;
 mod refusals;
 mod rights;
+mod rollouts;
 mod secrets;
 mod services;
 mod sockets;

@@ -82,6 +82,10 @@ impl TlsNetwork {
 }
 
 impl PeerNetwork for TlsNetwork {
+    fn reaches_devices(&self) -> bool {
+        true
+    }
+
     fn dial(&self, to: NodeId) -> BoxFuture<'static, io::Result<Connection>> {
         let (connector, directory, names) = (self.connector.clone(), self.directory.clone(), self.names.clone());
         async move {

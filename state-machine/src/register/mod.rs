@@ -37,7 +37,7 @@ pub use apply::Register;
 pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
 pub use read::{
-    Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, why, written,
+    Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, version, why, written,
 };
 pub use rights::delegates;
 pub(crate) use round::Round;

@@ -153,6 +153,14 @@ pub fn objects(
     found.into_iter().map(named).collect()
 }
 
+/// One version of an object, which may be its deletion.
+pub fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Option<Object>, Broken> {
+    match object(records, id)? {
+        Some(newest) if newest.version == number => Ok(Some(newest)),
+        _ => VERSIONS.get(records, &[key(id), number.to_be_bytes().to_vec()].concat()),
+    }
+}
+
 /// The versions of an object, the newest first, at most `limit`.
 pub fn history(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Broken> {
     let Some(newest) = object(records, id)? else { return Ok(Vec::new()) };

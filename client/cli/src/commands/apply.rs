@@ -1,5 +1,6 @@
 //! `tercet apply`.
 
+use super::service::advice::Advice;
 use crate::declared::{ChangeArgs, Cluster, FileArgs, carry_out};
 use crate::exit::Failure;
 use crate::session::Globals;
@@ -52,5 +53,8 @@ pub async fn run(globals: &Globals, command: &Apply) -> Result<(), Failure> {
     for warning in super::secret::warn_about_env(&plan.steps) {
         tercet::tell!("warning: {warning}");
     }
-    carry_out(&cluster, &command.change, plan).await
+    let advice = Advice::of(&cluster, &plan).await;
+    carry_out(&cluster, &command.change, plan).await?;
+    advice.tell(!command.change.plan);
+    Ok(())
 }

@@ -1,12 +1,13 @@
 //! Services, their tiers, and where they run.
 
 use super::Type::{
-    Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size, Text,
+    Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size, Table, Text,
 };
 use super::{Field, Kind, Scope, Transition};
+use tercet_core::services::rollout::RolloutSpec;
 use tercet_core::services::{CreditSpec, MoveSpec, PlacementSpec, ServiceDefinition, TierDefinition, kind};
 
-pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, CREDIT];
+pub const KINDS: &[Kind] = &[TIER, SERVICE, PLACEMENT, MOVE, ROLLOUT, CREDIT];
 
 const TIER: Kind = Kind::of::<TierDefinition>(
     kind::TIER,
@@ -88,6 +89,36 @@ const MOVE: Kind =
     Kind::of::<MoveSpec>(kind::MOVE, Scope::Tenant, "Where the service of the same name is about to run.")
         .fields(DEVICES)
         .by_clouds();
+
+const REVISION: &[Field] = &[
+    Field::new("id", Integer, "A hash of everything that its containers are made from.").required(),
+    Field::new("version", Integer, "The version of the service.").required(),
+    Field::new("secrets", Map(&Integer), "The version of each secret."),
+];
+
+const FAILURE: &[Field] = &[
+    Field::new("revision", Table(REVISION), "The revision that failed.").required(),
+    Field::new("reason", Text, "Why it failed.").required(),
+];
+
+const REPLICA: &[Field] = &[
+    Field::new("revision", Table(REVISION), "The revision that the device runs.").required(),
+    Field::new("stage", Choice(&["starting", "serving", "leaving", "updating"]), "Its step in the rollout.").required(),
+];
+
+const ROLLOUT: Kind = Kind::of::<RolloutSpec>(
+    kind::ROLLOUT,
+    Scope::Tenant,
+    "Which revision each replica of the service of the same name runs.",
+)
+.fields(&[
+    Field::new("target", Table(REVISION), "The revision that all replicas should run.").required(),
+    Field::new("stable", Table(REVISION), "The latest revision that worked."),
+    Field::new("failure", Table(FAILURE), "Present if the declared revision failed."),
+    Field::new("replicas", Map(&Table(REPLICA)), "The replicas, by device.").required(),
+    Field::new("failing", List(&Name), "Devices on which the stable revision keeps failing."),
+])
+.by_clouds();
 
 const CREDIT: Kind = Kind::of::<CreditSpec>(kind::CREDIT, Scope::Tenant, "The SLA credit of a tenant for one month.")
     .fields(&[Field::new("percent", Map(&Integer), "The share of the price that is owed, by service.").required()])

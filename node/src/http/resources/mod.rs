@@ -24,6 +24,7 @@ pub mod objects;
 pub mod openapi;
 pub mod queues;
 pub mod respelled;
+pub mod rollouts;
 pub mod secrets;
 pub mod services;
 pub mod status;
@@ -59,6 +60,7 @@ pub fn routes() -> Routes {
         .and(objects::routes())
         .and(openapi::routes())
         .and(queues::routes())
+        .and(rollouts::routes())
         .and(secrets::routes())
         .and(services::routes())
         .and(status::routes())

@@ -76,7 +76,7 @@ async fn set_request(clouds: &Clouds, secret: &str, value: &str) -> Value {
     json!({ "change": change["change"], "signature": change["signature"], "value": value, "valueSignature": signature })
 }
 
-async fn set(clouds: &Clouds, token: &str, secret: &str, value: &str) -> Answer {
+pub async fn set(clouds: &Clouds, token: &str, secret: &str, value: &str) -> Answer {
     let path = format!("/v1/tenants/{}", secret.replace('/', "/secrets/"));
     call(clouds, "aws-1", token, "PUT", &path, &set_request(clouds, secret, value).await).await
 }

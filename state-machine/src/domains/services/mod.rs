@@ -43,6 +43,7 @@ mod rebalance;
 mod region;
 mod requirements;
 mod revision;
+pub mod rollout;
 mod search;
 mod secrets;
 mod service;
@@ -66,6 +67,7 @@ pub mod kind {
     pub const MOVE: &str = "move";
     pub const NETWORK: &str = "network";
     pub const PLACEMENT: &str = "placement";
+    pub const ROLLOUT: &str = "rollout";
     pub const SERVICE: &str = "service";
     pub const SURVEY: &str = "survey";
     pub const TIER: &str = "tier";

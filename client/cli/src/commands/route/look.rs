@@ -1,5 +1,6 @@
 //! `tercet route show`, `explain` and `plan`.
 
+use crate::commands::service::advice;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::output::{self, percent};
@@ -60,8 +61,17 @@ pub struct Plan {
 }
 
 pub async fn show(globals: &Globals, host: Option<&str>, from: Option<Range>) -> Result<(), Failure> {
-    let (_, client) = globals.asking()?;
-    print(globals, &client.weighted_routes(&globals.reading(), host, from).await?)
+    let cluster = Cluster::of(globals)?;
+    let routes = cluster.client.weighted_routes(&globals.reading(), host, from).await?;
+    print(globals, &routes)?;
+    for (host, service) in routes.routes.hosts.iter().filter_map(|it| Some((&it.host, it.route.service.as_ref()?))) {
+        if let Some(warning) =
+            advice::definition(&cluster, service).await.and_then(|it| advice::unpublished(host, service, &it))
+        {
+            tercet::tell!("warning: {warning}");
+        }
+    }
+    Ok(())
 }
 
 pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {

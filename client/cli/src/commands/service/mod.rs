@@ -1,5 +1,6 @@
 //! `tercet service`: placement and status of services.
 
+pub mod advice;
 mod compliance;
 pub mod fleet;
 mod logs;
@@ -9,6 +10,8 @@ mod plan;
 mod provision;
 pub mod reports;
 mod requests;
+mod restart;
+mod rollout;
 mod show;
 
 use crate::exit::Failure;
@@ -26,6 +29,10 @@ pub enum Command {
     Show(show::Show),
     /// Show the output of a service's containers
     Logs(logs::Logs),
+    /// Follow a service's rollout until it is complete or has failed
+    Rollout(rollout::Follow),
+    /// Replace a service's containers, one at a time
+    Restart(restart::Restart),
     /// Declare a service, and wait until it is placed
     Provision(provision::Provision),
     /// Show latency, uptime, errors and diversity of a service, against its tier
@@ -42,6 +49,8 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Compliance(command) => compliance::run(globals, &command).await,
         Command::Report(command) => requests::run(globals, &command).await,
         Command::Logs(command) => logs::run(globals, &command).await,
+        Command::Rollout(command) => rollout::run(globals, &command).await,
+        Command::Restart(command) => restart::run(globals, &command).await,
         Command::Show(command) => show::run(globals, &command).await,
     }
 }

@@ -1,6 +1,6 @@
 //! `tercet service show`.
 
-use super::picture;
+use super::{picture, rollout};
 use crate::commands::alert;
 use crate::declared::Cluster;
 use crate::declared::kinds::SERVICE;
@@ -8,12 +8,16 @@ use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use futures::stream::{StreamExt, iter};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_api::services::{Service, ServiceDetails};
 use tercet_core::quote::escape;
 use tercet_core::services::{Device, Phase, ReplicaStatus, ServiceDefinition};
+
+/// How many rollouts are read at a time.
+const AT_ONCE: usize = 16;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,9 +44,14 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     if globals.is_json() {
         return output::json(&json!({ "services": services }));
     }
-    let pages = services.iter().map(|service| {
+    // An older node has no rollouts.
+    let route = globals.reading();
+    let rollouts = iter(&services).map(|it| cluster.client.rollout(&route, &it.summary.name)).buffered(AT_ONCE);
+    let rollouts: Vec<_> = rollouts.collect().await;
+    let pages = services.iter().zip(rollouts).map(|(service, progress)| {
+        let progress = progress.map(|it| escape(&rollout::summary(&it)).to_string()).unwrap_or_default();
         let definition = service.definition.as_ref().filter(|_| command.service.is_some());
-        let parts = [page(&service.summary), replicas(service), definition.map(fields).unwrap_or_default()];
+        let parts = [page(&service.summary), progress, replicas(service), definition.map(fields).unwrap_or_default()];
         let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();
         parts.join("\n\n")
     });

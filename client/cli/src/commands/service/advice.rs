@@ -1,0 +1,123 @@
+//! What a plan means for running services: warnings about requests that will fail, and the command that follows the rollout. Objects
+//! that the caller may not read are left out of account, because advice must never fail a command.
+
+use super::fleet;
+use super::reports::Reports;
+use crate::declared::plan::Step;
+use crate::declared::{Cluster, Plan};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use tercet_core::declared::ObjectId;
+use tercet_core::register::motion;
+use tercet_core::services::kind::{PLACEMENT, SERVICE};
+use tercet_core::services::{Availability, DeviceId, Observed, PlacementSpec, Planner, Revision, ServiceDefinition};
+use tercet_core::traffic::ROUTE;
+
+/// The most services, and the most routes, of one plan that get advice.
+const MAX_ADVISED: usize = 10;
+
+#[derive(Default)]
+pub struct Advice {
+    warnings: Vec<String>,
+    /// The services whose containers will be started or replaced.
+    rollouts: Vec<String>,
+}
+
+impl Advice {
+    pub async fn of(cluster: &Cluster<'_>, plan: &Plan) -> Self {
+        let steps = |kind: &'static str| plan.steps.iter().filter(move |step| step.id.kind == kind);
+        let (mut advice, mut routes) = (Self::default(), BTreeMap::new());
+        for step in steps(SERVICE).take(MAX_ADVISED) {
+            let Some(after) = after::<ServiceDefinition>(step).filter(|after| after.image.is_some()) else { continue };
+            let before = step.before.as_ref().and_then(|before| read::<ServiceDefinition>(before.spec.clone()?));
+            if !after.is_published() {
+                let all = cluster.client.objects(&cluster.globals.reading(), Some(ROUTE), false).await;
+                let all = all.into_iter().flat_map(|found| found.objects).filter_map(|it| Some((it.name, it.spec?)));
+                routes.extend(all.filter(|(_, spec)| spec["service"] == step.id.name.as_str()));
+            }
+            let id = |definition: &ServiceDefinition| Revision::new(0, definition.clone(), BTreeMap::new()).id();
+            if before.is_some_and(|before| before.image.is_some() && id(&before) != id(&after)) {
+                advice.warnings.extend(gap(cluster, &step.id.name, &after).await);
+            }
+            advice.rollouts.push(step.id.name.clone());
+        }
+        routes.extend(steps(ROUTE).map(|step| (step.id.name.clone(), json!(step.after))));
+        let routed = routes.iter().filter_map(|(host, spec)| Some((host, spec["service"].as_str()?)));
+        for (host, service) in routed.take(MAX_ADVISED) {
+            let definition = match steps(SERVICE).find(|step| step.id.name == service) {
+                Some(step) => after(step),
+                None => definition(cluster, service).await,
+            };
+            advice.warnings.extend(definition.and_then(|definition| unpublished(host, service, &definition)));
+        }
+        advice
+    }
+
+    /// After the plan was shown or, if `is_applied`, carried out.
+    pub fn tell(&self, is_applied: bool) {
+        for warning in &self.warnings {
+            tercet::tell!("warning: {warning}");
+        }
+        for service in self.rollouts.iter().filter(|_| is_applied) {
+            tercet::tell!("next: `tercet service rollout {service}` follows the rollout, and reports a failure");
+        }
+    }
+}
+
+pub async fn definition(cluster: &Cluster<'_>, service: &str) -> Option<ServiceDefinition> {
+    read(cluster.object(&ObjectId::new(SERVICE, service)).await.ok()??.spec?)
+}
+
+/// The warning for a route to a service that clients cannot reach.
+pub fn unpublished(host: &str, service: &str, definition: &ServiceDefinition) -> Option<String> {
+    (definition.image.is_some() && !definition.is_published()).then(|| {
+        format!(
+            "{host} is routed to {service}, which publishes no port, so every request is refused; add `ports = [\"80:8080\"]` \
+             (device port, container port) to the service"
+        )
+    })
+}
+
+/// The warning for a single replica that will be replaced in place.
+async fn gap(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
+    let placement = cluster.object(&ObjectId::new(PLACEMENT, service)).await.ok()??;
+    let devices = read::<PlacementSpec>(placement.spec?)?.devices;
+    let device = devices.first().filter(|_| devices.len() == 1)?;
+    let (why, fix) = if !definition.volumes.is_empty() {
+        ("its volumes do not move", "use a tier with more replicas")
+    } else if placement.by.as_ref().is_none_or(|by| by.as_str() != motion::BY) {
+        ("it was placed by hand", "use a tier with more replicas")
+    } else {
+        match has_spare(cluster, service, device).await {
+            Some(true) => return None,
+            Some(false) => ("no spare device can take it", "add a device, or use a tier with more replicas"),
+            None => {
+                return Some(format!(
+                    "{service} has a single replica, so there will be a gap unless a spare device can take it"
+                ));
+            }
+        }
+    };
+    Some(format!(
+        "there will be a gap: {service} has a single replica and {why}, so it restarts on {device}; to avoid that, {fix}"
+    ))
+}
+
+/// `None` if the caller may not read the devices.
+async fn has_spare(cluster: &Cluster<'_>, service: &str, device: &DeviceId) -> Option<bool> {
+    let fleet =
+        fleet::of(fleet::objects(cluster, false).await.ok()?).ok().filter(|it| it.devices.contains_key(device))?;
+    let mut unusable = &Reports::of(cluster, &fleet).await.dead(&fleet) | &fleet.drained;
+    unusable.extend(fleet.devices.keys().filter(|it| !fleet.agents.contains_key(*it)).cloned());
+    let availability = Availability::new(unusable, BTreeSet::new());
+    Some(Planner::new(&fleet, &availability).spare(service, device, &Observed::default()).is_some())
+}
+
+fn after<T: DeserializeOwned>(step: &Step) -> Option<T> {
+    read(json!(step.after))
+}
+
+fn read<T: DeserializeOwned>(spec: Value) -> Option<T> {
+    serde_json::from_value(spec).ok()
+}

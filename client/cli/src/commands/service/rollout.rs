@@ -1,0 +1,123 @@
+//! `tercet service rollout`.
+
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED, WAITING};
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use futures::future::join_all;
+use std::time::Duration;
+use tercet::client::Route;
+use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
+use tercet_core::services::kind::SERVICE;
+use tercet_core::services::rollout::Stage;
+use tokio::time::{Instant, sleep, timeout};
+
+const POLL: Duration = Duration::from_millis(500);
+/// How long one cloud may take to answer.
+const ANSWER: Duration = Duration::from_secs(2);
+/// The command gives up if no cloud answers for this long.
+const MAX_SILENCE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet service rollout shop/web
+  tercet service rollout shop/web --timeout 10m
+  tercet service rollout shop/web --no-wait -o json
+
+Exit code 0 means that every replica runs the declared version, 3 that the rollout failed, and 7 that it is still under way. The rollout \
+continues if this command is interrupted.")]
+pub struct Follow {
+    /// The service, as TENANT/NAME
+    #[arg(value_name = "SERVICE")]
+    service: String,
+    /// Show the current state and exit
+    #[arg(long)]
+    no_wait: bool,
+}
+
+pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let name = cluster.id(SERVICE, Some(&command.service))?.name;
+    let limit = if command.no_wait { Some(Duration::ZERO) } else { globals.timeout };
+    let (begun, mut now) = (Instant::now(), read(&cluster, &name).await?);
+    let (mut shown, mut answered) = (Vec::new(), begun);
+    loop {
+        let lines = lines(&now);
+        for line in lines.iter().filter(|line| !globals.is_json() && !shown.contains(*line)) {
+            output::print(&format!("{:>4}s  {line}", begun.elapsed().as_secs()))?;
+        }
+        shown = lines;
+        let is_over = matches!(now.state, RolloutState::Complete | RolloutState::Reverted | RolloutState::Failed);
+        if is_over || limit.is_some_and(|limit| begun.elapsed() >= limit) {
+            break;
+        }
+        sleep(POLL).await;
+        match read(&cluster, &name).await {
+            Ok(next) => (now, answered) = (if next.height >= now.height { next } else { now }, Instant::now()),
+            Err(failure) if failure.is("not_found") || answered.elapsed() >= MAX_SILENCE => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    if globals.is_json() {
+        output::json(&now)?;
+    }
+    match (&now.reason, now.state) {
+        (Some(reason), _) => Err(Failure::new(
+            REFUSED,
+            format!(
+                "the rollout of {name} failed: {reason}\nsee `tercet service logs {name}`, and apply a corrected version"
+            ),
+        )),
+        (None, RolloutState::Complete) => Ok(()),
+        _ => Err(Failure::new(WAITING, format!("the rollout of {name} is not complete yet, and continues"))),
+    }
+}
+
+/// From the cloud that is furthest. One that lags or is cut off would still call the previous rollout complete.
+async fn read(cluster: &Cluster<'_>, name: &str) -> Result<Rollout, Failure> {
+    let routes: Vec<Route> = cluster.client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
+    let answers = join_all(routes.iter().map(|route| timeout(ANSWER, cluster.client.rollout(route, name)))).await;
+    let rank = |answer: &Result<Rollout, tercet::Error>| match answer {
+        Ok(rollout) => (Some(rollout.height), false),
+        Err(error) => (None, error.code().is_some()),
+    };
+    let silent = || tercet::Error::NoQuorum("no cloud answers; see `tercet status`".into());
+    Ok(answers.into_iter().flatten().max_by_key(rank).ok_or_else(silent)??)
+}
+
+/// A line for each replica, then the summary.
+fn lines(rollout: &Rollout) -> Vec<String> {
+    let replicas = rollout.replicas.iter().filter(|_| rollout.state != RolloutState::Pending).map(replica);
+    replicas.chain([format!("{}: {}", rollout.name, summary(rollout))]).collect()
+}
+
+fn replica(RolloutReplica { device, version, is_outdated, stage, state, .. }: &RolloutReplica) -> String {
+    let doing = match (stage, state.as_str()) {
+        (Stage::Leaving, _) => "out of DNS, waiting for the TTL",
+        (Stage::Serving, "runs") if *is_outdated => "serving, to be replaced",
+        (Stage::Serving, "runs") => "serving",
+        (_, "runs") => "healthy, not in service yet",
+        (_, "starts") => "starting",
+        (_, state) => state,
+    };
+    format!("{device}: version {version}, {doing}")
+}
+
+/// Which version is wanted, and how far the service is from it.
+pub fn summary(Rollout { state, wanted_version: wanted, stable_version, reason, replicas, .. }: &Rollout) -> String {
+    let (stable, reason) = (stable_version.unwrap_or_default(), reason.as_deref().unwrap_or_default());
+    let done = replicas.iter().filter(|it| !it.is_outdated && it.stage == Stage::Serving).count();
+    match state {
+        RolloutState::Pending if replicas.is_empty() => format!("version {wanted} waits for its devices"),
+        RolloutState::Pending => format!("version {wanted} waits for two clouds to start its rollout"),
+        RolloutState::Complete if replicas.is_empty() => {
+            format!("version {wanted} has no image, so nothing is started")
+        }
+        RolloutState::Complete => format!("version {wanted} is rolled out to {done} of {} replicas", replicas.len()),
+        RolloutState::Reverting => format!("version {wanted} failed ({reason}); reverting to version {stable}"),
+        RolloutState::Reverted => format!("version {wanted} failed ({reason}); reverted to version {stable}"),
+        RolloutState::Failed => format!("version {wanted} failed ({reason}); there is no version to revert to"),
+        _ => format!("rolling out version {wanted}, {done} of {} replicas done", replicas.len()),
+    }
+}

@@ -1,0 +1,242 @@
+//! The rollout workload. An operator keeps changing a routed service of three replicas, sometimes to a version that crashes or cannot
+//! be pulled, and drains its devices. The devices are simulated (`devices.rs`). An observer records the DNS answers, and `check.rs`
+//! compares them with what the containers did.
+
+mod check;
+mod devices;
+
+use super::objects::{Listed, key, until};
+use super::placements::{ACCOUNT, SECRET};
+use crate::history::run::Invariant;
+use crate::world::{Actor, End, POLL, Workload, World, pause};
+use check::Note;
+use devices::{DEVICES, Devices};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet::http::Call;
+use tercet_core::register::change::secret_content;
+
+const NAME: &str = "rollouts";
+const TENANT: &str = "store";
+const SERVICE: &str = "store/web";
+const ZONE: &str = "store.example";
+const REPLICAS: usize = 3;
+const TTL_MS: u64 = 5_000;
+/// Between two changes. An undisturbed rollout takes a little longer, so many are overtaken.
+const PAUSE: Duration = Duration::from_secs(30);
+/// Between two failures of a container, in the runs that have them.
+const HANG_PAUSE: Duration = Duration::from_secs(40);
+
+pub fn workload() -> Arc<dyn Workload> {
+    Arc::new(Rollouts::default())
+}
+
+#[derive(Default)]
+struct Rollouts {
+    devices: Devices,
+}
+
+impl Workload for Rollouts {
+    fn prepare(&self) -> Vec<Call> {
+        Vec::new()
+    }
+
+    fn act(self: Arc<Self>, world: &Arc<World>) -> Vec<Actor> {
+        if !has_rollouts(world) || world.clouds.is_empty() {
+            return Vec::new();
+        }
+        let world = world.clone();
+        let work = async move {
+            tokio::select! {
+                biased;
+                () = self.background(&world) => {}
+                () = hang(&world, &self.devices) => {}
+                () = operate(&world) => {}
+            }
+        };
+        vec![work.boxed()]
+    }
+
+    /// The latest rollout ends. Then everything is deleted, so that the logs come to rest.
+    fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>> {
+        async move {
+            let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
+            self.devices.heal(world);
+            let finish = async {
+                let is_over = |it: Value| it["state"] == "complete" || it["state"] == "reverted";
+                until(end, "the service is never declared", || declare(world, first)).await?;
+                until(end, "the rollout does not end", || rollout(world, first).map(is_over)).await?;
+                // A device learns within a second that it is to stop.
+                let _ = until(end, "", || std::future::ready(self.devices.images().len() == REPLICAS)).await;
+                world.note(NAME, &Note::Ended { images: self.devices.images() });
+                Ok(())
+            };
+            let finished = tokio::select! {
+                biased;
+                () = self.background(world) => Ok(()),
+                finished = finish => finished,
+            };
+            let cleared = until(end, "the rollout outlasts its service", || clear(world, first)).await;
+            finished.and(cleared)
+        }
+        .boxed()
+    }
+
+    fn check(&self) -> &'static [(&'static str, Invariant)] {
+        &[
+            ("a rollout never stops the last healthy replica", check::last_replica),
+            ("no healthy replica stops while it is in DNS, or within the TTL", check::ttl),
+            ("a rollout ends with one working version everywhere", check::one_version),
+        ]
+    }
+}
+
+impl Rollouts {
+    /// Never returns.
+    async fn background(&self, world: &World) {
+        tokio::join!(self.devices.run(world), observe(world));
+    }
+}
+
+/// In one run of three, beside queues, and in half of these beside DNS failover as well.
+fn has_rollouts(world: &World) -> bool {
+    matches!(world.seed % 6, 1 | 3)
+}
+
+async fn operate(world: &World) {
+    let mut random = world.random(NAME, 0);
+    // A bad version needs a good one to revert to.
+    while !world.is_over() {
+        let at = random.choose(&world.clouds);
+        if declare(world, at).await && !rollout(world, at).await["stableVersion"].is_null() {
+            break;
+        }
+        pause(&mut random, 4 * POLL).await;
+    }
+    for number in 1.. {
+        if world.is_over() {
+            return;
+        }
+        if let Some(listed) = Listed::at(world, random.choose(&world.clouds).as_str()).await {
+            let operations = match *random.choose(&["good", "good", "good", "crash", "typo", "drain"]) {
+                "drain" => {
+                    let drained = random.below(DEVICES.len());
+                    (0..DEVICES.len()).map(|at| listed.put("device", DEVICES[at], &device(at, at == drained))).collect()
+                }
+                kind => {
+                    vec![listed.put("service", SERVICE, &service(&format!("{kind}:{number}"), 1 + random.below(3)))]
+                }
+            };
+            listed.make(operations, &[]).await;
+        }
+        let next = tokio::time::Instant::now() + random.between(PAUSE / 4, 2 * PAUSE);
+        while !world.is_over() && tokio::time::Instant::now() < next {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+/// In every other run, one container at a time fails its probe for a while. Never returns.
+async fn hang(world: &World, devices: &Devices) {
+    let mut random = world.random(NAME, 1);
+    if random.below(2) == 0 {
+        return std::future::pending().await;
+    }
+    loop {
+        pause(&mut random, HANG_PAUSE).await;
+        devices.heal(world);
+        devices.hang(world, random.below(DEVICES.len()));
+    }
+}
+
+/// Notes the devices that every cloud answers with. One cloud alone may be cut off, and stale answers are a documented limit.
+async fn observe(world: &World) {
+    loop {
+        let asked = tokio::time::Instant::now();
+        let asking: Vec<_> = world.port.clouds().into_iter().map(|cloud| answered(world, cloud)).collect();
+        let answers = join_all(asking).await;
+        let devices = answers.into_iter().reduce(|all, one| &all & &one).unwrap_or_default();
+        if !devices.is_empty() {
+            world.note(NAME, &Note::Answered { devices, took_ms: asked.elapsed().as_millis() as u64 });
+        }
+        tokio::time::sleep(2 * POLL).await;
+    }
+}
+
+async fn answered(world: &World, cloud: String) -> BTreeSet<String> {
+    let routes = world.port.call(&cloud, Call::get(&["v1", "routes"]).query("host", ZONE)).await.unwrap_or_default();
+    let shares = routes["hosts"][0]["shares"].as_array().into_iter().flatten().filter(|it| it["permille"] != 0);
+    shares.filter_map(|it| Some(it["endpoint"].as_str()?.split_once('-')?.0.to_owned())).collect()
+}
+
+/// The label keeps it off other workloads' devices. Its only port is UDP, so real nodes do not probe these addresses.
+fn service(image: &str, parallel: usize) -> Value {
+    json!({ "tier": "triple", "image": image, "ports": ["53/udp"], "complianceRequirements": ["STORE"], "parallel": parallel,
+        "minHealthyMs": 1_000 })
+}
+
+fn device(at: usize, drained: bool) -> Value {
+    json!({ "cloud": "aws", "agent": format!("{TENANT}/{}", DEVICES[at]), "address": format!("192.0.2.{at}"),
+        "declared": { "compliance": ["STORE"] }, "drained": drained })
+}
+
+/// Declares what is missing. Returns whether all was there.
+async fn declare(world: &World, at: &str) -> bool {
+    let Some(listed) = Listed::at(world, at).await else { return false };
+    if listed.spec("account", ACCOUNT).is_none() {
+        listed.make(vec![listed.put("account", ACCOUNT, &json!({ "keys": [key().public()] }))], &[]).await;
+        return false;
+    }
+    if listed.spec("service", SERVICE).is_some() {
+        return true;
+    }
+    let secret = secret_content(&SECRET).key.id().to_owned();
+    let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 10, "unsigned": true, "secret": secret });
+    let zone = json!({ "port": 0, "downAfterMs": 2_000, "returnAfterMs": 1_000, "ttlMs": TTL_MS });
+    let mut operations = vec![
+        listed.put("tenant", TENANT, &tenant),
+        listed.put("tier", "triple", &json!({ "like": "bronze", "replicas": REPLICAS })),
+        listed.put("service", SERVICE, &service("good:0", 1)),
+        listed.put("zone", ZONE, &zone),
+        listed.put("route", ZONE, &json!({ "service": SERVICE })),
+    ];
+    for (at, name) in DEVICES.into_iter().enumerate() {
+        operations.push(listed.put(
+            "agent",
+            &format!("{TENANT}/{name}"),
+            &json!({ "secret": secret, "staleMs": 20_000 }),
+        ));
+        operations.push(listed.put("device", name, &device(at, false)));
+    }
+    listed.make(operations, &[SECRET]).await;
+    false
+}
+
+/// `null` if the cloud does not answer.
+async fn rollout(world: &World, at: &str) -> Value {
+    world.port.call(at, Call::get(&["v1", "tenants", TENANT, "services", "web", "rollout"])).await.unwrap_or_default()
+}
+
+/// Deletes the service, and its devices and zone once the clouds have deleted what refers to them. Returns whether all is gone.
+async fn clear(world: &World, at: &str) -> bool {
+    let Some(listed) = Listed::at(world, at).await else { return false };
+    let there = |ids: Vec<(&'static str, &'static str)>| -> Vec<_> {
+        let ids = ids.into_iter().filter(|(kind, name)| listed.spec(kind, name).is_some());
+        ids.map(|(kind, name)| listed.put(kind, name, &Value::Null)).collect()
+    };
+    let mut operations = there(vec![("route", ZONE), ("service", SERVICE)]);
+    if operations.is_empty() {
+        if !there(["rollout", "placement", "move"].map(|kind| (kind, SERVICE)).into()).is_empty() {
+            return false;
+        }
+        operations = there(DEVICES.into_iter().map(|name| ("device", name)).chain([("zone", ZONE)]).collect());
+    }
+    operations.is_empty() || {
+        listed.make(operations, &[]).await;
+        false
+    }
+}

@@ -1,0 +1,113 @@
+//! The invariants of rollouts. They read only what containers did and what the DNS answered, never the `rollout` object.
+
+use super::{NAME, REPLICAS, TTL_MS};
+use crate::history::run::Run;
+use crate::verdict::Verdict;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For this long after a container hung, a device may still be carrying out a decision that two clouds made without knowing it.
+const UNKNOWN_MS: u64 = 60_000;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Note {
+    Healthy {
+        device: String,
+    },
+    /// The workload made a healthy container fail.
+    Hung {
+        device: String,
+    },
+    /// The device stopped its container, as its assignment demanded.
+    Stopped {
+        device: String,
+    },
+    /// Every cloud answered with these devices, in requests that began `took_ms` ago.
+    Answered {
+        devices: BTreeSet<String>,
+        took_ms: u64,
+    },
+    /// The images of all containers after the last rollout.
+    Ended {
+        images: Vec<String>,
+    },
+}
+
+/// The stop of a healthy container that has been in DNS.
+struct Stop {
+    device: String,
+    at_ms: u64,
+    answered_ms: u64,
+    others_healthy: usize,
+    /// The devices whose containers hung shortly before.
+    hung: BTreeSet<String>,
+}
+
+pub fn last_replica(run: &Run<'_>) -> Verdict {
+    judge_stops(run, |stop| {
+        (stop.others_healthy == 0 && stop.hung.is_empty())
+            .then(|| format!("{} was stopped at {} ms, when no other replica was healthy", stop.device, stop.at_ms))
+    })
+}
+
+pub fn ttl(run: &Run<'_>) -> Verdict {
+    judge_stops(run, |Stop { device, at_ms, answered_ms, hung, .. }| {
+        (*at_ms < answered_ms + TTL_MS && !hung.contains(device)).then(|| {
+            format!("{device} was stopped at {at_ms} ms, {} ms after it was in every answer", at_ms - answered_ms)
+        })
+    })
+}
+
+pub fn one_version(run: &Run<'_>) -> Verdict {
+    let notes = match run.notes::<Note>(NAME) {
+        Ok(notes) => notes,
+        Err(why) => return Verdict::Unknown(why),
+    };
+    let ended = notes.iter().find_map(|(_, note)| if let Note::Ended { images } = note { Some(images) } else { None });
+    let Some(images) = ended else { return Verdict::NotExercised("no rollout ended".into()) };
+    match images.len() == REPLICAS && images.iter().all(|image| *image == images[0] && image.starts_with("good")) {
+        true => Verdict::Holds,
+        false => Verdict::Broken(format!("the last rollout left the containers {images:?}")),
+    }
+}
+
+fn judge_stops(run: &Run<'_>, violation: impl Fn(&Stop) -> Option<String>) -> Verdict {
+    if !run.liars.is_empty() {
+        return Verdict::NotExercised("a Byzantine cloud can roll links back, and assignments with them".into());
+    }
+    match stops(run) {
+        Err(why) => Verdict::Unknown(why),
+        Ok(stops) => {
+            let verdict = stops.iter().find_map(violation).map_or(Verdict::Holds, Verdict::Broken);
+            verdict.if_exercised(!stops.is_empty(), "no replica that had served was stopped")
+        }
+    }
+}
+
+fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
+    let (mut healthy, mut hung, mut answered) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+    let mut stops = Vec::new();
+    for (record, note) in run.notes::<Note>(NAME)? {
+        let at_ms = record.time_ms();
+        match note {
+            Note::Healthy { device } => drop(healthy.insert(device)),
+            Note::Hung { device } => {
+                healthy.remove(&device);
+                hung.insert(device, at_ms);
+            }
+            Note::Answered { devices, took_ms } => {
+                answered.extend(devices.into_iter().map(|device| (device, at_ms.saturating_sub(took_ms))));
+            }
+            Note::Stopped { device } => {
+                if let (true, Some(answered_ms)) = (healthy.remove(&device), answered.remove(&device)) {
+                    let hung =
+                        hung.iter().filter(|(_, at)| at_ms < *at + UNKNOWN_MS).map(|(it, _)| it.clone()).collect();
+                    stops.push(Stop { device, at_ms, answered_ms, others_healthy: healthy.len(), hung });
+                }
+            }
+            Note::Ended { .. } => {}
+        }
+    }
+    Ok(stops)
+}

@@ -1,0 +1,75 @@
+//! The progress of a service's rollout.
+
+#[cfg(feature = "schemas")]
+use crate::schemas::Name;
+use serde::{Deserialize, Serialize};
+use tercet_core::services::DeviceId;
+use tercet_core::services::rollout::Stage;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Rollout {
+    /// The service, as `TENANT/NAME`.
+    pub name: String,
+    pub state: RolloutState,
+    /// The declared version of the service.
+    pub wanted_version: u64,
+    /// The latest version that worked.
+    pub stable_version: Option<u64>,
+    /// Why the declared version failed.
+    pub reason: Option<String>,
+    pub replicas: Vec<RolloutReplica>,
+    /// The height of the register that this response reflects.
+    pub height: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum RolloutState {
+    /// The service has no devices yet, or two clouds have not acted on its latest change.
+    #[default]
+    Pending,
+    /// Replicas are being started, replaced or moved.
+    Rolling,
+    /// Every replica on a live device runs the declared version, and is healthy.
+    Complete,
+    Reverting,
+    /// The declared version failed, and every replica on a live device has the stable one again.
+    Reverted,
+    /// The first version failed, so there is nothing to revert to.
+    Failed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RolloutReplica {
+    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    pub device: DeviceId,
+    /// The version that the device is told to run.
+    pub version: u64,
+    /// Whether it is still to be replaced. A changed secret makes it so without a new version.
+    pub is_outdated: bool,
+    /// `starting`, `serving`, `leaving` or `updating`.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub stage: Stage,
+    /// What the device reports about that version: `runs`, `starts`, `does not run: WHY`, `dead` or `nobody reports`.
+    pub state: String,
+}
+
+impl RolloutState {
+    pub fn as_str(self) -> &'static str {
+        ["pending", "rolling", "complete", "reverting", "reverted", "failed"][self as usize]
+    }
+}
+
+impl RolloutReplica {
+    pub fn new(device: DeviceId, version: u64, is_outdated: bool, stage: Stage, state: String) -> Self {
+        Self { device, version, is_outdated, stage, state }
+    }
+}

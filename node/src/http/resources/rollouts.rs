@@ -1,0 +1,94 @@
+//! The progress of a service's rollout: its `rollout` object, combined with the replica states that this cloud has received.
+
+use super::objects::{height, unknown};
+use crate::assignments;
+use crate::fleet::{ReplicaState, Reports, add_devices, around_service};
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::Params;
+use crate::http::routes::{Routes, routes};
+use axum::Json;
+use axum::extract::State;
+use std::sync::Arc;
+use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
+use tercet_api::schemas::Name;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::{HolderId, TenantId};
+use tercet_core::services::kind::SERVICE;
+use tercet_core::services::rollout::{RevisionRef, RolloutSpec, Stage};
+use tercet_core::services::{DeviceId, Fleet};
+
+pub fn routes() -> Routes {
+    routes![get(Viewer): [NotFound]]
+}
+
+/// Returns which version of a service is wanted, which version each replica has, and why a rollout failed.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/services/{name}/rollout", tag = "services",
+    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    responses((status = 200, body = Rollout)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    Params((tenant, name)): Params<(TenantId, HolderId)>,
+) -> Result<Json<Rollout>, Problem> {
+    let name = format!("{tenant}/{name}");
+    let found = context.api.replica.read(|view| {
+        let Some(wanted) = assignments::wanted(view.records, &name)? else { return Ok(None) };
+        let spec = assignments::rollout(view.records, &name, &wanted)?;
+        let mut fleet = around_service(view.records, &name)?;
+        add_devices(&mut fleet, view.records, spec.iter().flat_map(|spec| spec.replicas.keys()))?;
+        Ok(Some((wanted, spec, fleet, height(&view))))
+    })?;
+    let (wanted, spec, fleet, height) = found.ok_or_else(|| unknown(&ObjectId::new(SERVICE, &name)))?;
+    let mut answer = Rollout::default();
+    (answer.wanted_version, answer.height) = (wanted.version, height);
+    if wanted.definition.image.is_none() {
+        answer.state = RolloutState::Complete;
+    }
+    if let Some(spec) = spec {
+        let reports = Reports::of(&context.api.replica, &fleet)?;
+        let mut states = Vec::new();
+        for (device, replica) in &spec.replicas {
+            let is_other = reports.replica(device, &name).is_some_and(|it| it.revision != Some(replica.revision.id));
+            let state = match reports.state(device, &name, &wanted.definition.spec()) {
+                ReplicaState::Runs | ReplicaState::Fails(_) if is_other => ReplicaState::Starts,
+                state => state,
+            };
+            let (version, is_outdated) = (replica.revision.version, spec.is_outdated(device));
+            answer.replicas.push(RolloutReplica::new(
+                device.clone(),
+                version,
+                is_outdated,
+                replica.stage,
+                state.to_string(),
+            ));
+            states.push((device, state));
+        }
+        answer.stable_version = spec.stable.as_ref().map(|stable| stable.version);
+        if *spec.latest() == RevisionRef::of(&wanted) {
+            answer.state = state(&name, &spec, &fleet, &states);
+            answer.reason = spec.failure.map(|failure| failure.reason);
+        }
+    }
+    answer.name = name;
+    Ok(Json(answer))
+}
+
+fn state(name: &str, spec: &RolloutSpec, fleet: &Fleet, replicas: &[(&DeviceId, ReplicaState)]) -> RolloutState {
+    let live = || replicas.iter().filter(|(_, state)| *state != ReplicaState::Dead);
+    let serves =
+        |(device, state): &(&DeviceId, ReplicaState)| spec.stage(device) == Some(Stage::Serving) && state.counts();
+    let is_current = live().all(|(device, _)| !spec.is_outdated(device));
+    let is_placed = fleet.placements.get(name).is_some_and(|placed| placed.iter().eq(spec.replicas.keys()));
+    let is_complete = is_current && is_placed && !fleet.moves.contains_key(name) && !spec.is_trial();
+    let is_at_rest = live().all(|it| serves(it) || matches!(it.1, ReplicaState::Fails(_)));
+    match (&spec.failure, &spec.stable) {
+        (Some(_), None) => RolloutState::Failed,
+        (Some(_), Some(_)) if is_current && is_at_rest => RolloutState::Reverted,
+        (Some(_), Some(_)) => RolloutState::Reverting,
+        _ if replicas.is_empty() => RolloutState::Pending,
+        _ if is_complete && live().next().is_some() && live().all(serves) => RolloutState::Complete,
+        _ => RolloutState::Rolling,
+    }
+}

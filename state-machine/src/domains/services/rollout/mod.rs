@@ -1,0 +1,157 @@
+//! Rolling updates. The `rollout` object of a service says which revision each device runs and which replicas are in DNS. Two clouds
+//! decide each change of it, so it holds no times or measurements, and any leader can continue from any version of it.
+//!
+//! A replica is replaced in this order: its device pulls the new revision, the replica leaves DNS, the TTL passes, the device swaps the
+//! container, the new one stays healthy for a minimum time, and it rejoins DNS. `rule.rs` has the rule, and `observed.rs` its inputs.
+
+mod observed;
+mod rule;
+
+pub use observed::{Agent, Dns, Inputs, Observation, Timers};
+pub use rule::Decision;
+
+use super::ROLLOUTS_SINCE;
+use super::device::DeviceId;
+use super::kind;
+use super::revision::{Revision, RevisionId};
+use super::service::ServiceDefinition;
+use crate::base::declared::{Declared, Needs, ObjectId, Writers};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const DEFAULT_MIN_HEALTHY_MS: u64 = 10_000;
+pub const DEFAULT_DEADLINE_MS: u64 = 600_000;
+/// Added to the TTL: resolvers round it to seconds, and a client connects some time after its lookup.
+pub const TTL_MARGIN_MS: u64 = 2_000;
+
+/// The progress of the service of the same name towards one revision. Every service with an image has one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RolloutSpec {
+    /// The revision that all replicas should run.
+    pub target: RevisionRef,
+    /// The latest revision that worked. A failed rollout reverts to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stable: Option<RevisionRef>,
+    /// Present if the service's current revision failed. That revision is not tried again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    /// Includes replicas that are no longer placed and wait for the TTL.
+    pub replicas: BTreeMap<DeviceId, Replica>,
+    /// Devices on which the stable revision keeps failing.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing: BTreeSet<DeviceId>,
+}
+
+/// Names a [`Revision`]. Its definition is in the history of the service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RevisionRef {
+    pub id: RevisionId,
+    pub version: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Failure {
+    pub revision: RevisionRef,
+    pub reason: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Replica {
+    pub revision: RevisionRef,
+    pub stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Stage {
+    /// A new replica. It joins DNS as soon as it is healthy.
+    Starting,
+    Serving,
+    /// It is out of DNS, and serves cached answers until the TTL has passed.
+    Leaving,
+    /// It has got another revision, and joins DNS once that has been healthy for `min_healthy`.
+    Updating,
+}
+
+impl Stage {
+    pub fn as_str(self) -> &'static str {
+        ["starting", "serving", "leaving", "updating"][self as usize]
+    }
+}
+
+impl RevisionRef {
+    pub fn of(revision: &Revision) -> Self {
+        Self { id: revision.id(), version: revision.version, secrets: revision.secrets.clone() }
+    }
+}
+
+impl RolloutSpec {
+    /// The latest revision of the service that the clouds have acted on.
+    pub fn latest(&self) -> &RevisionRef {
+        self.failure.as_ref().map_or(&self.target, |failure| &failure.revision)
+    }
+
+    /// Whether the target is unproven, and would be reverted if it failed.
+    pub fn is_trial(&self) -> bool {
+        self.stable.as_ref().is_some_and(|stable| stable.id != self.target.id)
+    }
+
+    pub fn is_outdated(&self, device: &DeviceId) -> bool {
+        self.replicas.get(device).is_some_and(|replica| replica.revision.id != self.target.id)
+    }
+
+    pub fn stage(&self, device: &DeviceId) -> Option<Stage> {
+        self.replicas.get(device).map(|replica| replica.stage)
+    }
+
+    /// The revision that a device runs, and the one that it pulls. `is_placed` includes a move to the device.
+    pub fn assignment(&self, device: &DeviceId, is_placed: bool) -> Option<(&RevisionRef, Option<&RevisionRef>)> {
+        match self.replicas.get(device) {
+            Some(replica) => Some((&replica.revision, (is_placed && self.is_outdated(device)).then_some(&self.target))),
+            None => (is_placed && !self.is_trial()).then_some((&self.target, None)),
+        }
+    }
+
+    /// Whether a replica keeps its endpoint. If none serves, one that is updated in place does: resolvers would cache an empty answer,
+    /// which prolongs the gap.
+    pub fn keeps_endpoint(&self, device: &DeviceId) -> bool {
+        match self.stage(device) {
+            Some(Stage::Serving) => true,
+            Some(Stage::Updating) => self.replicas.values().all(|replica| replica.stage != Stage::Serving),
+            _ => false,
+        }
+    }
+}
+
+impl ServiceDefinition {
+    /// Whether clients can reach its containers at the device's address.
+    pub fn is_published(&self) -> bool {
+        !self.ports.is_empty() || self.is_on_host_network()
+    }
+
+    pub fn is_on_host_network(&self) -> bool {
+        self.network.as_deref().is_some_and(|network| network.eq_ignore_ascii_case("host"))
+    }
+}
+
+impl Declared for RolloutSpec {
+    const KIND: &'static str = kind::ROLLOUT;
+    const SINCE: u32 = ROLLOUTS_SINCE;
+
+    /// A device finds its rollouts through these references. The service may be deleted before its rollout.
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let objects = self.replicas.keys().map(|device| ObjectId::new(kind::DEVICE, device.as_str())).collect();
+        Ok(Needs { tenant: Some(id.in_tenant()?.0), objects, writers: Writers::Clouds, ..Needs::default() })
+    }
+}

@@ -1,0 +1,237 @@
+//! What one cloud observes of a service's replicas, and for how long it has observed it. Timers are local to a leader. A new leader
+//! starts them again, which can only make a wait longer.
+
+use super::{Replica, RevisionRef, RolloutSpec, Stage};
+use crate::domains::services::{DeviceId, Phase, ReplicaStatus, Revision, RevisionId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A replica counts as recovered once it has been healthy for this long.
+pub(super) const RECOVERED_MS: u64 = 30_000;
+/// The longest error text in a failure's reason.
+const MAX_ERROR_CHARS: usize = 600;
+
+/// Everything that the rule reads, beside the rollout itself.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Inputs<'a> {
+    /// The service and its secrets as they are declared now.
+    pub wanted: &'a Revision,
+    /// A monotonic clock of the caller.
+    pub now_ms: u64,
+    /// The devices of the service's placement and of its move.
+    pub placed: BTreeSet<DeviceId>,
+    /// The longest TTL of its hosts; `None` without a route.
+    pub ttl_ms: Option<u64>,
+    /// It has a single replica, which may go to another device.
+    pub is_movable_single: bool,
+    /// Another device can take that single replica.
+    pub has_spare: bool,
+    /// For the placed devices and those of the rollout.
+    pub devices: BTreeMap<DeviceId, Observation<'a>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Observation<'a> {
+    pub agent: Agent<'a>,
+    /// The time since the agent's latest heartbeat.
+    pub silence_ms: u64,
+    pub dns: Dns,
+}
+
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Agent<'a> {
+    /// The device has none, so nothing can be waited for.
+    Absent,
+    /// It is silent, or cannot reach its container engine.
+    Dead,
+    /// An older program, which reports neither revisions nor pulls.
+    Older { is_ready: bool },
+    /// `None` if it has no container for this service.
+    Reports(Option<&'a ReplicaStatus>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dns {
+    /// The service has no route, or the device no address.
+    Unrouted,
+    /// No reachable name server answers with the replica's address.
+    Absent,
+    /// Some name servers or hosts do.
+    Changing,
+    Listed,
+    /// It has its endpoints, and two clouds see one of them as down.
+    Down,
+}
+
+/// One leader's timers for one service.
+#[derive(Debug, Clone, Default)]
+pub struct Timers {
+    replicas: BTreeMap<DeviceId, ReplicaTimers>,
+    /// The rollout as it was last seen, and since when it has been so.
+    unchanged: Option<(RolloutSpec, u64)>,
+}
+
+/// Each is the time at which a condition began.
+#[derive(Debug, Clone)]
+struct ReplicaTimers {
+    revision: RevisionId,
+    stage: (Stage, u64),
+    is_healthy: (bool, u64),
+    withdrawn: Option<u64>,
+    failing: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Condition {
+    Unwatched,
+    Dead,
+    Starting,
+    Failing,
+    Healthy,
+}
+
+/// One replica, judged against the revision that it should run.
+#[derive(Debug, Clone)]
+pub(super) struct View {
+    pub condition: Condition,
+    pub dns: Dns,
+    pub has_pulled: bool,
+    /// Why the target does not work here: it could not be pulled or started, or it has crashed.
+    pub fault: Option<String>,
+    pub stage_ms: u64,
+    /// For how long it has been healthy, or has not been.
+    pub health_ms: u64,
+    pub withdrawn_ms: Option<u64>,
+    /// The time since it began to fail, if it has not recovered since.
+    pub failing_ms: Option<u64>,
+    /// Whether the agent was heard during the current stage. Otherwise its status may be about an earlier container.
+    pub is_fresh: bool,
+}
+
+impl<'a> Inputs<'a> {
+    pub fn new(wanted: &'a Revision, now_ms: u64, placed: BTreeSet<DeviceId>) -> Self {
+        let devices = BTreeMap::new();
+        Self { wanted, now_ms, placed, ttl_ms: None, is_movable_single: false, has_spare: false, devices }
+    }
+
+    pub(super) fn observation(&self, device: &DeviceId) -> Observation<'a> {
+        self.devices.get(device).copied().unwrap_or(Observation::new(Agent::Dead, u64::MAX, Dns::Changing))
+    }
+}
+
+impl<'a> Observation<'a> {
+    pub fn new(agent: Agent<'a>, silence_ms: u64, dns: Dns) -> Self {
+        Self { agent, silence_ms, dns }
+    }
+
+    fn status(&self) -> Option<&'a ReplicaStatus> {
+        if let Agent::Reports(status) = self.agent { status } else { None }
+    }
+
+    /// `None` while the device pulls this revision.
+    fn pull(&self, revision: &RevisionRef) -> Option<Result<(), &'a str>> {
+        let prepared = self.status()?.prepared.as_ref().filter(|prepared| prepared.revision == revision.id)?;
+        Some(prepared.error.as_deref().map_or(Ok(()), Err))
+    }
+
+    fn condition(&self, revision: &RevisionRef) -> Condition {
+        let status = self.status().filter(|status| status.revision == Some(revision.id));
+        match (self.agent, status.map(|status| status.phase)) {
+            (Agent::Absent, _) => Condition::Unwatched,
+            (Agent::Dead, _) => Condition::Dead,
+            (Agent::Older { is_ready: true }, _) | (_, Some(Phase::Healthy)) => Condition::Healthy,
+            (_, Some(Phase::Unhealthy | Phase::Failed)) => Condition::Failing,
+            _ if matches!(self.pull(revision), Some(Err(_))) => Condition::Failing,
+            _ => Condition::Starting,
+        }
+    }
+
+    /// Two clouds must agree on this text, so it is made of the device's report alone, without counters.
+    fn fault(&self, revision: &RevisionRef) -> Option<String> {
+        if let Some(Err(error)) = self.pull(revision) {
+            return Some(one_line(error));
+        }
+        let status = self.status().filter(|status| status.revision == Some(revision.id))?;
+        if status.restarts == 0 && !matches!(status.phase, Phase::Unhealthy | Phase::Failed) {
+            return None;
+        }
+        let error = status.error.as_deref().map_or_else(|| "the container is not healthy".into(), one_line);
+        Some(match status.exit_code {
+            _ if status.oom_killed && !error.contains("memory") => format!("{error} (out of memory)"),
+            Some(code) if !error.contains(&format!("code {code}")) => format!("{error} (exit code {code})"),
+            _ => error,
+        })
+    }
+}
+
+impl Timers {
+    /// Returns each replica's view, and for how long the rollout has not changed.
+    pub(super) fn observe(&mut self, rollout: &RolloutSpec, inputs: &Inputs<'_>) -> (BTreeMap<DeviceId, View>, u64) {
+        self.replicas.retain(|device, _| rollout.replicas.contains_key(device));
+        let view = |(device, replica): (&DeviceId, _)| (device.clone(), self.view(device, replica, rollout, inputs));
+        let views = rollout.replicas.iter().map(view).collect();
+        self.unchanged.take_if(|(seen, _)| seen != rollout);
+        let (_, since) = self.unchanged.get_or_insert_with(|| (rollout.clone(), inputs.now_ms));
+        (views, inputs.now_ms.saturating_sub(*since))
+    }
+
+    fn view(&mut self, device: &DeviceId, replica: &Replica, rollout: &RolloutSpec, inputs: &Inputs<'_>) -> View {
+        let (seen, now) = (inputs.observation(device), inputs.now_ms);
+        let has_pulled = matches!(seen.agent, Agent::Older { .. }) || seen.pull(&rollout.target) == Some(Ok(()));
+        let condition = match seen.condition(&replica.revision) {
+            // A killed machine's last report says that all is well until its agent counts as stale.
+            Condition::Healthy if seen.dns == Dns::Down && rollout.is_outdated(device) && !has_pulled => {
+                Condition::Dead
+            }
+            condition => condition,
+        };
+        let is_healthy = condition == Condition::Healthy;
+        let new = ReplicaTimers {
+            revision: replica.revision.id,
+            stage: (replica.stage, now),
+            is_healthy: (is_healthy, now),
+            withdrawn: None,
+            failing: None,
+        };
+        let timers = self.replicas.entry(device.clone()).or_insert_with(|| new.clone());
+        if timers.revision != new.revision {
+            *timers = new;
+        }
+        if timers.stage.0 != replica.stage {
+            (timers.stage, timers.withdrawn) = ((replica.stage, now), None);
+        }
+        if timers.is_healthy.0 != is_healthy {
+            timers.is_healthy = (is_healthy, now);
+        }
+        let elapsed = |since: u64| now.saturating_sub(since);
+        timers.withdrawn = matches!(seen.dns, Dns::Unrouted | Dns::Absent).then(|| timers.withdrawn.unwrap_or(now));
+        if condition == Condition::Failing {
+            timers.failing.get_or_insert(now);
+        } else if is_healthy && elapsed(timers.is_healthy.1) >= RECOVERED_MS {
+            timers.failing = None;
+        }
+        View {
+            condition,
+            dns: seen.dns,
+            has_pulled,
+            fault: seen.fault(&rollout.target),
+            stage_ms: elapsed(timers.stage.1),
+            health_ms: elapsed(timers.is_healthy.1),
+            withdrawn_ms: timers.withdrawn.map(elapsed),
+            failing_ms: timers.failing.map(elapsed),
+            is_fresh: seen.silence_ms <= elapsed(timers.stage.1),
+        }
+    }
+}
+
+/// An engine's message starts with the operation and ends with the cause, so a long one loses its middle.
+fn one_line(error: &str) -> String {
+    let mut chars: Vec<char> = error.trim().chars().map(|it| if it.is_control() { ' ' } else { it }).collect();
+    if chars.len() > MAX_ERROR_CHARS {
+        chars.splice(MAX_ERROR_CHARS / 2..chars.len() - MAX_ERROR_CHARS / 2, "...".chars());
+    }
+    chars.into_iter().collect()
+}

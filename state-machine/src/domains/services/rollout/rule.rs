@@ -1,0 +1,351 @@
+//! Computes the next version of a rollout. Every choice goes by device name, and every timer only runs out, so two clouds that receive
+//! the same reports come to the same result.
+//!
+//! A healthy replica leaves DNS only while another one is in service, and stops only if that still holds after the TTL. The exception
+//! is a single replica without a spare device, which is replaced in place.
+
+use super::observed::{Condition, Dns, Inputs, RECOVERED_MS, Timers, View};
+use super::{
+    DEFAULT_DEADLINE_MS, DEFAULT_MIN_HEALTHY_MS, Failure, Replica, RevisionRef, RolloutSpec, Stage, TTL_MARGIN_MS,
+};
+use crate::domains::services::DeviceId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An outdated replica is replaced out of turn once it has not been healthy for this long. An agent's restart is shorter.
+const UNHEALTHY_MS: u64 = 5_000;
+/// A replica that keeps failing for this long is moved.
+const FAILING_MS: u64 = 30_000;
+/// The longest wait for something that may never come: an endpoint that the register refuses, or a further replica of a move.
+const PATIENCE_MS: u64 = 60_000;
+/// After this long without progress, devices that the service has left are tried again.
+const RETRY_DEVICES_MS: u64 = 600_000;
+const MAX_FAILING_DEVICES: usize = 32;
+
+/// What one cloud wants for a service now.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Decision {
+    pub next: RolloutSpec,
+    /// How `next` differs, for the object's history.
+    pub why: String,
+    /// Devices that placement should move the service away from.
+    pub avoid: BTreeSet<DeviceId>,
+    /// Every live replica keeps failing, so a move would not help.
+    pub all_fail: bool,
+}
+
+impl RolloutSpec {
+    /// The first version of a rollout. Replicas that are in DNS stay there, so a service that predates rollouts is not disturbed.
+    pub fn first(inputs: &Inputs<'_>) -> Self {
+        let target = RevisionRef::of(inputs.wanted);
+        let replica = |device: &DeviceId| {
+            let is_listed = !matches!(inputs.observation(device).dns, Dns::Unrouted | Dns::Absent);
+            let stage = if is_listed { Stage::Serving } else { Stage::Starting };
+            (device.clone(), Replica { revision: target.clone(), stage })
+        };
+        let replicas = inputs.placed.iter().map(replica).collect();
+        Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new() }
+    }
+
+    /// Call it at least once a second, always with the same timers.
+    pub fn decide(&self, inputs: &Inputs<'_>, timers: &mut Timers) -> Decision {
+        let (views, unchanged_ms) = timers.observe(self, inputs);
+        let mut step = Step { now: self, next: self.clone(), inputs, views: &views, unchanged_ms, why: Vec::new() };
+        let latest = self.latest();
+        if (latest.version, &latest.secrets) != (inputs.wanted.version, &inputs.wanted.secrets) {
+            step.retarget();
+        } else if let Some(reason) = step.fault() {
+            step.fail(reason);
+        } else {
+            step.advance();
+            if let Some(reason) = step.overdue().filter(|_| step.next == *self) {
+                step.fail(reason);
+            }
+        }
+        let (avoid, all_fail) = step.moves();
+        Decision { next: step.next, why: step.why.join("; "), avoid, all_fail }
+    }
+}
+
+struct Step<'a> {
+    now: &'a RolloutSpec,
+    next: RolloutSpec,
+    inputs: &'a Inputs<'a>,
+    /// Of the replicas in `now`.
+    views: &'a BTreeMap<DeviceId, View>,
+    unchanged_ms: u64,
+    why: Vec<String>,
+}
+
+impl<'a> Step<'a> {
+    /// The service or a secret has changed. A rollout under way is abandoned, and `stable` stays the revision to revert to.
+    fn retarget(&mut self) {
+        let (wanted, next) = (RevisionRef::of(self.inputs.wanted), &mut self.next);
+        if wanted.id != next.target.id {
+            next.failing.clear();
+        }
+        // A change that leaves the container as it is restarts nothing.
+        let revisions = next.replicas.values_mut().map(|replica| &mut replica.revision).chain(&mut next.stable);
+        revisions.filter(|revision| revision.id == wanted.id).for_each(|revision| *revision = wanted.clone());
+        self.why.push(format!("rolling out version {}", wanted.version));
+        (next.target, next.failure) = (wanted, None);
+    }
+
+    /// One fault ends a trial. A first version has nothing to revert to, and has failed once it works nowhere.
+    fn fault(&self) -> Option<String> {
+        let is_first = self.now.stable.is_none() && self.now.failure.is_none();
+        let fails_everywhere = || self.live().all(|(_, view)| view.condition == Condition::Failing);
+        let is_decisive = (self.now.is_trial() && !mutant!(FailedRolloutGoesOn)) || (is_first && fails_everywhere());
+        self.live()
+            .filter(|_| is_decisive)
+            .find_map(|(device, view)| Some(format!("{device}: {}", view.fault.as_ref()?)))
+    }
+
+    fn overdue(&self) -> Option<String> {
+        let deadline_ms = self.inputs.wanted.definition.deadline_ms.unwrap_or(DEFAULT_DEADLINE_MS);
+        let is_leaving = self.now.replicas.values().any(|replica| replica.stage == Stage::Leaving);
+        let planned_ms = if is_leaving { self.ttl_wait_ms() + PATIENCE_MS } else { self.min_healthy_ms() };
+        let is_open = self.now.is_trial() || (self.now.stable.is_none() && self.now.failure.is_none());
+        if !is_open || self.inputs.placed.is_empty() || self.unchanged_ms < deadline_ms.saturating_add(planned_ms) {
+            return None;
+        }
+        let outdated = || self.live().filter(|(device, _)| self.now.is_outdated(device));
+        let late = self.live().find(|(device, _)| !self.now.is_outdated(device) && !self.is_in_service(device));
+        let cause = match (late, outdated().find(|(_, view)| !view.has_pulled), outdated().next()) {
+            (Some((device, _)), ..) => format!("{device} did not become healthy"),
+            (_, Some((device, _)), _) => format!("{device} did not finish pulling"),
+            (.., Some((device, _))) => format!("no other healthy replica could take over from {device}"),
+            _ => "no device of the service reported".into(),
+        };
+        Some(format!("{cause} within the deadline of {} s", deadline_ms.div_ceil(1_000)))
+    }
+
+    fn fail(&mut self, reason: String) {
+        let revision = self.now.target.clone();
+        self.why.push(format!("version {} failed: {reason}", revision.version));
+        self.next.target = self.now.stable.clone().unwrap_or_else(|| revision.clone());
+        self.next.failure = Some(Failure { revision, reason });
+    }
+
+    fn advance(&mut self) {
+        let (now, views) = (self.now, self.views);
+        for device in self.inputs.placed.iter().filter(|device| !now.replicas.contains_key(*device)) {
+            self.start(device, if now.is_trial() { Stage::Updating } else { Stage::Starting });
+        }
+        for (device, view) in views {
+            match now.replicas[device].stage {
+                Stage::Leaving => self.leave(device, view),
+                _ if !self.inputs.placed.contains(device) => self.retire(device, view),
+                Stage::Serving => self.replace_if_broken(device, view),
+                Stage::Starting | Stage::Updating => self.join(device, view),
+            }
+        }
+        self.replace_next();
+        self.finish();
+        self.note_failing();
+    }
+
+    fn join(&mut self, device: &DeviceId, view: &View) {
+        let is_proven = self.now.replicas[device].stage == Stage::Starting
+            || (view.health_ms >= self.min_healthy_ms() && view.is_fresh);
+        match view.condition {
+            Condition::Healthy if self.now.is_outdated(device) && self.has_backup(device) => {
+                self.enter(device, Stage::Leaving);
+            }
+            Condition::Healthy if is_proven => self.enter(device, Stage::Serving),
+            Condition::Healthy => {}
+            _ if self.now.is_outdated(device) => self.update(device),
+            Condition::Unwatched => self.enter(device, Stage::Serving),
+            _ => {}
+        }
+    }
+
+    /// An outdated replica that does not work goes first. One on a dead device is left alone, because it may still serve.
+    fn replace_if_broken(&mut self, device: &DeviceId, view: &View) {
+        let is_broken = matches!(view.condition, Condition::Starting | Condition::Failing);
+        match self.now.is_outdated(device) {
+            true if view.condition == Condition::Unwatched => self.start(device, Stage::Serving),
+            true if is_broken && view.health_ms >= UNHEALTHY_MS => match self.has_backup(device) {
+                true => self.enter(device, Stage::Leaving),
+                false => self.update(device),
+            },
+            _ => {}
+        }
+    }
+
+    /// Takes healthy outdated replicas out of DNS until `parallel` replicas are away.
+    fn replace_next(&mut self) {
+        let parallel = usize::from(self.inputs.wanted.definition.parallel.unwrap_or(1).max(1));
+        let is_joining = |device: &&DeviceId| !self.views.contains_key(*device);
+        let away = self.live().filter(|(device, view)| !self.is_settled(device, view)).count()
+            + self.inputs.placed.iter().filter(is_joining).count();
+        let mut due: Vec<_> = self
+            .live()
+            .filter(|(device, view)| self.now.is_outdated(device) && self.is_settled(device, view))
+            .collect();
+        let stable = self.now.stable.as_ref().map(|stable| stable.id);
+        due.sort_by_key(|(device, view)| {
+            (view.dns != Dns::Down, Some(self.now.replicas[*device].revision.id) == stable)
+        });
+        for (device, view) in due.into_iter().take(parallel.saturating_sub(away)).filter(|(_, view)| view.has_pulled) {
+            if view.dns == Dns::Down || self.has_backup(device) {
+                self.enter(device, Stage::Leaving);
+            } else if !self.has_alternative(device) && !self.inputs.has_spare {
+                self.update(device);
+            }
+        }
+    }
+
+    /// A replica that is no longer placed serves until its successors are in DNS.
+    fn retire(&mut self, device: &DeviceId, view: &View) {
+        let is_coming = |other: &DeviceId| match self.views.get(other) {
+            Some(view) => {
+                matches!(view.condition, Condition::Starting | Condition::Healthy) && !self.is_in_service(other)
+            }
+            None => true,
+        };
+        let placed = || self.inputs.placed.iter();
+        let is_replaced = placed().any(|other| self.is_in_service(other))
+            && (self.unchanged_ms >= PATIENCE_MS || !placed().any(is_coming));
+        let is_useful = view.condition == Condition::Healthy && self.now.replicas[device].stage == Stage::Serving;
+        if is_replaced || !is_useful || !self.has_alternative(device) {
+            self.enter(device, Stage::Leaving);
+        }
+    }
+
+    fn leave(&mut self, device: &DeviceId, view: &View) {
+        let (is_placed, is_healthy) = (self.inputs.placed.contains(device), view.condition == Condition::Healthy);
+        let is_over = view.withdrawn_ms.is_some_and(|ms| ms >= self.ttl_wait_ms() || mutant!(StopsWithinTtl));
+        if is_placed && !self.now.is_outdated(device) {
+            self.enter(device, if is_healthy { Stage::Serving } else { Stage::Starting });
+        } else if is_healthy && view.dns != Dns::Down && !self.has_backup(device) && self.has_alternative(device) {
+            self.enter(device, Stage::Serving);
+        } else if is_over && !is_placed {
+            self.why.push(format!("{device} stops"));
+            self.next.replicas.remove(device);
+        } else if is_over && (view.has_pulled || !is_healthy) {
+            self.update(device);
+        }
+    }
+
+    /// A trial succeeds without its dead devices. They are updated when they return.
+    fn finish(&mut self) {
+        let is_current = |device: &DeviceId| !self.now.is_outdated(device) && self.is_in_service(device);
+        let is_unwatched =
+            |device: &DeviceId| self.views.get(device).is_some_and(|it| it.condition == Condition::Unwatched);
+        let placed = &self.inputs.placed;
+        let works = placed.iter().any(is_current) || (!placed.is_empty() && placed.iter().all(is_unwatched));
+        let is_everywhere = || {
+            placed.iter().all(|device| self.views.contains_key(device))
+                && self.live().all(|(device, _)| is_current(device))
+        };
+        // A first version is stable in the step in which it enters service.
+        let has_joined = |(device, view): (&DeviceId, &View)| {
+            view.condition == Condition::Healthy
+                && !self.now.is_outdated(device)
+                && self.next.stage(device) == Some(Stage::Serving)
+        };
+        let is_done = match self.now.stable {
+            None => works || self.live().any(has_joined),
+            Some(_) => self.now.is_trial() && works && is_everywhere(),
+        };
+        if is_done {
+            self.why.push(format!("version {} is stable", self.now.target.version));
+            (self.next.stable, self.next.failure) = (Some(self.now.target.clone()), None);
+        }
+    }
+
+    /// A device stays marked after the service has left it, so that a move does not alternate between two bad devices.
+    fn note_failing(&mut self) {
+        let is_well =
+            self.inputs.placed.iter().all(|device| self.is_in_service(device) && !self.now.failing.contains(device));
+        let (views, may_retry) = (self.views, is_well || self.unchanged_ms >= RETRY_DEVICES_MS);
+        self.next.failing.retain(|device| match views.get(device) {
+            Some(view) => view.condition != Condition::Healthy || view.health_ms < RECOVERED_MS,
+            None => !may_retry,
+        });
+        if self.next.failing != self.now.failing {
+            self.why.push("a failing device may be used again".into());
+        }
+        let is_stable = self.now.stable.as_ref().is_some_and(|stable| stable.id == self.now.target.id);
+        for (device, view) in self.live().filter(|_| is_stable) {
+            let keeps_failing = view.condition == Condition::Failing && view.failing_ms >= Some(FAILING_MS);
+            let has_room = self.next.failing.len() < MAX_FAILING_DEVICES;
+            if keeps_failing && has_room && !self.now.is_outdated(device) && self.next.failing.insert(device.clone()) {
+                self.why.push(format!("{device} keeps failing"));
+            }
+        }
+    }
+
+    /// Failing replicas move only if another one shows that the service can work. A single replica gets one try on another device.
+    fn moves(&self) -> (BTreeSet<DeviceId>, bool) {
+        let (failing, is_single) = (&self.now.failing, self.inputs.is_movable_single);
+        let works = |(device, view): (&DeviceId, &View)| {
+            view.condition == Condition::Healthy && view.failing_ms.is_none() && !failing.contains(device)
+        };
+        let helps = self.live().any(works) || (is_single && failing.len() == 1);
+        let mut avoid = if helps { failing.clone() } else { BTreeSet::new() };
+        let needs_spare = |device: &DeviceId, view: &View| {
+            is_single && view.condition == Condition::Healthy && self.now.is_outdated(device)
+        };
+        avoid.extend(self.live().filter(|(device, view)| needs_spare(device, view)).map(|(device, _)| device.clone()));
+        let all_fail = self.live().next().is_some() && self.live().all(|(device, _)| failing.contains(device));
+        (avoid, all_fail && !helps)
+    }
+
+    /// The placed replicas whose agents report.
+    fn live(&self) -> impl Iterator<Item = (&'a DeviceId, &'a View)> + use<'a> {
+        let (views, inputs) = (self.views, self.inputs);
+        views.iter().filter(move |(device, view)| {
+            inputs.placed.contains(*device) && !matches!(view.condition, Condition::Dead | Condition::Unwatched)
+        })
+    }
+
+    /// Whether it serves before and after this step, and has got its endpoints.
+    fn is_listed(&self, device: &DeviceId, view: &View) -> bool {
+        let has_endpoints = !matches!(view.dns, Dns::Absent | Dns::Changing) || view.stage_ms >= PATIENCE_MS;
+        has_endpoints && [self.now.stage(device), self.next.stage(device)] == [Some(Stage::Serving); 2]
+    }
+
+    fn is_in_service(&self, device: &DeviceId) -> bool {
+        let answers = |view: &&View| view.condition == Condition::Healthy && view.dns != Dns::Down;
+        self.views.get(device).filter(answers).is_some_and(|view| self.is_listed(device, view))
+    }
+
+    /// Whether the rollout has nothing under way on this device.
+    fn is_settled(&self, device: &DeviceId, view: &View) -> bool {
+        self.is_listed(device, view) && (view.condition == Condition::Healthy || !self.now.is_outdated(device))
+    }
+
+    fn has_backup(&self, device: &DeviceId) -> bool {
+        self.views.keys().any(|other| other != device && self.is_in_service(other)) || mutant!(LastReplicaIsUpdated)
+    }
+
+    /// Whether another placed device could ever serve in its place.
+    fn has_alternative(&self, device: &DeviceId) -> bool {
+        let is_watched = |other: &DeviceId| self.views.get(other).is_none_or(|it| it.condition != Condition::Unwatched);
+        self.inputs.placed.iter().any(|other| other != device && is_watched(other))
+    }
+
+    fn min_healthy_ms(&self) -> u64 {
+        self.inputs.wanted.definition.min_healthy_ms.unwrap_or(DEFAULT_MIN_HEALTHY_MS)
+    }
+
+    fn ttl_wait_ms(&self) -> u64 {
+        self.inputs.ttl_ms.map_or(0, |ttl| ttl + TTL_MARGIN_MS)
+    }
+
+    fn enter(&mut self, device: &DeviceId, stage: Stage) {
+        self.why.push(format!("{device} is {}", stage.as_str()));
+        self.next.replicas.entry(device.clone()).and_modify(|replica| replica.stage = stage);
+    }
+
+    fn update(&mut self, device: &DeviceId) {
+        self.start(device, Stage::Updating);
+    }
+
+    fn start(&mut self, device: &DeviceId, stage: Stage) {
+        self.why.push(format!("{device} gets version {}", self.now.target.version));
+        self.next.replicas.insert(device.clone(), Replica { revision: self.now.target.clone(), stage });
+    }
+}
