@@ -194,17 +194,26 @@ fn a_web_service_is_published_restarted_updated_and_kept_running_without_the_clo
 }
 
 #[test]
-fn an_image_from_an_archive_moves_no_other_tag() {
+fn an_image_from_an_archive_moves_no_other_tag_and_its_unprivileged_user_reads_a_secret_file() {
     let Some(device) = Device::start() else { return };
     device.import("app:latest", "ENV V=1");
-    device.import("wanted:1", "ENV V=wanted");
+    device.import("wanted:1", "USER 1000");
     device.docker(&["save", "-o", &device.path("images/both.tar"), "app:latest", "wanted:1"]);
     device.docker(&["rmi", "wanted:1"]);
     let newer = device.import("app:latest", "ENV V=2");
-    device.declare("wanted", "wanted:1", "sleep 999", "network = 'none'");
+    std::fs::write(device.path("key"), "hunter2").unwrap();
+    device.cluster.cli().run(&["secret", "set", "shop/key", "--file", &device.path("key")]).ok();
+    device.declare(
+        "wanted",
+        "wanted:1",
+        "sleep 999",
+        "network = 'none'\nsecret_files = { '/run/secrets/key' = 'key' }",
+    );
     device.declare("pinned", &format!("wanted@sha256:{}", "ab".repeat(32)), "sleep 999", "network = 'none'");
     device.until("wanted", "it is loaded", |it| it["phase"] == "healthy");
     device
         .until("pinned", "the digest is explained", |it| it["phase"] == "failed" && has_error(it, "its tag or its id"));
     assert_eq!(device.inspect("app:latest")["Id"], newer);
+    assert_eq!(device.docker(&["exec", "shop.wanted", "cat", "/run/secrets/key"]), "hunter2");
+    assert!(!device.inspect("shop.wanted").to_string().contains("hunter2"));
 }

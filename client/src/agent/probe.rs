@@ -29,6 +29,7 @@ pub struct Target {
 
 impl Prober {
     pub fn new() -> Result<Self, Error> {
+        http::install_provider();
         // What a container answers leads nowhere else.
         let client = reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(Policy::none()).timeout(LIMIT);
         // A probe sends nothing secret, and a service's certificate does not name the address that is probed. Each probe opens its
@@ -110,6 +111,30 @@ mod tests {
         assert_eq!(prober.ask(at.ip(), &probe).await, Ok(()));
         assert!(prober.ask(at.ip(), &probe).await.unwrap_err().contains("answers 503"));
         assert!(prober.ask(at.ip(), &probe).await.unwrap_err().contains("does not answer"));
+    }
+
+    #[tokio::test]
+    async fn an_https_probe_accepts_any_certificate_and_judges_the_status() {
+        http::install_provider();
+        let issued = rcgen::generate_simple_self_signed(["shop.example".to_owned()]).unwrap();
+        let key = rustls::pki_types::PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
+        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = config.with_single_cert(vec![issued.cert.der().clone()], key).unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            for status in ["200 OK", "500 Internal Server Error"] {
+                let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                stream.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await.unwrap();
+                stream.shutdown().await.unwrap();
+            }
+        });
+        let target = Target { check: "https://:8443/health".to_owned().try_into().unwrap(), at, direct: None };
+        let prober = Prober::new().unwrap();
+        assert_eq!(prober.check(&target).await, Ok(()));
+        assert!(prober.check(&target).await.unwrap_err().contains("/health answers 500"));
     }
 
     #[tokio::test]
