@@ -39,16 +39,22 @@ impl NewSecret {
         let value = SaltedValue::new(salt, value).map_err(Error::Invalid)?;
         Ok(Self { id, value, replaces: None, after: 0, why: String::new() })
     }
+
+    /// The operation that sets it, for a dry run. It holds no value.
+    pub fn operation(&self) -> Result<Operation, Error> {
+        let (_, spec) = values::event(&self.id.name, &self.value).map_err(Error::Invalid)?;
+        let spec = Some(to_raw_value(&spec).expect("specs are plain JSON"));
+        Ok(Operation { kind: self.id.kind.clone(), name: self.id.name.clone(), replaces: self.replaces, spec })
+    }
 }
 
 impl Client {
     /// Sets a secret, and waits as [`Client::change`] does.
     pub async fn set_secret(&self, route: &Route, author: &Author, secret: NewSecret) -> Result<ChangeAnswer, Error> {
-        let NewSecret { id, value, replaces, after, why } = secret;
+        let operations = vec![secret.operation()?];
+        let NewSecret { id, value, after, why, .. } = secret;
         let (tenant, name) = id.in_tenant().map_err(Error::Invalid)?;
-        let (event, spec) = values::event(&id.name, &value).map_err(Error::Invalid)?;
-        let spec = Some(to_raw_value(&spec).expect("specs are plain JSON"));
-        let operations = vec![Operation { kind: id.kind.clone(), name: id.name.clone(), replaces, spec }];
+        let (event, _) = values::event(&id.name, &value).map_err(Error::Invalid)?;
         let signed = author.sign(Draft { after, operations, secrets: Vec::new(), why });
         let request = SetSecretRequest::new(signed.change, signed.signature, value, author.signature(&event.hash()));
         let call = Call::new(Method::PUT, &["v1", "tenants", tenant.as_str(), "secrets", name]).json(&request);

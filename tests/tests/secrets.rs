@@ -99,6 +99,10 @@ fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
 
     let missing = declare(SERVE).expect(3);
     assert!(missing.stderr.contains("tercet secret set shop/db --file -"), "{}", missing.stderr);
+    let in_file = apply("secret = [{ name = 'shop/db', value = 'hunter2' }]").stderr;
+    assert!(in_file.contains("a file cannot hold a secret") && !in_file.contains("hunter2"), "{in_file}");
+    let planned = cli.run(&["secret", "set", "shop/db", "--file", &path("config.json"), "--plan"]).ok();
+    assert_eq!(planned.text(), "secret shop/db would be at version 1\n");
     assert!(set("shop/db", "\n").expect(2).stderr.contains("empty"));
     assert_eq!(set("shop/db", &format!("{}\n", PASSWORDS[0])).ok().text(), "secret shop/db is at version 1\n");
     set("shop/key", &format!("{KEY}\nend\n")).ok();

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 /// How long a reader waits. A device polls once a second, or every three while another cloud hangs.
-pub(crate) const LOG_WAIT: Duration = Duration::from_secs(8);
+const LOG_WAIT: Duration = Duration::from_secs(8);
 /// How long another member may take to accept a message.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most open requests that a node holds for one tenant, and for all.

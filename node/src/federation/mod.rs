@@ -31,7 +31,7 @@ pub use crate::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub use elsewhere::Elsewhere;
 pub use leases::{LeaseAnswer, LeaseStatus};
-pub(crate) use logs::{LOG_WAIT, MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
+pub(crate) use logs::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use peer_status::Stats;
 pub(crate) use peer_status::lock;
 pub(crate) use versions::all_know;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tercet_api::kinds::{Scope, find, known, text};
 use tercet_core::quote::escape;
+use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
 use tercet_dns::{Record, Zone};
 
@@ -40,6 +41,11 @@ pub fn stored(entry: &Entry) -> Result<Spec, Wrong> {
 
 /// The spec that an entry asks for, and the fields that still have to be generated.
 pub fn merged(entry: &Entry, held: Option<Spec>) -> Result<(Spec, Vec<&'static str>), Wrong> {
+    // An exported secret has only its `value_id`.
+    if entry.id.kind == SECRET && !entry.fields.keys().any(|name| ["value_id", "valueId"].contains(&name.as_str())) {
+        let why = format!("a file cannot hold a secret; set it with `tercet secret set {} --file -`", entry.id.name);
+        return Err(Wrong::new(entry.line, why));
+    }
     let given = given(entry)?;
     let Some(kind) = find(&entry.id.kind) else {
         return Ok((held.into_iter().flatten().chain(given).collect(), Vec::new()));

@@ -3,7 +3,8 @@
 
 use super::objects::{expect_seen, unknown};
 use super::secrets::expect_agent;
-use crate::federation::{LOG_WAIT, MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
+use crate::federation::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
+use crate::fleet::{Reports, around_device};
 use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};
 use crate::http::rights::Caller;
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tercet_api::logs::{LogDevices, LogPage, LogQuery, LogUpload, MAX_LINES, MAX_PAGE_BYTES};
 use tercet_api::schemas::Name;
+use tercet_core::agents::Status;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::register;
@@ -53,7 +55,7 @@ pub async fn devices(
     devices_of(&context, &format!("{tenant}/{name}")).map(Json)
 }
 
-/// Fetches the latest lines of a service from one device. Answers `outcome_unknown` if the device does not answer within 8 s.
+/// Fetches the latest lines of a service from one device. Answers `outcome_unknown` if the device is dead, or silent for 8 s.
 #[utoipa::path(
     post, path = "/v1/tenants/{tenant}/services/{name}/logs", tag = "logs",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
@@ -77,20 +79,18 @@ pub async fn read(
         let detail = format!("service {service} is not on device {device}, and was not there within the last day");
         return Err(Problem::new(Code::NotFound, detail));
     }
+    // Logs are read most when a device has died, and it should not delay those of the others.
+    let fleet = context.api.replica.read(|view| around_device(view.records, device))?;
+    if matches!(Reports::of(&context.api.replica, &fleet)?.status(device), None | Some(Status::Stale)) {
+        return Err(no_answer(&context, device));
+    }
     let page = tokio::select! {
         page = context.api.federation.read_logs(&service, &query) => page,
         () = stopping.wait() => return Err(Problem::new(Code::NoLeader, "this node is stopping; ask another one")),
     };
     let mut page = page.map_err(|error| match error {
         NoLogs::TooManyRequests => Problem::overloaded("log requests of this tenant", MAX_LOG_REQUESTS_PER_TENANT),
-        NoLogs::NoAnswer => {
-            let (cloud, seconds) = (&context.cloud, LOG_WAIT.as_secs());
-            let advice = "check that `tercet device run` is running there and is up to date";
-            Problem::new(
-                Code::OutcomeUnknown,
-                format!("device {device} did not answer {cloud} in {seconds} s; {advice}"),
-            )
-        }
+        NoLogs::NoAnswer => no_answer(&context, device),
     })?;
     page.trim(query.tail);
     Ok(Json(page))
@@ -117,6 +117,11 @@ pub async fn upload(
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(Problem::new(Code::NotFound, "no log request with this id waits for this device")),
     }
+}
+
+fn no_answer(context: &Context, device: &DeviceId) -> Problem {
+    let advice = "check that `tercet device run` is running there and is up to date";
+    Problem::new(Code::OutcomeUnknown, format!("device {device} did not answer cloud {}; {advice}", context.cloud))
 }
 
 fn devices_of(context: &Context, service: &str) -> Result<LogDevices, Problem> {

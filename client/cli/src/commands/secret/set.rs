@@ -10,6 +10,7 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use tercet::client::Route;
 use tercet::secrets::NewSecret;
+use tercet_api::dry_runs::DryRunRequest;
 use tercet_core::declared::ObjectId;
 use tercet_core::secrets::{MAX_VALUE_BYTES, SECRET};
 
@@ -49,9 +50,16 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     let before = cluster.object(&id).await?;
     secret.replaces = before.as_ref().map(|before| before.hash);
     let version = before.map_or(0, |before| before.version) + 1;
-    let mut change = None;
-    if !command.change.plan {
-        let author = command.change.account.author(&cluster.context)?;
+    let (author, mut change) = (command.change.account.author(&cluster.context)?, None);
+    if command.change.plan {
+        let request = DryRunRequest::new(Some(author.public()), vec![vec![secret.operation()?]]);
+        let Some(judged) = cluster.client.dry_run(&globals.reading(), &request).await? else {
+            return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
+        };
+        if let Some(refusal) = judged.refusals.into_iter().next() {
+            return Err(tercet::Error::Refused(Box::new(refusal.problem)).into());
+        }
+    } else {
         let answer = cluster.client.set_secret(&Route::Any, &author, secret).await?;
         in_force(&answer)?;
         cluster.follow(&answer.id).await.say_who_follows();

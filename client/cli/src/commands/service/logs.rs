@@ -53,6 +53,7 @@ struct Reader {
     route: Route,
     /// The latest problem that was reported, so that it is not repeated.
     problem: Option<String>,
+    has_failed: bool,
 }
 
 pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
@@ -63,6 +64,7 @@ pub async fn run(globals: &Globals, command: &Logs) -> Result<(), Failure> {
         query: LogQuery::new(device.clone(), command.tail.into(), None),
         route: globals.reading(),
         problem: None,
+        has_failed: false,
     };
     let devices = command.device.clone().map_or_else(|| [&known.current[..], &known.former].concat(), |one| vec![one]);
     if devices.is_empty() && !command.follow {
@@ -97,7 +99,7 @@ async fn follow(
     let read = |mut reader: Reader| -> LocalBoxFuture<'_, _> {
         reader.query.tail = MAX_LINES;
         Box::pin(async move {
-            sleep(PAUSE).await;
+            sleep(if reader.has_failed { LIST_EVERY } else { PAUSE }).await;
             let page = reader.next(cluster, service).await;
             (reader, page)
         })
@@ -126,7 +128,7 @@ async fn follow(
                 for device in known.iter().flat_map(|known| &known.current).filter(|it| followed.insert((*it).clone())) {
                     let earlier = idle.iter().position(|reader| reader.query.device == *device);
                     let query = LogQuery::new(device.clone(), MAX_LINES, None);
-                    let new = Reader { query, route: route.clone(), problem: None };
+                    let new = Reader { query, route: route.clone(), problem: None, has_failed: false };
                     reading.push(read(earlier.map_or(new, |at| idle.swap_remove(at))));
                 }
             }
@@ -137,7 +139,9 @@ async fn follow(
 impl Reader {
     /// The lines since the last call, or `None` if the device could not be reached.
     async fn next(&mut self, cluster: &Cluster<'_>, service: &str) -> Result<Option<Vec<LogLine>>, Failure> {
-        let (page, cloud) = match cluster.client.logs(&self.route, service, &self.query).await {
+        let answer = cluster.client.logs(&self.route, service, &self.query).await;
+        self.has_failed = answer.is_err();
+        let (page, cloud) = match answer {
             Ok(answer) => answer,
             Err(error) if error.is_retryable() => {
                 self.report(cluster.globals, Some(describe(error)));
