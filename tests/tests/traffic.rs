@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
-use tercet_tests::{Cluster, eventually};
+use tercet_tests::{Cli, Cluster, eventually};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Where `tercetd up` puts aws, azure and gcp.
@@ -216,4 +216,88 @@ fn a_dead_endpoint_leaves_the_answers_and_the_drill_measures_the_loss_of_a_cloud
         "{report}"
     );
     assert_eq!(cli.json(&["drill", "list", "--history", history.to_str().unwrap()])["cloudLosses"][0], report);
+}
+
+/// An HTTP server on a loopback address that answers after a delay. Returns its port.
+fn slow_server(address: &str, delay_ms: u64) -> u16 {
+    let listener = TcpListener::bind((address, 0)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            std::thread::spawn(move || {
+                let _ = stream.read(&mut [0; 1024]);
+                std::thread::sleep(Duration::from_millis(delay_ms));
+                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\n{\"load\":0.1}");
+            });
+        }
+    });
+    port
+}
+
+#[test]
+fn the_adaptive_policy_moves_answers_from_slow_endpoints_to_the_fast_one() {
+    let cluster = Cluster::small();
+    let (cli, port) = (cluster.cli(), serve(&cluster));
+    let mut file = "[[zone]]\nname = 'shop.example'\ndown_after = '1s'\n".to_owned();
+    for ((cloud, at), delay_ms) in CLOUDS.into_iter().zip([5, 210, 600]) {
+        file += &format!("[[endpoint]]\nname = '{cloud}'\nprobe = 'http://:{}/'\n", slow_server(at, delay_ms));
+    }
+    apply(&cluster, &format!("{file}[[route]]\nname = 'www.shop.example'\npolicy = 'adaptive'\n"));
+    let shares = || {
+        let shares = cli.json(&["route", "show"])["hosts"][0]["shares"].clone();
+        [0, 1, 2].map(|at| shares[at]["permille"].as_u64().unwrap())
+    };
+    eventually("both slow weights are halved twice", 2 * LIMIT, || {
+        let shares = shares();
+        check(shares[0] >= 666, || format!("{shares:?}"))
+    });
+    let shown = cli.run(&["route", "show"]).text();
+    assert!(shown.contains("adaptive weights") && shown.contains("of its weight (slow: "), "{shown}");
+    if has_bind() {
+        let mut dig = Command::new("dig");
+        dig.args([&format!("@{}", CLOUDS[0].1), "-p", &port.to_string(), "+short"]).args(["www.shop.example"; 30]);
+        let answers = String::from_utf8(dig.output().unwrap().stdout).unwrap();
+        assert!(answers.lines().filter(|line| *line == CLOUDS[0].1).count() > 15, "{answers}");
+    }
+
+    apply(&cluster, "[[route]]\nname = 'www.shop.example'\npolicy = 'static'\n");
+    eventually("the weights are deleted", LIMIT, || {
+        let weights = cli.run(&["get", "weight", "gcp", "-o", "json"]).json();
+        check(shares() == [333; 3] && weights["spec"].is_null(), || weights.to_string())
+    });
+}
+
+#[test]
+fn a_tenant_administrator_routes_a_service_and_reports_its_requests() {
+    let cluster = Cluster::small();
+    let (cli, folder) = (cluster.cli(), cluster.data_dir());
+    apply(&cluster, "tenant = [{ name = 'shop' }]\nzone = [{ name = 'shop.example', port = 0, tenants = ['shop'] }]");
+    cli.run(&["account", "create", "ann", "--right", "shop=tenant-admin"]).ok();
+    let token = cli.json(&["token", "create", "laptop", "--account", "ann"])["token"].clone();
+    tercet::tenants::write_secret(&folder.join("ann.token"), token.as_str().unwrap().as_bytes()).unwrap();
+    let context = std::fs::read_to_string(folder.join("context.toml")).unwrap();
+    std::fs::write(folder.join("ann.toml"), context.replace("admin.token", "ann.token")).unwrap();
+    let (ann, key) = (Cli::with_context(folder.join("ann.toml")), folder.join("accounts/ann.key"));
+    let signed = |words: &[&str]| ann.run(&[words, &["--account-key", key.to_str().unwrap()]].concat());
+
+    let file = cluster.scratch().join("shop.toml");
+    let route = "route = [{ name = 'www.shop.example', service = 'shop/web' }]";
+    std::fs::write(&file, format!("service = [{{ name = 'shop/web', tier = 'bronze' }}]\n{route}")).unwrap();
+    for _ in 0..2 {
+        signed(&["apply", "-f", file.to_str().unwrap()]).ok();
+    }
+    eventually("ann sees her route", LIMIT, || {
+        let shown = ann.run(&["route", "explain"]);
+        check(shown.code == 0 && shown.text().contains("no replica of shop/web"), || shown.stderr.clone())
+    });
+    signed(&["delete", "route", "www.shop.example"]).ok();
+    signed(&["apply", "-f", file.to_str().unwrap()]).ok();
+
+    let report = ["service", "report", "shop/web", "--requests", "1200", "--errors", "3", "--latency"];
+    assert!(ann.run(&[&report[..], &["50ms=1100,1s=1197"]].concat()).expect(2).stderr.contains("not cumulatively"));
+    let sent = ann.json(&[&report[..], &["50ms=1100,0.25s=97"]].concat());
+    assert_eq!(sent["clouds"].as_array().unwrap().len(), 3, "{sent}");
+    let hour = &ann.json(&["service", "compliance", "shop/web"])["reported"][1];
+    assert_eq!([&hour["requests"], &hour["p95Ms"], &hour["errorsPpm"]], [1_200, 250, 2_500]);
+    assert!(ann.run(&["service", "compliance", "shop/web"]).text().contains("250 ms"));
 }

@@ -13,6 +13,7 @@ mod rollouts;
 mod survey;
 mod traffic;
 mod unapplied;
+mod weights;
 
 use crate::dns::Published;
 use crate::env::Env;
@@ -105,6 +106,7 @@ impl Controllers {
             Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
             Box::new(traffic::Failover::default()),
+            Box::new(weights::Weights::default()),
             Box::new(compliance::Compliance::default()),
             Box::new(queues::QueueHomes),
             Box::new(lies::Lies),

@@ -40,7 +40,6 @@ pub enum Outcome {
 
 /// An endpoint's answer to its latest probe.
 #[derive(Debug, Clone, Copy)]
-#[allow(dead_code)]
 pub struct Answered {
     /// When it was asked.
     pub at: Instant,
