@@ -134,7 +134,7 @@ fn from_toml(text: &str) -> Result<Vec<Entry>, Wrong> {
     let line_at = lines_of(text);
     let root = DeTable::parse(text).map_err(|error| {
         let line = error.span().map_or(1, |span| line_at(span.start));
-        Wrong::new(line, format!("{} (read as TOML; JSON begins with `{{`)", error.message()))
+        Wrong::new(line, format!("{} (read as TOML; JSON begins with `{{`, and YAML with `KIND:`)", error.message()))
     })?;
     let mut entries = Vec::new();
     for (kind, value) in root.get_ref() {

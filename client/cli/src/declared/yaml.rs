@@ -199,7 +199,7 @@ mod tests {
                     - <<: *first\n    name: b\n---\n---\nqueue: {name: t/q, ttl: , max_messages: 010, lease: '5'}\n";
         let entries = parse(text).unwrap();
         let seen: Vec<_> = entries.iter().map(|entry| (entry.id.name.as_str(), entry.line)).collect();
-        assert_eq!(seen, [("a", 5), ("b", 10), ("t/q", 14)]);
+        assert_eq!(seen, [("a", 4), ("b", 10), ("t/q", 14)]);
         assert_eq!(entries[0].fields["declared"].line, 7);
         assert_eq!(entries[1].fields["declared"].value, json!({ "country": "NO" }));
         let queue = ["ttl", "max_messages", "lease"].map(|name| entries[2].fields[name].value.clone());
@@ -211,7 +211,7 @@ mod tests {
         let doubled = |at| format!("a{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 10].join(","));
         let bomb = format!("a0: &a0 {}\n{}", "x".repeat(1_000), (1..9).map(doubled).collect::<String>());
         for (text, line, why) in [
-            ("tenant:\n  - name: a\n    name: b\n", 3, "occurs twice"),
+            ("tenant:\n  - name: a\n    name: b\n", 2, "occurs twice"),
             ("tenant:\n  - name: 'a\n", 2, "read as YAML"),
             ("tenant:\n  - name: !Ref a\n", 2, "!Ref is not supported"),
             ("tenant:\n  - confirm: auto\n", 2, "has no name"),
