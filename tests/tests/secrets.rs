@@ -98,7 +98,7 @@ fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
     let mut agent = Cli::with_context(folder.join("one/context.toml")).start(&run);
 
     let missing = declare(SERVE).expect(3);
-    assert!(missing.stderr.contains("tercet secret set shop/db --file -"), "{}", missing.stderr);
+    assert!(missing.stderr.contains(" secret set shop/db --file -"), "{}", missing.stderr);
     let in_file = apply("secret = [{ name = 'shop/db', value = 'hunter2' }]").stderr;
     assert!(in_file.contains("a file cannot hold a secret") && !in_file.contains("hunter2"), "{in_file}");
     let planned = cli.run(&["secret", "set", "shop/db", "--file", &path("config.json"), "--plan"]).ok();

@@ -131,7 +131,7 @@ fn variables_paths_and_names_are_checked() {
         (json!({ "secretFiles": { "run/db": "db" } }), "not a file's path"),
         (json!({ "secretFiles": { "/run/../etc/passwd": "db" } }), "not a file's path"),
         (json!({ "secretFiles": { "/a": "db", "/a/b": "db" } }), "as a directory"),
-        (json!({ "secretFiles": { "/a": "db" }, "volumes": ["v:/a"] }), "as a directory"),
+        (json!({ "secretFiles": { "/a": "db" }, "volumes": ["v:/a/b"] }), "as a directory"),
     ] {
         service["tier"] = "bronze".into();
         let needs = tercet_core::needs_of(&ObjectId::new("service", "shop/web"), service.to_string().as_bytes());
