@@ -45,8 +45,8 @@ pub async fn status(
 ) -> Result<Json<DeviceStatusAnswer>, Problem> {
     let replica = &context.api.replica;
     let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
-    replica.read(|view| register::object(view.records, &id))?.and_then(|it| it.spec).ok_or_else(|| unknown(&id))?;
     let DeviceStatusRequest { boot, sequence, mut status, .. } = read_json(&headers, body, MAX_STATUS_BYTES).await?;
+    replica.read(|view| register::object(view.records, &id))?.and_then(|it| it.spec).ok_or_else(|| unknown(&id))?;
     if status.replicas.len() > MAX_REPORTED_REPLICAS {
         return Err(Problem::invalid(format!("a status may list at most {MAX_REPORTED_REPLICAS} replicas")));
     }
