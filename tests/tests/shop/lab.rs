@@ -94,13 +94,12 @@ impl Lab {
         ));
         engine
     }
-}
 
-impl Drop for Lab {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let state = "set +e; for it in 'service show' 'route show' 'alert list' 'get rollouts'; do timeout 9 tercet $it; done; tail -n 25 *.log";
-            eprintln!("{}", self.try_sh(state).unwrap_or_else(|output| output));
-        }
+    /// The cluster's state and the end of each log, for a failed test.
+    pub fn describe(&self) -> String {
+        let script =
+            "set +e; for it in 'service show' 'route show' 'alert list' 'get rollouts'; do timeout 9 tercet $it; done
+                      tail -n 25 *.log";
+        self.try_sh(script).unwrap_or_else(|output| output)
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Shop<'a> {
         self.write(
             "fleet.toml",
             &format!(
-                "tenant = [{{ name = 'shop' }}]\n\
+                "tenant = [{{ name = 'default' }}, {{ name = 'shop' }}]\n\
                  tier = [{{ name = 'trusting', like = 'gold', evidence = 'declared' }}]\n\
                  zone = [{{ name = 'shop.example', port = 53, ttl = '2s', down_after = '{DOWN_AFTER:?}' }}]\n"
             ),
@@ -168,6 +168,14 @@ impl<'a> Shop<'a> {
     }
 }
 
+impl Drop for Shop<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.lab.describe());
+        }
+    }
+}
+
 /// One answer need not list every address.
 fn handed_out(server: &str) -> BTreeSet<Ipv4Addr> {
     (0..40).flat_map(|_| resolve(server).unwrap_or_default()).collect()
@@ -262,7 +270,7 @@ fn the_shop_of_the_readme_works_as_typed() {
     let mut shell = lab.start(&script);
     let (status, output) = (shell.wait(2 * LIMIT), shell.output());
     println!("{output}");
-    assert!(status.success());
+    assert!(status.success(), "{}", lab.describe());
     let after_the_first = output.split_once("shop v1, password of 7 characters").unwrap().1;
     assert!(after_the_first.contains("shop v2, password of 7 characters"));
 }
