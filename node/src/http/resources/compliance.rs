@@ -49,8 +49,8 @@ pub async fn report(
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    let (service, _) = known(&context, &named)?;
     let report: RequestReport = read_json(&headers, body, MAX_BODY_BYTES).await?;
+    let (service, _) = known(&context, &named)?;
     let requests = Requests::new(report.requests, report.errors, report.latency_ms);
     requests.check().map_err(Problem::invalid)?;
     let (minute, now) = (report.at.0 / MINUTE_MS, context.api.env.wall.now().0 / MINUTE_MS);
@@ -106,8 +106,8 @@ pub async fn validate_figures(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<SlaVerdict>, Problem> {
-    let (_, tier) = known(&context, &named)?;
     let figures: SlaFigures = read_json(&headers, body, MAX_BODY_BYTES).await?;
+    let (_, tier) = known(&context, &named)?;
     figures.judge(tier).map(Json).map_err(Problem::invalid)
 }
 
