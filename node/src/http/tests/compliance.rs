@@ -51,7 +51,8 @@ async fn only_operators_of_the_tenant_report_and_a_bad_report_says_what_is_wrong
     }
     for (field, value, advice) in [
         ("at", json!(now / 1_000), "Unix time in milliseconds"),
-        ("at", json!(u64::MAX), "not in the future"),
+        ("at", json!(now + 600_000), "not in the future"),
+        ("at", json!(now * 1_000), "Unix time in milliseconds"),
         ("errors", json!(11), "count errors as requests too"),
         ("latencyMs", json!({ "50": 8, "100": 10 }), "not cumulatively"),
     ] {
