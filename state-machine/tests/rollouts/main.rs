@@ -74,6 +74,16 @@ fn a_first_version_that_never_works_fails_and_is_replaced_everywhere_at_once() {
 }
 
 #[test]
+fn a_first_version_that_works_is_reverted_to_although_it_was_overtaken_before_it_became_stable() {
+    let mut world = three();
+    world.rollout.stable = None;
+    world.apply("crash", "");
+    world.run(60);
+    assert_eq!(world.running(), "a=v1 b=v1 c=v1");
+    assert_eq!(world.rollout.target.version, 1);
+}
+
+#[test]
 fn an_unhealthy_replica_is_updated_first() {
     let mut world = three();
     world.device('c').hangs = true;

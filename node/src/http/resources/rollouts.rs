@@ -17,6 +17,7 @@ use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::services::kind::SERVICE;
 use tercet_core::services::rollout::{RevisionRef, RolloutSpec, Stage};
 use tercet_core::services::{DeviceId, Fleet};
+use tercet_core::traffic::Traffic;
 
 pub fn routes() -> Routes {
     routes![get(Viewer): [NotFound]]
@@ -48,7 +49,7 @@ pub async fn get(
     }
     if let Some(spec) = spec {
         let reports = Reports::of(&context.api.replica, &fleet)?;
-        let mut states = Vec::new();
+        let (committed, mut states) = (context.committed.borrow().clone(), Vec::new());
         for (device, replica) in &spec.replicas {
             let is_other = reports.replica(device, &name).is_some_and(|it| it.revision != Some(replica.revision.id));
             let state = match reports.state(device, &name, &wanted.definition.spec()) {
@@ -56,14 +57,12 @@ pub async fn get(
                 state => state,
             };
             let (version, is_outdated) = (replica.revision.version, spec.is_outdated(device));
-            answer.replicas.push(RolloutReplica::new(
-                device.clone(),
-                version,
-                is_outdated,
-                replica.stage,
-                state.to_string(),
-            ));
-            states.push((device, state));
+            let stage = match replica.stage {
+                Stage::Serving if lacks_endpoint(&committed.traffic, &fleet, &name, device) => Stage::Starting,
+                stage => stage,
+            };
+            answer.replicas.push(RolloutReplica::new(device.clone(), version, is_outdated, stage, state.to_string()));
+            states.push((device, stage, state));
         }
         answer.stable_version = spec.stable.as_ref().map(|stable| stable.version);
         if *spec.latest() == RevisionRef::of(&wanted) {
@@ -75,14 +74,23 @@ pub async fn get(
     Ok(Json(answer))
 }
 
-fn state(name: &str, spec: &RolloutSpec, fleet: &Fleet, replicas: &[(&DeviceId, ReplicaState)]) -> RolloutState {
-    let live = || replicas.iter().filter(|(_, state)| *state != ReplicaState::Dead);
-    let serves =
-        |(device, state): &(&DeviceId, ReplicaState)| spec.stage(device) == Some(Stage::Serving) && state.counts();
-    let is_current = live().all(|(device, _)| !spec.is_outdated(device));
+/// Endpoints follow a replica's stage in a change of their own, and it does not serve before that.
+fn lacks_endpoint(traffic: &Traffic, fleet: &Fleet, service: &str, device: &DeviceId) -> bool {
+    let mut routes = traffic.routes.iter().filter(|(_, route)| route.service.as_deref() == Some(service));
+    let is_listed =
+        |host: &str| traffic.endpoints_of(host).any(|(_, it)| it.device.as_deref() == Some(device.as_str()));
+    fleet.declared.get(device).is_some_and(|device| device.address.is_some())
+        && routes.any(|(host, _)| traffic.zone_of(host).is_some() && !is_listed(host))
+}
+
+fn state(name: &str, spec: &RolloutSpec, fleet: &Fleet, replicas: &[(&DeviceId, Stage, ReplicaState)]) -> RolloutState {
+    let live = || replicas.iter().filter(|(.., state)| *state != ReplicaState::Dead);
+    let serves = |(_, stage, state): &(&DeviceId, Stage, ReplicaState)| *stage == Stage::Serving && state.counts();
+    let is_current = live().all(|(device, ..)| !spec.is_outdated(device));
     let is_placed = fleet.placements.get(name).is_some_and(|placed| placed.iter().eq(spec.replicas.keys()));
-    let is_complete = is_current && is_placed && !fleet.moves.contains_key(name) && !spec.is_trial();
-    let is_at_rest = live().all(|it| serves(it) || matches!(it.1, ReplicaState::Fails(_)));
+    let is_stable = spec.stable.as_ref() == Some(&spec.target);
+    let is_complete = is_current && is_placed && !fleet.moves.contains_key(name) && is_stable;
+    let is_at_rest = live().all(|it| serves(it) || matches!(it.2, ReplicaState::Fails(_)));
     match (&spec.failure, &spec.stable) {
         (Some(_), None) => RolloutState::Failed,
         (Some(_), Some(_)) if is_current && is_at_rest => RolloutState::Reverted,

@@ -60,6 +60,7 @@ impl Shop {
         let (containers, answered) = Default::default();
         let mut shop = Self { clouds, reachable: CLOUDS.into(), second: 0, containers, hanging: "", answered, lost: 0 };
         shop.until("complete").await;
+        assert_eq!(shop.clouds.answered("aws-1", "address").await.split_whitespace().count(), replicas);
         shop.play(2).await;
         shop.lost = 0;
         shop
@@ -184,7 +185,8 @@ async fn a_mistyped_image_and_a_crash_revert_with_their_reasons_and_lose_no_requ
         assert!(alerts[0]["says"].as_str().unwrap().ends_with(reason) && alerts[1].is_null(), "{alerts}");
     }
     shop.apply(service("v1")).await;
-    shop.play(8).await;
+    // An alert that comes back within an hour takes a minute to resolve.
+    shop.play(65).await;
     assert_eq!(shop.get(ROLLOUT).await["state"], "complete");
     assert_eq!(shop.clouds.alerts("aws-1").await, [""; 0]);
 }
@@ -264,9 +266,11 @@ async fn a_service_that_is_deleted_and_created_again_never_gets_its_old_version(
 #[tokio::test(start_paused = true)]
 async fn only_its_tenant_reads_a_rollout_and_no_person_writes_one() {
     let shop = Shop::open(1).await;
+    let bank = shop.get("/v1/objects/tenant/shop").await["spec"].take();
+    shop.clouds.declare("tenant", "bank", bank).await;
     let object = "/v1/objects/rollout/shop%2Fweb";
     for (name, rights, may_read) in
-        [("ann", json!({ "shop": "viewer" }), true), ("bob", json!({ "default": "tenant-admin" }), false)]
+        [("ann", json!({ "shop": "viewer" }), true), ("bob", json!({ "bank": "tenant-admin" }), false)]
     {
         let account = json!({ "tokens": { "t": { "hash": sha256(name.as_bytes()) } }, "rights": rights });
         shop.clouds.declare("account", name, account).await;

@@ -252,6 +252,11 @@ impl<'a> Step<'a> {
         if is_done {
             self.why.push(format!("version {} is stable", self.now.target.version));
             (self.next.stable, self.next.failure) = (Some(self.now.target.clone()), None);
+        } else if self.now.stable.is_none() {
+            // A first version that works is worth reverting to, even if another was declared before it entered service.
+            let working =
+                self.live().find(|(device, view)| view.condition == Condition::Healthy && self.now.is_outdated(device));
+            self.next.stable = working.map(|(device, _)| self.now.replicas[device].revision.clone());
         }
     }
 
