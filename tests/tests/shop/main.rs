@@ -39,7 +39,9 @@ struct Shop<'a> {
 
 impl<'a> Shop<'a> {
     fn open(lab: &'a Lab) -> Self {
-        lab.sh("ip link add wan type bridge; ip link set wan up; for it in 1 2 3 4 5; do ip addr add 10.9.0.$it/24 dev wan; done");
+        // Without an address of its own, a bridge takes that of its newest port, which cuts off the machines before it.
+        lab.sh("ip link add wan address 02:00:00:00:00:01 type bridge; ip link set wan up");
+        lab.sh("for it in 1 2 3 4 5; do ip addr add 10.9.0.$it/24 dev wan; done");
         let mut shop = Self { lab, nodes: Vec::new(), others: Vec::new() };
         shop.start_cluster();
         shop.start_machines();
@@ -226,7 +228,8 @@ fn a_visitor_loses_no_request_in_updates_and_the_shop_survives_a_machine_and_a_c
         assert!(shop.until_all_serve("v2 19").iter().all(|address| machine(address) != drained));
     });
     let alerts = lab.sh("tercet alert list");
-    assert!(!alerts.contains(drained), "a planned absence is no outage: {alerts}");
+    let outages = [format!("{drained}.silent"), ".fails".into(), ".replicas".into()];
+    assert!(!outages.iter().any(|name| alerts.contains(name)), "a planned absence is no outage: {alerts}");
     lab.sh(&format!("echo \"device = [{{ name = '{drained}', drained = false }}]\" | tercet apply -f -"));
 
     let killed = *shop.until_all_serve("v2 19").last().unwrap();
