@@ -134,7 +134,7 @@ struct Refusal(String);
 
 /// Whether a call failed with the peer's own answer, so that the peer is running.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|cause| cause.is::<Refusal>())
+    matches!(error.get_ref(), Some(cause) if cause.is::<Refusal>())
 }
 
 /// Forwarded commands on one connection that wait for their answer; the next ones wait or, on the

@@ -2,6 +2,7 @@
 
 mod world;
 
+use tercet_core::services::DeviceId;
 use tercet_core::services::rollout::Stage;
 use world::{World, id};
 
@@ -10,7 +11,7 @@ fn three() -> World {
 }
 
 fn avoided(world: &World) -> String {
-    world.decision.iter().flat_map(|decision| &decision.avoid).map(|device| device.as_str()).collect()
+    world.decision.iter().flat_map(|decision| &decision.avoid).map(DeviceId::as_str).collect()
 }
 
 #[test]

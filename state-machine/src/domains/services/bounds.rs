@@ -1,7 +1,7 @@
 //! Bounds on a service's ports, volumes, limits and rollout settings. These fields all need register rules 6, so nothing here refuses a
 //! spec that earlier rules accepted.
 
-use super::container::Protocol;
+use super::container::{HealthCheck, Protocol};
 use super::service::ServiceDefinition;
 use super::tier::MAX_REPLICAS;
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ fn check_ports(ServiceDefinition { ports, network, probe, .. }: &ServiceDefiniti
         return Err(format!("device port {} is published twice; remove one of the two", port.device));
     }
     let is_published = |probed: u16| ports.iter().any(|it| it.container == probed && it.protocol == Protocol::Tcp);
-    match probe.as_ref().map(|probe| probe.port()).filter(|probed| !is_published(*probed)) {
+    match probe.as_ref().map(HealthCheck::port).filter(|probed| !is_published(*probed)) {
         Some(probed) => Err(format!(
             "the probe checks container port {probed}, which is not published over TCP; add it to `ports`, or probe the \
              container's side of a mapping (8080 in \"80:8080\")"

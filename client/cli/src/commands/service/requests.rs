@@ -8,7 +8,7 @@ use crate::session::{Globals, parse_duration};
 use clap::Args;
 use serde_json::json;
 use tercet_api::compliance::RequestReport;
-use tercet_core::ids::HolderId;
+use tercet_core::ids::{CloudId, HolderId};
 use tercet_core::services::kind::SERVICE;
 use tercet_core::services::measured::MINUTE_MS;
 use tercet_core::services::measured::reported::Requests;
@@ -56,7 +56,7 @@ pub async fn run(globals: &Globals, command: &Report) -> Result<(), Failure> {
     if globals.is_json() {
         output::json(&json!({ "service": service, "report": report, "clouds": told.done }))?;
     } else if !told.done.is_empty() {
-        let clouds = Vec::from_iter(told.done.iter().map(|cloud| cloud.as_str())).join(", ");
+        let clouds = Vec::from_iter(told.done.iter().map(CloudId::as_str)).join(", ");
         output::print(&format!(
             "{service}: {} requests at {}, recorded on {clouds}",
             grouped(report.requests),
