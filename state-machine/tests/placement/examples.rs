@@ -89,6 +89,24 @@ fn a_device_without_an_engine_gets_no_replica_and_one_without_an_agent_is_the_la
 }
 
 #[test]
+fn a_drain_stops_no_container_in_favour_of_a_device_without_an_agent() {
+    let mut fleet = fleet(&["aws"; 3], &json!({ "like": "bronze", "replicas": 2 }));
+    put(&mut fleet, "device", "x", &json!({ "cloud": "aws" }));
+    place(&mut fleet, "placement", "ab");
+    let step = |fleet: &Fleet, unusable: &str, running: &str| {
+        let availability = Availability::new(set(unusable), set(""));
+        Planner::new(fleet, &availability).step(WEB, &observed(running, "")).map_err(|why| why.to_string())
+    };
+    assert_eq!(step(&fleet, "bc", "a"), Ok(Step::Move(set("ax"))), "a dead device has no container to lose");
+    put(&mut fleet, "device", "b", &json!({ "cloud": "aws", "agent": "shop/b", "drained": true }));
+    assert_eq!(step(&fleet, "b", "ab"), Ok(Step::Move(set("ac"))));
+    for running in ["ab", "a"] {
+        let why = step(&fleet, "bc", running).unwrap_err();
+        assert!(why.contains("add 1 device"), "{why}");
+    }
+}
+
+#[test]
 fn a_service_leaves_the_devices_on_which_it_fails_as_far_as_it_can() {
     let mut fleet = fleet(&["aws"; 4], &json!({ "like": "bronze", "replicas": 2 }));
     place(&mut fleet, "placement", "ab");

@@ -45,7 +45,26 @@ impl Planner<'_> {
             && self.attended >= usize::from(requirements.rule.replicas);
         let attended = prefers_agents.then(|| self.advance(&Task { needs_agent: true, ..task })).flatten();
         let step = attended.filter(|step| *step != Step::EndMove).or_else(|| self.advance(&task));
+        if matches!(&step, Some(Step::Move(target)) if self.loses_containers(&task, target)) {
+            let task = Task { needs_agent: true, ..task };
+            return self.advance(&task).ok_or_else(|| self.explain(&task));
+        }
         step.ok_or_else(|| self.explain(&task))
+    }
+
+    /// Whether a move would stop a container in favour of a device without an agent, where none starts. A container on a drained
+    /// device counts even while it restarts.
+    fn loses_containers(&self, task: &Task<'_>, target: &Devices) -> bool {
+        let (fleet, running) = (self.fleet, &task.observed.running);
+        let Some(placed) = fleet.placements.get(task.name) else { return false };
+        let attended = |devices: &Devices| -> Devices {
+            devices.iter().filter(|device| fleet.agents.contains_key(*device)).cloned().collect()
+        };
+        let mut containers = attended(placed);
+        containers.retain(|device| running.contains(device) || fleet.drained.contains(device));
+        task.service.image.is_some()
+            && target.difference(placed).any(|device| !fleet.agents.contains_key(device))
+            && attended(target).len() < containers.len()
     }
 
     /// Whether the service has neither a placement that it can keep nor a move that will do. This takes no search.
