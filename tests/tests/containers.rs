@@ -217,3 +217,22 @@ fn an_image_from_an_archive_moves_no_other_tag_and_its_unprivileged_user_reads_a
     assert_eq!(device.docker(&["exec", "shop.wanted", "cat", "/run/secrets/key"]), "hunter2");
     assert!(!device.inspect("shop.wanted").to_string().contains("hunter2"));
 }
+
+#[test]
+fn a_revert_returns_to_the_image_that_worked_and_a_paused_container_is_not_healthy() {
+    let Some(device) = Device::start() else { return };
+    let fields = "network = 'none'\nstop_grace = '1s'";
+    let rollout = || device.cluster.cli().run(&["--timeout", "120s", "service", "rollout", "shop/web"]);
+    let good = device.import("app:1", "ENV NAP=999");
+    device.declare("web", "app:1", "sleep $NAP", fields);
+    rollout().ok();
+
+    device.import("app:1", "ENV NAP=0");
+    device.cluster.cli().run(&["service", "restart", "shop/web"]);
+    rollout().expect(3);
+    device.until("web", "it is reverted", |it| it["phase"] == "healthy" && it["version"] == 1);
+    assert_eq!(device.inspect(CONTAINER)["Image"], good);
+
+    device.docker(&["pause", CONTAINER]);
+    device.until("web", "it is restarted", |it| it["restarts"] == 1 && has_error(it, "paused"));
+}

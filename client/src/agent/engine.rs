@@ -52,6 +52,8 @@ pub(super) type Labels = HashMap<String, String>;
 pub(super) struct Container {
     pub id: String,
     name: Option<String>,
+    /// The id of its image.
+    pub image: Option<String>,
     pub state: State,
     config: Spec,
     #[serde(default)]
@@ -82,6 +84,8 @@ struct Network {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct State {
     pub running: bool,
+    #[serde(default)]
+    pub paused: bool,
     pub exit_code: Option<i64>,
     #[serde(rename = "OOMKilled", default)]
     pub oom_killed: bool,

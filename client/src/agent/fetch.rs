@@ -22,13 +22,13 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Notifies `wake` after each attempt.
-    pub fn start(host: Arc<Host>, tenant: TenantId, service: String, revision: Revision, wake: Arc<Notify>) -> Self {
+    /// Notifies `wake` after each attempt. `former` is the id of the image that this revision has already run with.
+    pub fn start(host: Arc<Host>, tenant: TenantId, service: String, revision: Revision, former: Option<String>, wake: Arc<Notify>) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = tokio::spawn(async move {
             let (mut pause, mut said) = (FIRST_PAUSE, String::new());
             loop {
-                let fetched = attempt(&host, &tenant, &service, &revision).await;
+                let fetched = attempt(&host, &tenant, &service, &revision, former.as_deref()).await;
                 let fetched = fetched.map(Arc::new).map_err(|why| host.secrets.redact(&service, &why));
                 sender.send_replace(Some(fetched.clone()));
                 wake.notify_one();
@@ -55,8 +55,13 @@ impl Drop for Fetch {
     }
 }
 
-async fn attempt(host: &Host, tenant: &TenantId, service: &str, revision: &Revision) -> Result<Resolved, String> {
+async fn attempt(host: &Host, tenant: &TenantId, service: &str, revision: &Revision, former: Option<&str>) -> Result<Resolved, String> {
     let secrets = host.secrets.resolve(service, revision).await?;
+    if let Some(id) = former
+        && host.engine().image_id(id).await?.is_some()
+    {
+        return Ok(secrets);
+    }
     if let Some(image) = &revision.definition.image {
         host.images.fetch(host.engine(), tenant, image, secrets.registry.as_deref()).await?;
     }

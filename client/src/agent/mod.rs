@@ -24,6 +24,7 @@ mod logs;
 mod placed;
 mod probe;
 mod progress;
+mod replaced;
 mod replica;
 mod reporter;
 mod role;

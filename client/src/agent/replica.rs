@@ -9,6 +9,7 @@ use super::engine::{Belongs, Container};
 use super::fetch::{Fetch, Outcome};
 use super::health::Health;
 use super::host::Host;
+use super::replaced::Replaced;
 use super::secrets::Resolved;
 use crate::{clock, lock};
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub struct Replica {
     /// Probes count towards the SLA from a revision's first success on.
     has_answered: bool,
     fetches: BTreeMap<RevisionId, Fetch>,
+    replaced: Replaced,
     /// Why the files of the next container cannot be written.
     write_error: Option<String>,
     wake: Arc<Notify>,
@@ -84,6 +86,7 @@ impl Replica {
             started: None,
             has_answered: false,
             fetches: BTreeMap::new(),
+            replaced: Replaced::default(),
             write_error: None,
             wake: Arc::default(),
             candidacy: None,
@@ -226,6 +229,10 @@ impl Replica {
         container: &Container,
         definition: Option<&ServiceDefinition>,
     ) -> Result<Option<Duration>, String> {
+        // The kernel still accepts connections for it.
+        if container.state.paused {
+            return Err("its container is paused".into());
+        }
         let Some(definition) = definition else { return Ok(None) };
         let (begun, mut took) = (Instant::now(), None);
         for target in container.targets(definition)? {
@@ -260,7 +267,8 @@ impl Replica {
         for revision in needed {
             self.fetches.entry(revision.id()).or_insert_with(|| {
                 let tenant = self.template.belongs.tenant.clone();
-                Fetch::start(self.host.clone(), tenant, self.service.clone(), revision.clone(), self.wake.clone())
+                let former = self.replaced.image_of(revision).map(str::to_owned);
+                Fetch::start(self.host.clone(), tenant, self.service.clone(), revision.clone(), former, self.wake.clone())
             });
         }
     }
@@ -275,14 +283,23 @@ impl Replica {
     async fn replace(&mut self, wanted: &Wanted, secrets: &Resolved) {
         let (host, run) = (self.host.clone(), &wanted.assignment.run);
         let image = run.definition.image.as_deref().unwrap_or_default();
-        if host.engine().has_image(image).await.is_err() {
+        let former = self.former_image(run, image).await;
+        if host.engine().has_image(former.as_deref().unwrap_or(image)).await.is_err() {
             // It was removed after it was fetched, or the engine is away.
             self.fetches.remove(&run.id());
             return;
         }
         let prepared = self.template.prepare(run, wanted.address.as_deref(), secrets);
         self.write_error = prepared.as_ref().err().cloned();
-        let Ok(body) = prepared else { return };
+        let Ok(mut body) = prepared else { return };
+        if let Some(id) = former {
+            body["Image"] = id.into();
+        }
+        if let (Some(old), Some(id)) = (&self.revision, self.container.as_ref().and_then(|old| old.image.clone()))
+            && self.has_answered
+        {
+            self.replaced.record(old, id);
+        }
         if let Some(id) = self.container.as_ref().map(|old| old.id.clone()) {
             // A container that could not start is replaced at each attempt, and its error stays visible.
             if self.health.is_running() {
@@ -302,6 +319,13 @@ impl Replica {
             Err(error) => self.cannot_start(&error),
         }
         self.attach_logs();
+    }
+
+    /// The id of the image that this revision has run with, if the engine still has it but no longer under its name.
+    async fn former_image(&self, revision: &Revision, name: &str) -> Option<String> {
+        let engine = self.host.engine();
+        let former = engine.image_id(self.replaced.image_of(revision)?).await.ok()??;
+        (engine.image_id(name).await.ok()?.as_ref() != Some(&former)).then_some(former)
     }
 
     /// Restarts the same container, which needs neither the clouds nor a registry and keeps its log.

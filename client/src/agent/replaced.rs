@@ -1,0 +1,48 @@
+//! The images of the containers that a replica has replaced. A revert uses the image that worked, even if its tag has since been
+//! removed or given to another build.
+
+use std::collections::VecDeque;
+use tercet_core::services::{Revision, RevisionId};
+
+/// A revert may follow several abandoned versions.
+const MAX_REMEMBERED: usize = 16;
+
+/// Each revision with its version and its image's id, oldest first.
+#[derive(Default)]
+pub struct Replaced(VecDeque<(RevisionId, u64, String)>);
+
+impl Replaced {
+    pub fn record(&mut self, revision: &Revision, image_id: String) {
+        self.0.retain(|(id, ..)| *id != revision.id());
+        if self.0.len() == MAX_REMEMBERED {
+            self.0.pop_front();
+        }
+        self.0.push_back((revision.id(), revision.version, image_id));
+    }
+
+    /// `None` for a later version with the same fields: whoever applied it means the tag as it is now.
+    pub fn image_of(&self, revision: &Revision) -> Option<&str> {
+        // An older node does not tell the version.
+        let is_it = |id: RevisionId, version: u64| id == revision.id() && (1..=version).contains(&revision.version);
+        self.0.iter().find(|(id, version, _)| is_it(*id, *version)).map(|(.., image)| image.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn revision(version: u64, image: &str) -> Revision {
+        let definition = serde_json::json!({ "tier": "bronze", "image": image });
+        Revision::new(version, serde_json::from_value(definition).unwrap(), Default::default())
+    }
+
+    #[test]
+    fn a_revert_gets_its_former_image_and_a_new_version_does_not() {
+        let mut replaced = Replaced::default();
+        replaced.record(&revision(1, "shop:1"), "sha256:a".into());
+        (0..MAX_REMEMBERED).for_each(|_| replaced.record(&revision(2, "shop:2"), "sha256:b".into()));
+        assert_eq!(replaced.image_of(&revision(1, "shop:1")), Some("sha256:a"));
+        assert_eq!(replaced.image_of(&revision(3, "shop:1")), None);
+    }
+}
