@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 use tercet::tenants::write_secret;
-use tercet_tests::{Cli, Cluster};
+use tercet_tests::wait::check;
+use tercet_tests::{Cli, Cluster, eventually};
 
 const ACCOUNTS: &str = "tenant = [{ name = 'shop' }, { name = 'bank' }]\ntier = [{ name = 'cheap', like = 'bronze' }]\n\
     account = [{ name = 'ann', rights.shop = 'tenant-admin' }, { name = 'vic', rights.'*' = 'viewer' }]";
@@ -152,6 +154,25 @@ fn pruning_spares_tenants_and_administrators_and_a_saved_state_is_restored() {
     assert!(refused.stderr.contains("--restore"), "{}", refused.stderr);
     cli.run(&["apply", "-f", &saved, "--restore"]).ok();
     assert_eq!(spec(), before);
+}
+
+#[test]
+fn pruning_deletes_a_service_and_then_its_device() {
+    let cluster = Cluster::small();
+    let cli = cluster.cli();
+    let kept = write(&cluster, "x-queue: &common { home: aws }\nqueue: [{ <<: *common, name: default/jobs }]");
+    let fleet = "device = [{ name = 'd', cloud = 'aws' }]\nservice = [{ name = 'default/web', tier = 'bronze' }]";
+    cli.run(&["apply", "-f", &kept, &write(&cluster, fleet), "--set", "all"]).ok();
+    cli.run(&["service", "provision", "default/web"]).ok();
+
+    let prune = ["apply", "-f", &kept, "--set", "all", "--prune"];
+    let first = cli.run(&prune).ok().text();
+    assert!(first.contains("- service default/web") && first.contains("device d is skipped"), "{first}");
+    eventually("the clouds release the device", Duration::from_secs(60), || {
+        check(names(&cli, "placement").is_empty(), || "it is still placed".to_owned())
+    });
+    cli.run(&prune).ok();
+    assert_eq!((names(&cli, "device").len(), names(&cli, "queue")), (0, vec!["default/jobs".to_owned()]));
 }
 
 #[test]

@@ -23,7 +23,14 @@ pub struct Fetch {
 
 impl Fetch {
     /// Notifies `wake` after each attempt. `former` is the id of the image that this revision has already run with.
-    pub fn start(host: Arc<Host>, tenant: TenantId, service: String, revision: Revision, former: Option<String>, wake: Arc<Notify>) -> Self {
+    pub fn start(
+        host: Arc<Host>,
+        tenant: TenantId,
+        service: String,
+        revision: Revision,
+        former: Option<String>,
+        wake: Arc<Notify>,
+    ) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = tokio::spawn(async move {
             let (mut pause, mut said) = (FIRST_PAUSE, String::new());
@@ -55,7 +62,13 @@ impl Drop for Fetch {
     }
 }
 
-async fn attempt(host: &Host, tenant: &TenantId, service: &str, revision: &Revision, former: Option<&str>) -> Result<Resolved, String> {
+async fn attempt(
+    host: &Host,
+    tenant: &TenantId,
+    service: &str,
+    revision: &Revision,
+    former: Option<&str>,
+) -> Result<Resolved, String> {
     let secrets = host.secrets.resolve(service, revision).await?;
     if let Some(id) = former
         && host.engine().image_id(id).await?.is_some()

@@ -268,7 +268,14 @@ impl Replica {
             self.fetches.entry(revision.id()).or_insert_with(|| {
                 let tenant = self.template.belongs.tenant.clone();
                 let former = self.replaced.image_of(revision).map(str::to_owned);
-                Fetch::start(self.host.clone(), tenant, self.service.clone(), revision.clone(), former, self.wake.clone())
+                Fetch::start(
+                    self.host.clone(),
+                    tenant,
+                    self.service.clone(),
+                    revision.clone(),
+                    former,
+                    self.wake.clone(),
+                )
             });
         }
     }

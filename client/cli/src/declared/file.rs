@@ -202,8 +202,9 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
         return list(objects, line(objects))?.into_iter().map(|raw| printed(raw, &line)).collect();
     }
     let mut entries = Vec::new();
-    // Editors read `$schema`. A kind with nothing under it is null in YAML.
-    for (kind, value) in members.iter().filter(|(kind, value)| *kind != "$schema" && value.get() != "null") {
+    // Editors read `$schema`. A kind with nothing under it is null in YAML. As in Compose, `x-` keys hold YAML anchors.
+    let is_kind = |key: &str| key != "$schema" && !key.starts_with("x-");
+    for (kind, value) in members.iter().filter(|(kind, value)| is_kind(kind) && value.get() != "null") {
         let items = if value.get().starts_with('[') { list(value, line(value))? } else { vec![*value] };
         for item in items {
             if !item.get().starts_with('{') {

@@ -69,8 +69,8 @@ pub struct ChangeArgs {
 /// The files of `apply` and `diff`.
 #[derive(Debug, Clone, Args)]
 pub struct FileArgs {
-    /// A TOML, YAML or JSON file, a folder of them, or - for stdin; may be repeated
-    #[arg(short = 'f', long = "file", value_name = "FILE", required = true)]
+    /// A TOML, YAML or JSON file, a folder of them, or - for stdin; takes several, and may be repeated
+    #[arg(short = 'f', long = "file", value_name = "FILE", required = true, num_args = 1..)]
     files: Vec<PathBuf>,
     /// Record the objects as members of this set, for --prune
     #[arg(long, value_name = "NAME")]

@@ -15,6 +15,7 @@ use tercet_core::declared::{Needs, ObjectId, Writers};
 use tercet_core::ids::TenantId;
 use tercet_core::register::motion;
 use tercet_core::secrets::SECRET;
+use tercet_core::services::kind::{MOVE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::sets::{SET, SetSpec};
 use tercet_core::wire::sha256;
 
@@ -56,7 +57,7 @@ impl Cluster<'_> {
         // The set is written whenever a member is created, so that `is_another` can compare heights.
         let creates =
             plan.steps.iter().any(|step| wanted.contains(&step.id) && step.what() == super::plan::What::Create);
-        let mut kept = 0;
+        let (mut kept, mut pruned) = (0, Vec::new());
         for (id, object) in former.iter().zip(self.objects_of(&former.iter().collect::<Vec<_>>()).await?) {
             let Some(object) = object.filter(|object| object.spec.is_some()) else { continue };
             if self.is_another(id, &object, before.as_ref().map_or(0, |set| set.height)).await? {
@@ -65,6 +66,16 @@ impl Cluster<'_> {
             if !prune {
                 kept += u64::from(wanted.insert(id.clone()));
             } else if let Some(why) = guards.reason_to_keep(id, &object) {
+                plan.left.get_or_insert_default().push(Left { id: id.clone(), why });
+            } else {
+                pruned.push((id, object));
+            }
+        }
+        let occupied = self.occupied(&pruned).await?;
+        for (id, object) in pruned {
+            if occupied.contains(id) {
+                wanted.insert(id.clone());
+                let why = "a pruned service still uses it; prune again once that service has stopped".into();
                 plan.left.get_or_insert_default().push(Left { id: id.clone(), why });
             } else {
                 plan.steps.extend(Step::to(object, None));
@@ -78,6 +89,22 @@ impl Cluster<'_> {
             plan.steps.push(Step { id, line: 0, before, after: json!(after).as_object().cloned(), makes: Vec::new() });
         }
         Ok(())
+    }
+
+    /// The devices of the pruned services, and what the pruned ones among them refer to. The clouds release a device only after its
+    /// service is deleted, so one change cannot delete both.
+    async fn occupied(&self, pruned: &[(&ObjectId, Object)]) -> Result<BTreeSet<ObjectId>, Failure> {
+        let needed = |id: &ObjectId, object: &Object| object.spec.as_ref().map(|spec| needs(id, spec).objects);
+        let services = pruned.iter().filter(|(id, _)| id.kind == SERVICE);
+        let mut holders: BTreeSet<ObjectId> =
+            services.flat_map(|(id, _)| [PLACEMENT, MOVE, ROLLOUT].map(|kind| ObjectId::new(kind, &id.name))).collect();
+        holders.retain(|holder| pruned.iter().all(|(id, _)| *id != holder));
+        let objects = self.objects_of(&holders.iter().collect::<Vec<_>>()).await?;
+        let devices: BTreeSet<ObjectId> =
+            holders.iter().zip(objects).filter_map(|(id, object)| needed(id, &object?)).flatten().collect();
+        let staying = pruned.iter().filter(|(id, _)| devices.contains(*id));
+        let agents: BTreeSet<ObjectId> = staying.filter_map(|(id, object)| needed(id, object)).flatten().collect();
+        Ok(&devices | &agents)
     }
 
     /// Judged by the key, or by the token if there is no key. The cluster's token belongs to no account.

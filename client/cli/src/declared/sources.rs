@@ -80,7 +80,13 @@ fn list(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), Failu
     for child in children {
         let name = child.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
         let is_configuration = name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension));
-        if !name.starts_with('.') && !name.ends_with(".schema.json") && (is_configuration || child.is_dir()) {
+        if name.starts_with('.') || name.ends_with(".schema.json") {
+            continue;
+        }
+        // A broken link may stand for a folder, whose objects would be pruned.
+        let unreadable =
+            |error| Failure::usage(format!("cannot read {}: {error}; repair or remove it", child.display()));
+        if std::fs::metadata(&child).map_err(unreadable)?.is_dir() || is_configuration {
             list(&child, depth + 1, files)?;
         }
     }
@@ -118,5 +124,14 @@ mod tests {
         let twice = read(&["more", "c.json"]).unwrap_err().message;
         assert!(twice.contains("c.json:2: tenant b is already declared in line 3 of "), "{twice}");
         assert!(read(&["a.toml", "empty.yml"]).unwrap_err().message.contains("nothing is declared"));
+    }
+
+    #[test]
+    fn a_broken_link_in_a_folder_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("a.toml"), "[[tenant]]\nname = 'a'").unwrap();
+        std::os::unix::fs::symlink("moved", folder.path().join("common")).unwrap();
+        let error = Sources::read(&[folder.path().to_owned()]).unwrap_err().message;
+        assert!(error.contains("cannot read") && error.contains("common"), "{error}");
     }
 }

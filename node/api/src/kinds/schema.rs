@@ -50,6 +50,7 @@ pub fn file_schema() -> Value {
         "title": "Tercet configuration file",
         "type": "object",
         "properties": properties,
+        "patternProperties": { "^x-": {} },
         "additionalProperties": false,
         "$defs": definitions,
     })

@@ -1,7 +1,10 @@
 //! Services, their tiers, and where they run.
 
+mod image;
+
 use super::Type::{
-    Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size, Table, Text,
+    Checked, Choice, Cores, Duration, Environment, Factor, Fraction, Integer, List, Map, Name, Percent, Port, Size,
+    Table, Text,
 };
 use super::{Field, Kind, Scope, Transition};
 use tercet_core::services::rollout::RolloutSpec;
@@ -45,7 +48,8 @@ const SERVICE: Kind =
     Kind::of::<ServiceDefinition>(kind::SERVICE, Scope::Tenant, "A container that runs on several devices.")
         .fields(&[
             Field::new("tier", Name, "bronze, silver, gold, or a declared tier.").required().example("silver"),
-            Field::new("image", Text, "The container image. Without one, nothing is started.").example("nginx:alpine"),
+            Field::new("image", Checked(image::check_image), "The container image. Without one, nothing is started.")
+                .example("nginx:alpine"),
             Field::new("command", List(&Text), "Replaces the image's command."),
             Field::new("env", Environment, "Environment variables, as NAME=value or as a table.").example("PORT=8080"),
             Field::new("ports", List(&Port), "Published ports, as PORT or DEVICE_PORT:CONTAINER_PORT[/udp].")
