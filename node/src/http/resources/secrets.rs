@@ -27,7 +27,7 @@ use tercet_core::register::values;
 use tercet_core::rejection::Code;
 use tercet_core::secrets::{Proof, Purpose};
 use tercet_core::services::kind::DEVICE;
-use tercet_core::services::{DeviceId, DeviceSpec};
+use tercet_core::services::{DeviceDefinition, DeviceId};
 
 const MAX_FETCH_BYTES: usize = 16 << 10;
 
@@ -108,7 +108,7 @@ pub async fn fetch(
 /// which an administrator's token can overwrite.
 pub fn expect_agent(context: &Context, device: &DeviceId, purpose: Purpose<'_>, proof: &Proof) -> Result<(), Problem> {
     let key = context.api.replica.read(|view| {
-        let declared: Option<DeviceSpec> = spec(view.records, &ObjectId::new(DEVICE, device.as_str()))?;
+        let declared: Option<DeviceDefinition> = spec(view.records, &ObjectId::new(DEVICE, device.as_str()))?;
         let Some(agent) = declared.and_then(|device| device.agent) else { return Ok(None) };
         let agent: Option<AgentSpec> = spec(view.records, &ObjectId::new("agent", agent))?;
         agent.map_or(Ok(None), |agent| values::declared_key(view.state, view.records, &agent.secret))

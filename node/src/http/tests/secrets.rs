@@ -25,7 +25,7 @@ const KEY_A: [u8; 32] = [10; 32];
 const KEY_B: [u8; 32] = [11; 32];
 const LOGS: &str = "/v1/tenants/shop/services/web/logs";
 
-/// The service shop/web is on device a and uses the secret shop/db. Each account's token is its name.
+/// The service shop/web is on device a and uses the secret shop/db. Both devices declare a capacity. Each account's token is its name.
 async fn shop(nodes_per_cloud: usize) -> Clouds {
     let clouds = Clouds::three(nodes_per_cloud).await;
     name_administrator(&clouds).await;
@@ -41,7 +41,7 @@ async fn shop(nodes_per_cloud: usize) -> Clouds {
         let (agent, enrolled) = (format!("shop/{name}"), format!("device-{name}"));
         all.extend([
             put("agent", &agent, &json!({ "secret": id(key) })),
-            put("device", name, &json!({ "cloud": "aws", "agent": agent })),
+            put("device", name, &json!({ "cloud": "aws", "agent": agent, "memoryBytes": 1 << 30, "cpuMilli": 2000 })),
             account(&enrolled, json!({})),
             put("enrolment", name, &json!({ "account": enrolled })),
         ]);
