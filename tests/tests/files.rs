@@ -186,9 +186,33 @@ fn a_file_of_several_changes_is_planned_and_applied_in_the_order_of_its_dependen
 }
 
 #[test]
+fn a_tenant_administrator_is_told_the_cause_of_each_mistake() {
+    let cluster = started();
+    let ann = machine(&cluster, "ann", "laptop");
+    let apply = |text: &str| ann.run(&["apply", "-f", &write(&cluster, text)]);
+    let unnamed = apply("service = [{ name = 'web', tier = 'cheap' }]").expect(3).stderr;
+    assert!(unnamed.contains("name it `TENANT/web`"), "{unnamed}");
+    let unnamed = ann.run(&["secret", "set", "db", "--file", &write(&cluster, "hunter2")]).expect(3).stderr;
+    assert!(unnamed.contains("name the secret TENANT/NAME"), "{unnamed}");
+
+    apply("service = [{ name = 'shop/web', tier = 'cheap', image = 'web:1' }]").ok();
+    let placed = ann.run(&["service", "place", "shop/web"]).expect(3).stderr;
+    assert!(placed.contains("only a cluster administrator places services"), "{placed}");
+    cluster
+        .cli()
+        .run(&["apply", "-f", &write(&cluster, "device = [{ name = 'a', cloud = 'aws', drained = true }]")])
+        .ok();
+    eventually("the rollout says why it waits", Duration::from_secs(60), || {
+        let said = ann.run(&["service", "rollout", "shop/web", "--no-wait"]).expect(7).text();
+        check(said.contains("no placement meets the requirements"), || said)
+    });
+}
+
+#[test]
 fn explain_and_schema_need_no_cluster() {
     let cli = Cli::offline();
     assert!(cli.run(&["explain", "Services"]).ok().text().contains("stop_grace"));
+    assert_eq!(cli.json(&["explain", "service.min_healthy"])["default"], "10s");
     assert_eq!(cli.json(&["explain", "device.cost"])["wireName"], "costMilli");
     assert!(cli.run(&["explain", "device.declared.contry"]).expect(2).stderr.contains("did you mean `country`?"));
     assert!(cli.run(&["schema"]).ok().json()["$defs"]["service"]["properties"]["memory"].is_object());

@@ -64,7 +64,7 @@ fn with_fields(head: String, fields: &[Field]) -> String {
 }
 
 fn default_text(field: &Field) -> String {
-    match field.default {
+    match field.default.or(field.implied) {
         Some(default) => default.into(),
         None if field.is_required => "(required)".into(),
         None if field.is_generated => "(generated)".into(),
@@ -92,7 +92,7 @@ fn kind_json(kind: &Kind) -> Value {
 
 fn field_json(field: &Field) -> Value {
     let fields: Vec<Value> = field.ty.fields().iter().map(field_json).collect();
-    json!({ "field": field.name, "description": field.help, "type": field.ty.describe(), "default": field.default,
+    json!({ "field": field.name, "description": field.help, "type": field.ty.describe(), "default": field.default.or(field.implied),
         "example": field.example, "required": field.is_required, "generated": field.is_generated, "wireName": field.wire(),
         "wireUnit": field.ty.wire_unit(), "fields": fields })
 }

@@ -2,15 +2,18 @@
 
 use super::get::{by, why};
 use crate::declared::Cluster;
+use crate::declared::kinds::Spec;
 use crate::declared::plan::{differences, spec_of};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use tercet_api::objects::{DEFAULT_OBJECTS, Object};
 use tercet_core::register::{CHANGES, LINKS, MOTIONS, SYSTEM, change, motion};
+use tercet_core::services::kind::ROLLOUT;
+use tercet_core::services::rollout::{RevisionRef, RolloutSpec};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -66,8 +69,23 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     output::print(&output::table(&["version", "changed", "by", "what", "why"], rows))
 }
 
+/// A rollout's revisions as their service versions. Its failure is left out, because the reason of the change states it.
+fn brief(spec: Spec) -> Spec {
+    let Ok(rollout) = serde_json::from_value::<RolloutSpec>(Value::Object(spec.clone())) else { return spec };
+    let version = |revision: &RevisionRef| Value::from(format!("v{}", revision.version));
+    let mut out = Spec::from_iter([("target".to_owned(), version(&rollout.target))]);
+    out.extend(rollout.stable.iter().map(|stable| ("stable".to_owned(), version(stable))));
+    out.extend(spec.get("failing").map(|failing| ("failing".to_owned(), failing.clone())));
+    for (device, replica) in &rollout.replicas {
+        let text = format!("v{} {}", replica.revision.version, replica.stage.as_str());
+        out.insert(format!("replicas.{device}"), text.into());
+    }
+    out
+}
+
 fn what(before: Option<&Object>, object: &Object) -> String {
-    let (before, after) = (spec_of(before), spec_of(Some(object)));
+    let shown = |of: Option<&Object>| spec_of(of).map(|spec| if object.kind == ROLLOUT { brief(spec) } else { spec });
+    let (before, after) = (shown(before), shown(Some(object)));
     match (&before, &after) {
         (_, None) => "deleted".into(),
         (None, Some(_)) if by(object) != motion::BY => "created".into(),
@@ -76,5 +94,26 @@ fn what(before: Option<&Object>, object: &Object) -> String {
             let texts = all.iter().map(|difference| difference.text(&object.kind));
             texts.map(|(name, change)| format!("{name}: {change}")).collect::<Vec<_>>().join("; ")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rollout(version: u64, stage: &str) -> Object {
+        let revision = |version: u64| json!({ "id": version, "version": version, "secrets": { "db": 1 } });
+        let replicas = json!({ "a": { "revision": revision(version), "stage": stage } });
+        let (spec, hash) =
+            (json!({ "target": revision(2), "stable": revision(1), "replicas": replicas }), "0".repeat(64));
+        let object = json!({ "kind": "rollout", "name": "shop/web", "version": 1, "hash": hash, "spec": spec,
+            "change": hash, "height": 1, "time": 0 });
+        serde_json::from_value(object).unwrap()
+    }
+
+    #[test]
+    fn a_step_of_a_rollout_is_shown_as_versions_and_stages() {
+        let step = what(Some(&rollout(1, "leaving")), &rollout(2, "updating"));
+        assert_eq!(step, "replicas.a: v1 leaving -> v2 updating");
     }
 }

@@ -81,6 +81,10 @@ impl Step {
         {
             return Err(Wrong { code: REFUSED, ..wrong(overtaken(wanted, there) + ", or pass --restore") });
         }
+        // The clouds check rights first, and would tell a tenant's administrator only that such a name is forbidden.
+        if kinds::is_in_tenant(&entry.id.kind) && !entry.id.name.contains('/') {
+            entry.id.in_tenant().map_err(|why| Wrong { code: REFUSED, ..wrong(why) })?;
+        }
         let (after, makes) = kinds::merged(entry, spec_of(before.as_ref()))?;
         let step = Self { id: entry.id.clone(), line: entry.line, before, after: Some(after), makes };
         Ok(step.changes().then_some(step))

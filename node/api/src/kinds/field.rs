@@ -61,6 +61,8 @@ pub struct Field {
     pub help: &'static str,
     /// As files write it. It is stored for an object that lacks the field.
     pub default: Option<&'static str>,
+    /// A default that is not stored: the value that applies while the field is unset.
+    pub implied: Option<&'static str>,
     /// A valid value, or a valid item of a list or map.
     pub example: Option<&'static str>,
     pub is_required: bool,
@@ -70,11 +72,15 @@ pub struct Field {
 
 impl Field {
     pub(super) const fn new(name: &'static str, ty: Type, help: &'static str) -> Self {
-        Self { name, ty, help, default: None, example: None, is_required: false, is_generated: false }
+        Self { name, ty, help, default: None, implied: None, example: None, is_required: false, is_generated: false }
     }
 
     pub(super) const fn default(self, default: &'static str) -> Self {
         Self { default: Some(default), ..self }
+    }
+
+    pub(super) const fn implied(self, implied: &'static str) -> Self {
+        Self { implied: Some(implied), ..self }
     }
 
     pub(super) const fn example(self, example: &'static str) -> Self {

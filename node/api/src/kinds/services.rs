@@ -47,14 +47,16 @@ const TIER: Kind = Kind::of::<TierDefinition>(
 const SERVICE: Kind =
     Kind::of::<ServiceDefinition>(kind::SERVICE, Scope::Tenant, "A container that runs on several devices.")
         .fields(&[
-            Field::new("tier", Name, "bronze, silver, gold, or a declared tier.").required().example("silver"),
+            Field::new("tier", Name, "bronze, silver, gold, or a declared tier. It sets the number of replicas.")
+                .required()
+                .example("silver"),
             Field::new("image", Checked(image::check_image), "The container image. Without one, nothing is started.")
                 .example("nginx:alpine"),
             Field::new("command", List(&Text), "Replaces the image's command."),
             Field::new("env", Environment, "Environment variables, as NAME=value or as a table.").example("PORT=8080"),
             Field::new("ports", List(&Port), "Published ports, as PORT or DEVICE_PORT:CONTAINER_PORT[/udp].")
                 .example("80:8080"),
-            Field::new("network", Text, "bridge, none, host, or the name of a network."),
+            Field::new("network", Text, "bridge, none, host, or the name of a network.").implied("bridge"),
             Field::new("probe", Text, "An http, https or tcp health check of a container port.")
                 .example("http://:8080/health"),
             Field::new("memory", Size, "The memory limit, which placement also reserves.").example("256MiB"),
@@ -71,11 +73,13 @@ const SERVICE: Kind =
             Field::new("role", Name, "A role of its tenant, which one replica holds."),
             Field::new("compliance_requirements", List(&Text), "Standards that its devices must declare.")
                 .example("SOC2"),
-            Field::new("start_grace", Duration, "How long a new container may fail its probe."),
-            Field::new("stop_grace", Duration, "The time between SIGTERM and SIGKILL."),
-            Field::new("parallel", Integer, "How many replicas a rollout replaces at once."),
-            Field::new("min_healthy", Duration, "How long a new replica must stay healthy before a rollout continues."),
-            Field::new("deadline", Duration, "How long a rollout waits for one replica before it reverts."),
+            Field::new("start_grace", Duration, "How long a new container may fail its probe.").implied("60s"),
+            Field::new("stop_grace", Duration, "The time between SIGTERM and SIGKILL.").implied("10s"),
+            Field::new("parallel", Integer, "How many replicas a rollout replaces at once.").implied("1"),
+            Field::new("min_healthy", Duration, "How long a new replica must stay healthy before a rollout continues.")
+                .implied("10s"),
+            Field::new("deadline", Duration, "How long a rollout waits for one replica before it reverts.")
+                .implied("10m"),
             Field::new("restart", Integer, "A counter. Changing it starts a rollout."),
         ])
         .on_create("the clouds place it, and move it when a device dies")

@@ -45,6 +45,7 @@ const ROUTE: Kind =
         .fields(&[
             Field::new("service", Name, "Makes each replica of this service an endpoint, as TENANT/NAME."),
             Field::new("policy", Choice(&["static", "adaptive"]), "Whether slow and loaded endpoints lose weight.")
+                .implied("static")
                 .default("static"),
             Field::new("countries", List(&Text), "Answer only with endpoints in these countries.").example("DE"),
             Field::new("pin", Name, "Send all traffic to this cloud, even while it is down."),

@@ -123,7 +123,10 @@ fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[
         answered().all(|share| share.health == Health::Down).then(|| "NO eligible endpoint is up".into()),
     ];
     if let Some(service) = route.service.as_ref().filter(|_| shares.is_empty()) {
-        return format!("{host} has NO endpoint: no replica of {service} runs on a device that has an `address`");
+        let advice = format!("see `tercet service show {service}`");
+        return format!(
+            "{host} has NO endpoint: no replica of {service} serves on a device with an `address`; {advice}"
+        );
     }
     let rows = shares.iter().map(|share| {
         vec![

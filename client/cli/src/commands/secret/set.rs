@@ -43,7 +43,9 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     let mut secret = NewSecret::new(&id.name, if command.exact { &bytes[..] } else { single_line(&bytes) })?;
     let tenant = ObjectId::new("tenant", id.in_tenant().map_err(Failure::usage)?.0.as_str());
     if cluster.object(&tenant).await?.is_none() {
-        let why = format!("{tenant} is not declared, or you may not see it; see `tercet get tenant`");
+        let why = format!(
+            "{tenant} is not declared, or you may not see it; name the secret TENANT/NAME, with a tenant from `tercet get tenant`"
+        );
         return Err(Failure::new(REFUSED, why));
     }
     (secret.after, secret.why) = (cluster.height().await?, command.change.why()?);

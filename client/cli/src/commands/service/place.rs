@@ -175,7 +175,11 @@ fn choose(
     let (mut planner, mut arrivals) = (Planner::new(fleet, availability), BTreeSet::new());
     for (name, service) in fleet.services.iter().filter(|(name, _)| is_wanted(name)) {
         let running = fleet.placements.get(name).cloned().unwrap_or_default();
-        let requirements = fleet.requirements(service).map_err(Failure::usage)?;
+        // A service's tier cannot be deleted, so a missing one is hidden from this account.
+        let Ok(requirements) = fleet.requirements(service) else {
+            obstacles.push(format!("{name}: this account cannot read the tier {}", service.tier));
+            continue;
+        };
         let Some(best) = planner.best(name, &Observed::default()) else { continue };
         match best {
             Ok(chosen) => {

@@ -43,7 +43,10 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
     let (begun, mut now) = (Instant::now(), read(&cluster, &name).await?);
     let (mut shown, mut answered) = (Vec::new(), begun);
     loop {
-        let lines = lines(&now);
+        let mut lines = lines(&now);
+        if now.state == RolloutState::Pending && now.replicas.is_empty() {
+            lines.extend(obstacle(&cluster, &name).await);
+        }
         for line in lines.iter().filter(|line| !globals.is_json() && !shown.contains(*line)) {
             output::print(&format!("{:>4}s  {line}", begun.elapsed().as_secs()))?;
         }
@@ -84,6 +87,13 @@ async fn read(cluster: &Cluster<'_>, name: &str) -> Result<Rollout, Failure> {
     };
     let silent = || tercet::Error::NoQuorum("no cloud answers; see `tercet status`".into());
     Ok(answers.into_iter().flatten().max_by_key(rank).ok_or_else(silent)??)
+}
+
+/// Why the clouds find no devices for a service.
+async fn obstacle(cluster: &Cluster<'_>, name: &str) -> Option<String> {
+    let details = timeout(ANSWER, cluster.client.service_details(&cluster.globals.reading(), name)).await.ok()?.ok()?;
+    let alert = details.summary.alerts.into_iter().find(|alert| alert.name.ends_with(".no-place"))?;
+    Some(format!("{name}: {}", alert.says))
 }
 
 /// A line for each replica, then the summary.

@@ -116,7 +116,7 @@ fn fields(definition: &ServiceDefinition) -> String {
 pub fn page(Service { name, service, devices, joining, judgement, alerts, .. }: &Service) -> String {
     let (head, alerts) = (format!("{name} ({})", service.tier), alert::list::lines(alerts));
     if devices.is_empty() {
-        return format!("{head}: not placed yet; `tercet device list` shows which devices are alive\n{alerts}");
+        return format!("{head}: not placed yet; if no devices fit, an alert says why\n{alerts}");
     }
     let state = |of: &Device| devices.iter().filter(|it| it.device == of.id).map(|it| it.state.as_str()).collect();
     let facts: Vec<&Device> = devices.iter().map(|replica| &replica.facts).collect();
