@@ -260,6 +260,8 @@ async fn a_service_that_is_deleted_and_created_again_never_gets_its_old_version(
 
     shop.clouds.declare("route", "shop.example", json!({ "service": "shop/web" })).await;
     assert_eq!(shop.until("complete").await["stableVersion"], 3);
+    // The old endpoints failed while the new containers warmed up, and those alerts take a few seconds to resolve.
+    shop.play(15).await;
     assert_eq!(shop.clouds.alerts("aws-1").await, ["shop/web.no-port"]);
 }
 
