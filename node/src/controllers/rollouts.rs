@@ -19,6 +19,8 @@ use tercet_core::services::{DeviceId, Observed, Planner, Revision};
 use tercet_core::traffic::{Health, Subject};
 use tokio::time::Instant;
 
+/// The register rules that brought the `rollout` kind.
+const ROLLOUTS_SINCE: u32 = 6;
 /// A connected cloud that has not confirmed the removal of an endpoint after this long counts as cut off.
 const CLOUD_LAG: Duration = Duration::from_secs(10);
 
@@ -93,7 +95,13 @@ impl Rollouts {
         let has_all_clouds = round.federation.peers().iter().all(|peer| peer.connected);
         let heights = Heights { own, reachable: if has_all_clouds { sealed } else { own } };
         let now_ms = self.started.elapsed().as_millis() as u64;
+        let rules = round.replica.read(|view| view.state.register().learnt_rules(view.records))?;
         for (name, service) in &mut self.services {
+            // A service that no agent runs is no reason to switch an upgraded cluster to newer rules.
+            let mut placed = objects.fleet.placements.get(name).into_iter().flatten();
+            if rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device)) {
+                continue;
+            }
             let hosts = hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
             service.reconcile(round, name, &Routed { hosts, heights, published: &self.published }, now_ms);
         }
