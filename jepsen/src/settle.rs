@@ -11,12 +11,15 @@ use tokio::time::Instant;
 
 /// Waits, and writes down what comes of it.
 pub async fn settle(world: &Arc<World>, workloads: &[Arc<dyn Workload>], limit: Duration, judge: &Judge) {
-    let end = End { begun: Instant::now(), limit, judge };
+    let mut end = End { begun: Instant::now(), limit, judge };
     // The first one compares the clouds' logs, which rest when all others are done.
     for workload in workloads.iter().rev() {
         if let Err(why) = workload.settle(world, &end).await {
             let invariant = "after healing everything can be used again".to_owned();
             world.recorder.write(What::Violated { invariant, why });
+        }
+        if workload.has_own_limit() {
+            end.begun = Instant::now();
         }
     }
     convict(&*world.port, &world.clouds, &world.recorder, judge).await;

@@ -29,6 +29,11 @@ pub trait Workload: Send + Sync {
     fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>>;
     /// What a history must show, by name.
     fn check(&self) -> &'static [(&'static str, Invariant)];
+
+    /// Whether the time limit starts again for the workloads that settle after this one.
+    fn has_own_limit(&self) -> bool {
+        false
+    }
 }
 
 pub type Actor = BoxFuture<'static, ()>;

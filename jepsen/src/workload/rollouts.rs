@@ -86,6 +86,11 @@ impl Workload for Rollouts {
         .boxed()
     }
 
+    /// A rollout waits for TTLs and health by design, which would use up the time of the other workloads.
+    fn has_own_limit(&self) -> bool {
+        true
+    }
+
     fn check(&self) -> &'static [(&'static str, Invariant)] {
         &[
             ("a rollout never stops the last healthy replica", check::last_replica),
