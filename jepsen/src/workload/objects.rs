@@ -31,6 +31,7 @@ const OBJECTS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(4);
 /// How long one request waits until its change is in force.
 const WAIT_MS: u64 = 1_000;
+const SENDS_AFTER_HEALING: usize = 5;
 
 /// What somebody learnt of a change.
 #[derive(Debug, Serialize, Deserialize)]
@@ -173,9 +174,18 @@ impl<'a> Listed<'a> {
     }
 }
 
+/// On slow disks a change takes longer than one request waits. After healing it is sent again, instead of giving way to a new one that
+/// would fare the same.
 async fn send(world: &World, cloud: &str, request: &Value) -> bool {
-    let call = Call::new(Method::POST, &["v1", "objects"]).query("timeoutMs", WAIT_MS).json(request);
-    world.port.call(cloud, call).await.is_ok_and(|answer| answer["standing"] == "in-force")
+    for _ in 0..SENDS_AFTER_HEALING {
+        let call = Call::new(Method::POST, &["v1", "objects"]).query("timeoutMs", WAIT_MS).json(request);
+        match world.port.call(cloud, call).await {
+            Ok(answer) if answer["standing"] == "in-force" => return true,
+            Ok(answer) if answer["standing"] == "waiting" && world.is_over() => {}
+            _ => break,
+        }
+    }
+    false
 }
 
 /// Tries until it holds, or time is over.
