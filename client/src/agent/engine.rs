@@ -314,7 +314,12 @@ impl Engine {
         let filters = json!({ "label": belongs.purpose().map(|(name, value)| format!("{name}={value}")) });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", all).query("filters", filters);
         let listed: Vec<Listed> = read(self.socket.call(list).await?)?;
-        Ok(listed.into_iter().filter(|it| belongs.is_owner(&it.labels)).map(|it| it.id).collect())
+        // A container of unknown owner counts as this agent's: a watchdog that left it running could cause two leaders.
+        Ok(listed
+            .into_iter()
+            .filter(|it| it.labels.is_empty() || belongs.is_owner(&it.labels))
+            .map(|it| it.id)
+            .collect())
     }
 }
 
