@@ -20,7 +20,7 @@ use tercet_core::services::{DeviceId, Fleet};
 use tercet_core::traffic::Traffic;
 
 pub fn routes() -> Routes {
-    routes![get(Viewer): [NotFound]]
+    routes![rollout(Viewer): [NotFound]]
 }
 
 /// Returns which version of a service is wanted, which version each replica has, and why a rollout failed.
@@ -29,7 +29,7 @@ pub fn routes() -> Routes {
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     responses((status = 200, body = Rollout)),
 )]
-pub async fn get(
+pub async fn rollout(
     State(context): State<Arc<Context>>,
     Params((tenant, name)): Params<(TenantId, HolderId)>,
 ) -> Result<Json<Rollout>, Problem> {
