@@ -4,6 +4,9 @@ use super::routes as all_routes;
 use crate::http::routes::{Routes, routes};
 use axum::http::header;
 use axum::response::IntoResponse;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use tercet_api::Problem;
 use tercet_api::schemas::texts;
@@ -12,12 +15,16 @@ use utoipa::{Modify, OpenApi};
 
 /// It never changes while a node runs.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
-    let mut document = serde_json::to_value(document()).expect("it has string keys");
+    // The paths stay text. A `Value` would sort each response's media types, and generated clients expect the first one.
+    let text = document().to_json().expect("it has string keys");
+    let mut parts: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&text).expect("it is an object");
+    let mut components: Value = serde_json::from_str(parts["components"].get()).expect("it is JSON");
     // The descriptors give plain JSON Schema, which OpenAPI 3.1 takes as it is.
     for kind in tercet_api::kinds::all() {
-        document["components"]["schemas"][format!("spec.{}", kind.name)] = kind.wire_schema();
+        components["schemas"][format!("spec.{}", kind.name)] = kind.wire_schema();
     }
-    document.to_string()
+    parts.insert("components".into(), to_raw_value(&components).expect("it is JSON"));
+    serde_json::to_string(&parts).expect("it has string keys")
 });
 
 #[derive(OpenApi)]
