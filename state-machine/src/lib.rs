@@ -28,6 +28,8 @@ macro_rules! mutant {
 
 #[macro_use]
 mod base;
+pub mod audit;
+pub mod billing;
 pub mod command;
 mod domains;
 mod election;

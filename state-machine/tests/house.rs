@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use tercet_core::records::{BODIES, EVENTS, LEDGER};
 
-const FLOORS: [&str; 5] = ["base", "domains", "finality", "register", "queues"];
+const FLOORS: [&str; 7] = ["base", "domains", "finality", "register", "queues", "audit", "billing"];
 /// How many parts may know each other: events, mirrors, evidence, epochs, their backlog and the ledger that they share.
 const MOST_IN_A_CIRCLE: usize = 6;
 

@@ -1,0 +1,1 @@
+//! What-if simulations of the costs, revenue and margins that Tercet measures.

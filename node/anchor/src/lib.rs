@@ -1,0 +1,1 @@
+//! Anchors the audit snapshots of Tercet in public places, and verifies the proofs.

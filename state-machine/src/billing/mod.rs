@@ -1,0 +1,1 @@
+//! Usage, invoices and prices, as functions of the audit log and the register.
