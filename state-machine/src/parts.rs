@@ -5,6 +5,7 @@ use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objec
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Answer;
+use crate::billing;
 use crate::command::Reply;
 use crate::domains::scope::{Facts, Scope};
 use crate::domains::*;
@@ -293,6 +294,10 @@ kinds! {
         queues::QueueSpec;
         queues::HomeSpec;
         secrets::SecretSpec;
+        billing::BillingSpec;
+        billing::MeterSpec;
+        billing::PriceSpec;
+        billing::CustomerSpec;
     }
 }
 
@@ -304,6 +309,9 @@ const LIMITS: &[Limit] = &[
     Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
+    Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },
+    Limit { kind: billing::PRICE, most: billing::MAX_PRICES, is_per_tenant: false },
+    Limit { kind: billing::CUSTOMER, most: billing::MAX_CUSTOMERS, is_per_tenant: false },
 ];
 
 impl Declarable {

@@ -100,6 +100,11 @@ pub(crate) trait Objects {
     /// The spec of one object.
     fn get(&self, id: &ObjectId) -> Result<Option<Vec<u8>>, Broken>;
 
+    /// Whether an object existed before the change.
+    fn existed(&self, id: &ObjectId) -> Result<bool, Broken> {
+        Ok(self.get(id)?.is_some())
+    }
+
     /// The specs of all objects of a kind, by name. It scans the kind, so call it once for a change.
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Broken>;
 

@@ -96,7 +96,7 @@ impl<'a> Timestamp<'a> {
     }
 }
 
-fn days_of(year: i64, month: i64) -> i64 {
+pub(crate) fn days_of(year: i64, month: i64) -> i64 {
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     match month {
         2 => 28 + i64::from(is_leap),
@@ -106,12 +106,12 @@ fn days_of(year: i64, month: i64) -> i64 {
 }
 
 /// Days since 0000-03-01: years that begin in March have their leap day at the end.
-fn days_before(year: i64, month: i64, day: i64) -> i64 {
+pub(crate) fn days_before(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + (month * 153 + 2) / 5 + day - 1
 }
 
-fn date(days: i64) -> (i64, i64, i64) {
+pub(crate) fn date(days: i64) -> (i64, i64, i64) {
     /// Days of 400 years.
     const ERA: i64 = 146_097;
     let (era, of_era) = (days.div_euclid(ERA), days.rem_euclid(ERA));

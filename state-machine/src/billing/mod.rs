@@ -1,1 +1,19 @@
-//! Usage, invoices and prices, as functions of the audit log and the register.
+//! Usage, invoices and prices, as pure functions of the audit log and the register.
+
+mod calendar;
+mod counters;
+mod declared;
+mod meter;
+mod money;
+mod objects;
+mod progress;
+
+pub use calendar::{Day, GRACE_MS, Month};
+pub use counters::{At, By, Closed, Counter, MAX_COUNTERS, Malformed, Total};
+pub use counters::{counters, customers_with_usage, malformed, total};
+pub use declared::{BILLING, CUSTOMER, MAX_CUSTOMERS, MAX_PRICES, PRICE, SETTINGS};
+pub use declared::{BillingSpec, CustomerSpec, Overage, PriceSpec};
+pub use meter::{Dimensions, MAX_FIELD_BYTES, MAX_METERS, METER, MeterSpec, SERVICE_HOURS, Usage, customer_name};
+pub use money::{Money, Quantity, mul_div, mul_div_rem};
+pub use objects::{NOW, multiplier, settings, spec_at, specs_at};
+pub use progress::{MeterProgress, Progress, Roots, progress, roots};

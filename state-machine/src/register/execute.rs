@@ -76,6 +76,10 @@ impl Objects for After<'_> {
         }
     }
 
+    fn existed(&self, id: &ObjectId) -> Result<bool, Broken> {
+        Ok(OBJECTS.get(self.records, &key(id))?.is_some_and(|object| object.spec.is_some()))
+    }
+
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Broken> {
         let stored = super::objects(self.records, Some(kind), None, usize::MAX)?;
         let mut all: BTreeMap<_, _> =

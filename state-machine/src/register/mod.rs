@@ -36,6 +36,7 @@ pub mod values;
 pub use apply::Register;
 pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
+pub use read::object_at;
 pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, version, why, written,
 };

@@ -161,6 +161,26 @@ pub fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Opti
     }
 }
 
+/// An object as the link of this height left it, which may be its deletion.
+pub fn object_at(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Option<Object>, Broken> {
+    let Some(newest) = object(records, id)? else { return Ok(None) };
+    if newest.height <= height {
+        return Ok(Some(newest));
+    }
+    // Heights never fall as versions rise, so a binary search finds the last version that is old enough.
+    let (mut found, mut low, mut high) = (None, 1, newest.version);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let version = VERSIONS.get(records, &[key(id), middle.to_be_bytes().to_vec()].concat())?;
+        let version = version.ok_or_else(|| Broken(format!("version {middle} of {id} is gone")))?;
+        match version.height <= height {
+            true => (found, low) = (Some(version), middle + 1),
+            false => high = middle,
+        }
+    }
+    Ok(found)
+}
+
 /// The versions of an object, the newest first, at most `limit`.
 pub fn history(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Broken> {
     let Some(newest) = object(records, id)? else { return Ok(Vec::new()) };

@@ -50,6 +50,10 @@ pub enum Type {
     Map(&'static Type),
     /// A table with these fields.
     Table(&'static [Field]),
+    /// An exact decimal, `0.0025` or `"0.0025"`, stored as a string.
+    Amount,
+    /// A day, `2026-11-01` or `"2026-11-01"`, stored as a string.
+    Date,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -129,6 +133,8 @@ impl Type {
             Self::Decimal | Self::Factor | Self::Cores | Self::Fraction => "number".into(),
             Self::Percent => "percentage".into(),
             Self::Time => "timestamp".into(),
+            Self::Amount => "decimal".into(),
+            Self::Date => "date".into(),
             Self::Asn => "AS number".into(),
             Self::Port => "port".into(),
             Self::Environment => "list or map of string".into(),

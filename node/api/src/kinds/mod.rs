@@ -4,6 +4,7 @@
 //! Each domain has one file here. `tests.rs` fails if a descriptor disagrees with the kind's Rust type.
 
 mod alerts;
+mod billing;
 mod devices;
 mod effects;
 mod field;
@@ -42,6 +43,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         services::KINDS,
         traffic::KINDS,
         queues::KINDS,
+        billing::KINDS,
         alerts::KINDS,
         sets::KINDS,
         // Last, because the author of a file may lose their rights by it.

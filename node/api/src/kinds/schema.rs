@@ -79,7 +79,8 @@ fn of_type(ty: Type, notation: Notation) -> Value {
     let (string, whole) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0 }));
     let strings = || json!({ "type": "array", "items": { "type": "string" } });
     match (ty, notation) {
-        (Type::Text | Type::Checked(_) | Type::Name, _) | (Type::Port, Notation::Wire) => string,
+        (Type::Text | Type::Checked(_) | Type::Name | Type::Date, _) => string,
+        (Type::Port | Type::Amount, Notation::Wire) => string,
         (Type::Choice(words), _) => json!({ "type": "string", "enum": words }),
         (Type::Bool, _) => json!({ "type": "boolean" }),
         (Type::Files, _) | (Type::Environment, Notation::Wire) => strings(),
@@ -90,7 +91,9 @@ fn of_type(ty: Type, notation: Notation) -> Value {
         (Type::Environment, _) => json!({ "anyOf": [strings(), { "type": "object", "additionalProperties": string }] }),
         (Type::Percent, _) => json!({ "type": "string", "pattern": "%$" }),
         (Type::Duration, _) => string,
-        (Type::Decimal | Type::Factor | Type::Cores | Type::Fraction, _) => json!({ "type": ["number", "string"] }),
+        (Type::Decimal | Type::Factor | Type::Cores | Type::Fraction | Type::Amount, _) => {
+            json!({ "type": ["number", "string"] })
+        }
         (Type::Size | Type::Time | Type::Asn | Type::Port, _) => json!({ "type": ["integer", "string"] }),
     }
 }

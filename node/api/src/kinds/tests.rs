@@ -11,6 +11,8 @@ fn sample(ty: Type, example: Option<&str>, key: &str) -> Value {
         Type::Percent | Type::Fraction => text("7%"),
         Type::Time => text("2026-12-31T00:00:00Z"),
         Type::Integer | Type::Size | Type::Decimal | Type::Factor | Type::Cores | Type::Asn | Type::Port => text("7"),
+        Type::Amount => text("7"),
+        Type::Date => text("2026-12-31"),
         Type::Environment => json!([text("A=b")]),
         Type::Files => json!(["YQ=="]),
         // Some lists have a fixed length of four.

@@ -4,6 +4,7 @@ use super::field::{self, Field, Type, did_you_mean, fold};
 use super::{Spec, units};
 use serde_json::{Value, json};
 use std::time::Duration;
+use tercet_core::billing::{Day, Money};
 use tercet_core::quote::{escape, shown};
 use tercet_core::services::check_variable;
 use tercet_core::time::WallMillis;
@@ -129,6 +130,8 @@ fn scalar(ty: Type, value: &Value, notes: &mut Vec<String>) -> Result<Value, Str
         Type::Time => WallMillis::from_rfc3339(&written)
             .map(|time| json!(time))
             .ok_or_else(|| expected("a timestamp, such as 2026-12-31T00:00:00Z")),
+        Type::Amount => Ok(written.parse::<Money>()?.to_string().into()),
+        Type::Date => Ok(written.parse::<Day>()?.to_string().into()),
         // The kind's own type parses these.
         Type::Asn | Type::Port => Ok(written.into()),
     }

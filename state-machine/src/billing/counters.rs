@@ -1,0 +1,222 @@
+//! The stored usage: a counter for each month, customer, meter, dimensions and day, a total for each month, customer and meter,
+//! and the list of malformed events. Keys start with the month and the customer, so one customer's month is one range.
+
+use super::calendar::{Day, Month};
+use super::meter::{Dimensions, Usage};
+use super::money::Quantity;
+use crate::base::ids::{EventKey, Hash, TenantId};
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table};
+use crate::base::time::WallMillis;
+use crate::base::transparency::{Frontier, leaf_hash};
+use crate::base::wire::Writer;
+use serde::{Deserialize, Serialize};
+
+/// The most counters of one month, customer and meter. Usage that needs another one is malformed.
+pub const MAX_COUNTERS: u32 = 10_000;
+
+/// By the event's month, customer, meter, day, invoice month, and the hash of the dimensions.
+const COUNTERS: Table<Stored> = Table::new(b'f');
+/// By the event's month, customer and meter.
+const TOTALS: Table<Total> = Table::new(b'V');
+/// The months whose usage an invoice carries, by invoice month, customer and the event's month.
+const INVOICED: Table<Month> = Table::new(b'6');
+/// By position and meter.
+const MALFORMED: Table<Malformed> = Table::new(b'7');
+
+/// The usage of one customer, meter and day that has the same dimensions and goes on the same invoice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Counter {
+    pub customer: String,
+    pub meter: String,
+    pub dimensions: Dimensions,
+    pub day: Day,
+    /// The day's month, unless that was closed when the usage was counted.
+    pub invoice_month: Month,
+    /// The number of events.
+    pub count: u64,
+    pub sum: Quantity,
+    /// The Merkle root over each event's position in the audit log and its quantity.
+    pub root: Hash,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    meter: String,
+    dimensions: Dimensions,
+    day: Day,
+    invoice_month: Month,
+    sum: Quantity,
+    events: Frontier,
+}
+
+/// One meter's usage by one customer in one month.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Total {
+    pub count: u64,
+    pub sum: Quantity,
+    counters: u32,
+}
+
+/// An event that a meter could not count.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Malformed {
+    /// In the audit log.
+    pub position: u64,
+    pub meter: String,
+    pub tenant: TenantId,
+    pub key: EventKey,
+    pub customer: Option<String>,
+    pub why: String,
+}
+
+/// Which month usage belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum By {
+    EventMonth,
+    InvoiceMonth,
+}
+
+/// A cut whose events are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct At {
+    pub cut: u64,
+    pub height: u64,
+    pub time: WallMillis,
+    /// The earliest month that is not closed.
+    pub open: Month,
+}
+
+/// The ledger after a cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Closed {
+    /// The earliest month that is not closed.
+    pub open: Month,
+    pub ledger: Hash,
+}
+
+impl Record for Stored {}
+impl Record for Total {}
+impl Record for Month {}
+impl Record for Malformed {}
+
+/// Adds one event to its counter, and returns a leaf that commits to the counter's new state. An error changes nothing.
+pub(super) fn add(
+    records: &mut dyn RecordsMut,
+    (position, meter): (u64, &str),
+    usage: Usage,
+    open: Month,
+) -> Result<Result<Hash, String>, Broken> {
+    let Usage { customer, day, dimensions, quantity } = usage;
+    let (month, invoice_month) = (day.month(), day.month().max(open));
+    let total_key = total_key(month, &customer, meter);
+    let texts = dimensions.iter().flat_map(|(name, value)| [name, value]);
+    let digest = texts.fold(Writer::new("tercet/v1/dimensions"), |out, text| out.lp(text.as_bytes())).hash();
+    let key = [&total_key[..], &day.0.to_be_bytes(), &invoice_month.0.to_be_bytes(), &digest.0[..16]].concat();
+    let (known, mut total) = (COUNTERS.get(records, &key)?, TOTALS.get(records, &total_key)?.unwrap_or_default());
+    let is_new = known.is_none();
+    if is_new && total.counters >= MAX_COUNTERS {
+        let why =
+            format!("the customer has {MAX_COUNTERS} counters for {month}; count by dimensions with fewer values");
+        return Ok(Err(why));
+    }
+    let (sum, events) = known.map(|known| (known.sum, known.events)).unwrap_or_default();
+    let Some((sum, total_sum)) = sum.checked_add(quantity).zip(total.sum.checked_add(quantity)) else {
+        return Ok(Err("the month's total would overflow".into()));
+    };
+    let mut counter = Stored { meter: meter.into(), dimensions, day, invoice_month, sum, events };
+    let event = leaf_hash(&[&position.to_be_bytes()[..], &quantity.0.to_be_bytes()].concat());
+    counter.events.append(event);
+    total = Total { count: total.count + 1, sum: total_sum, counters: total.counters + u32::from(is_new) };
+    COUNTERS.put(records, &key, &counter);
+    TOTALS.put(records, &total_key, &total);
+    if is_new {
+        INVOICED.put(records, &[&prefix(invoice_month, &customer)[..], &month.0.to_be_bytes()].concat(), &month);
+    }
+    let state = Writer::new("tercet/v1/counter").lp(&key).u64(counter.events.size()).raw(&sum.0.to_be_bytes());
+    Ok(Ok(leaf_hash(&state.raw(&event.0).finish())))
+}
+
+/// Lists a malformed event, and returns a leaf that commits to it.
+pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
+    let key = malformed_key(event.position, &event.meter);
+    MALFORMED.put(records, &key, event);
+    leaf_hash(&Writer::new("tercet/v1/malformed").lp(&key).finish())
+}
+
+/// Deletes up to `limit` rows of each table. Returns whether none is left.
+pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
+    let deleted = [
+        COUNTERS.remove_range(records, &[], &[u8::MAX], limit)?,
+        TOTALS.remove_range(records, &[], &[u8::MAX], limit)?,
+        INVOICED.remove_range(records, &[], &[u8::MAX], limit)?,
+        MALFORMED.remove_range(records, &[], &[u8::MAX], limit)?,
+    ];
+    Ok(deleted.iter().all(|deleted| *deleted < limit))
+}
+
+/// A customer's counters of one month, ordered by the event's month, meter and day.
+pub fn counters(records: &dyn Records, by: By, month: Month, customer: &str) -> Result<Vec<Counter>, Broken> {
+    let months = match by {
+        By::EventMonth => vec![(Vec::new(), month)],
+        By::InvoiceMonth => INVOICED.starting(records, &prefix(month, customer), None, usize::MAX)?,
+    };
+    let mut found = Vec::new();
+    for (_, own) in months {
+        for (_, stored) in COUNTERS.starting(records, &prefix(own, customer), None, usize::MAX)? {
+            let Stored { meter, dimensions, day, invoice_month, sum, events } = stored;
+            if by == By::EventMonth || invoice_month == month {
+                let (customer, count, root) = (customer.into(), events.size(), events.root());
+                found.push(Counter { customer, meter, dimensions, day, invoice_month, count, sum, root });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The first `limit` customers after `after` that have usage in a month, whether or not they are declared.
+pub fn customers_with_usage(
+    records: &dyn Records,
+    by: By,
+    month: Month,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<String>, Broken> {
+    let (mut found, month_key) = (Vec::<String>::new(), month.0.to_be_bytes());
+    while found.len() < limit {
+        let last = found.last().map(String::as_str).or(after).map(|last| [prefix(month, last), vec![u8::MAX]].concat());
+        let next = match by {
+            By::EventMonth => TOTALS.starting(records, &month_key, last.as_deref(), 1)?.pop().map(|row| row.0),
+            By::InvoiceMonth => INVOICED.starting(records, &month_key, last.as_deref(), 1)?.pop().map(|row| row.0),
+        };
+        let Some(key) = next else { break };
+        found
+            .push(key[month_key.len()..].iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect());
+    }
+    Ok(found)
+}
+
+/// A running total by the event's own month. It reads one row.
+pub fn total(records: &dyn Records, month: Month, customer: &str, meter: &str) -> Result<Total, Broken> {
+    Ok(TOTALS.get(records, &total_key(month, customer, meter))?.unwrap_or_default())
+}
+
+/// The first `limit` malformed events after this position and meter.
+pub fn malformed(records: &dyn Records, after: Option<(u64, &str)>, limit: usize) -> Result<Vec<Malformed>, Broken> {
+    let after = after.map(|(position, meter)| malformed_key(position, meter));
+    Ok(MALFORMED.starting(records, &[], after.as_deref(), limit)?.into_iter().map(|(_, event)| event).collect())
+}
+
+fn prefix(month: Month, customer: &str) -> Vec<u8> {
+    [&month.0.to_be_bytes(), customer.as_bytes(), &[0]].concat()
+}
+
+fn total_key(month: Month, customer: &str, meter: &str) -> Vec<u8> {
+    [&prefix(month, customer), meter.as_bytes(), &[0]].concat()
+}
+
+fn malformed_key(position: u64, meter: &str) -> Vec<u8> {
+    [&position.to_be_bytes(), meter.as_bytes()].concat()
+}

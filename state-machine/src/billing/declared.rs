@@ -1,0 +1,313 @@
+//! The kinds `price`, `customer` and `billing`. They belong to no tenant, so only cluster administrators read and change them.
+
+use super::calendar::Day;
+use super::meter::{Dimensions, MAX_DIMENSIONS, MAX_FIELD_BYTES, METER, MeterSpec, SERVICE_HOURS, customer_name};
+use super::money::{Money, Quantity};
+use crate::audit::SINCE;
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects};
+use crate::base::ids::{HolderId, TenantId};
+use crate::base::quote::shown;
+use crate::base::rejection::{Answer, Code, Rejection};
+use crate::domains::services::Standard;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const PRICE: &str = "price";
+pub const CUSTOMER: &str = "customer";
+pub const BILLING: &str = "billing";
+/// The name of the only `billing` object.
+pub const SETTINGS: &str = "cluster";
+pub const MAX_PRICES: usize = 20_000;
+pub const MAX_CUSTOMERS: usize = 100_000;
+const MAX_TIERS: usize = 256;
+
+/// What the usage of one meter sells for and costs, from a day on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PriceSpec {
+    pub meter: String,
+    /// The dimensions that usage must have.
+    #[serde(rename = "match", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub matches: Dimensions,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The quantity that `cost` and `price` are for.
+    #[serde(default = "one")]
+    pub per: Quantity,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<Money>,
+    /// Before the tier's multiplier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price: Option<Money>,
+    pub from: Day,
+}
+
+fn one() -> Quantity {
+    Quantity::ONE
+}
+
+impl PriceSpec {
+    /// An entry that matches all usage of the meter, and has no amounts yet.
+    pub fn new(meter: impl Into<String>, from: Day) -> Self {
+        let (meter, matches) = (meter.into(), Dimensions::new());
+        Self { meter, matches, provider: None, region: None, per: one(), cost: None, price: None, from }
+    }
+
+    pub fn applies(&self, dimensions: &Dimensions, day: Day) -> bool {
+        self.from <= day && self.matches.iter().all(|(name, value)| dimensions.get(name) == Some(value))
+    }
+
+    /// Of the entries that apply, the one with the highest rank wins, and then the one with the last name.
+    pub fn rank(&self) -> (usize, Day) {
+        (self.matches.len(), self.from)
+    }
+
+    /// Whether some usage could match both.
+    fn overlaps(&self, other: &Self) -> bool {
+        let agrees = |(name, value)| other.matches.get::<String>(name).is_none_or(|other| other == value);
+        self.meter == other.meter && self.matches.iter().all(agrees)
+    }
+
+    /// The fields that decide what customers pay, if the entry has a price that has started.
+    fn in_force(&self, today: Day) -> Option<(&str, &Dimensions, Quantity, Money, Day)> {
+        let price = self.price.filter(|_| self.from <= today)?;
+        Some((&self.meter, &self.matches, self.per, price, self.from))
+    }
+
+    fn check_dimensions(&self, id: &ObjectId, objects: &dyn Objects) -> Answer {
+        let meter = objects.get(&ObjectId::new(METER, &self.meter))?;
+        let meter = meter.and_then(|spec| serde_json::from_slice::<MeterSpec>(&spec).ok());
+        let by = meter.map_or_else(|| vec!["service".into(), "tier".into()], |meter| meter.by);
+        match self.matches.keys().find(|name| !by.iter().any(|known| known.to_ascii_lowercase() == **name)) {
+            Some(name) => {
+                let (name, meter) = (shown(name), &self.meter);
+                invalid(format!("{id} matches {name}, but meter {meter} counts by {by:?}; match one of those"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Declared for PriceSpec {
+    const KIND: &'static str = PRICE;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
+        if !id.name.starts_with(|first: char| first.is_ascii_alphanumeric()) || !id.name.bytes().all(is_allowed) {
+            return Err("use lowercase letters, digits, '-', '_' and '.' in its name".into());
+        }
+        if self.cost.is_none() && self.price.is_none() {
+            return Err("give it a price, a cost, or both".into());
+        }
+        check_amounts(self.cost.iter().chain(&self.price), self.per)?;
+        if self.matches.len() > MAX_DIMENSIONS {
+            return Err(format!("match may name at most {MAX_DIMENSIONS} dimensions"));
+        }
+        check_texts(self.matches.values().chain(&self.provider).chain(&self.region), "match, provider and region")?;
+        Ok(Needs { objects: meters([&self.meter]), ..Needs::default() })
+    }
+
+    /// A day that has begun keeps the price that it has. Costs bill nobody, so they may be corrected.
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        let today = Day::of(objects.time());
+        let advice = format!("to change a price, add one with another name and `from = {}` or later", today.next());
+        let mut started = BTreeSet::new();
+        for Edit { id, before, after } in edits {
+            let [was, is] = [before, after].map(|spec| spec.as_ref().and_then(|spec| spec.in_force(today)));
+            match was {
+                Some((.., from)) if was != is => return invalid(format!("{id} is in force since {from}; {advice}")),
+                None if is.is_some() => drop(started.insert(&id.name)),
+                _ => {}
+            }
+            after.iter().try_for_each(|spec| spec.check_dimensions(id, objects))?;
+        }
+        let all = objects.all(PRICE)?;
+        let all = all.iter().filter_map(|(name, spec)| Some((name, serde_json::from_slice::<Self>(spec).ok()?)));
+        let all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
+        for Edit { id, after, .. } in edits {
+            let Some(new) = after.as_ref().filter(|spec| spec.price.is_some()) else { continue };
+            for (name, other) in all.iter().filter(|(name, other)| **name != id.name && new.overlaps(other)) {
+                if (&new.matches, new.from) == (&other.matches, other.from) {
+                    return invalid(format!("{id} and price {name} have the same meter, match and from; {advice}"));
+                }
+                let is_backdated = started.contains(&id.name) && !started.contains(name) && other.from <= today;
+                if is_backdated && (new.rank(), &id.name) > (other.rank(), name) {
+                    return invalid(format!("{id} would replace price {name} on days that have begun; {advice}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CustomerSpec {
+    /// A built-in tier, or a `tier` object.
+    pub tier: String,
+    /// Its services are billed to this customer, and its viewers read the invoices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<TenantId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The market tier, such as `self-serve` or `enterprise`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub market: Option<String>,
+    /// Its prices never change automatically.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub contract: bool,
+    /// The most that it may be charged for one month's usage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget: Option<Money>,
+    /// The most that it may use in a month, by meter.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub caps: BTreeMap<String, Quantity>,
+    /// The most jobs that it may run at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    /// The free quantity of each month, by meter.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub included: BTreeMap<String, Quantity>,
+    /// The price of usage beyond the included quantity, by meter.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub overage: BTreeMap<String, Overage>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Overage {
+    pub price: Money,
+    #[serde(default = "one")]
+    pub per: Quantity,
+}
+
+impl Default for CustomerSpec {
+    fn default() -> Self {
+        Self {
+            tier: "bronze".into(),
+            tenant: None,
+            region: None,
+            market: None,
+            contract: false,
+            budget: None,
+            caps: BTreeMap::new(),
+            concurrency: None,
+            included: BTreeMap::new(),
+            overage: BTreeMap::new(),
+        }
+    }
+}
+
+impl Declared for CustomerSpec {
+    const KIND: &'static str = CUSTOMER;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if customer_name(&id.name)? != id.name {
+            return Err("write its name in lower case".into());
+        }
+        check_amounts(&self.budget, Quantity::ONE)?;
+        self.overage.values().try_for_each(|overage| check_amounts([&overage.price], overage.per))?;
+        if self.caps.values().chain(self.included.values()).any(|quantity| quantity.0 < 0) {
+            return Err("caps and included quantities cannot be negative".into());
+        }
+        check_texts(self.region.iter().chain(&self.market), "region and market")?;
+        let mut objects = meters(self.caps.keys().chain(self.included.keys()).chain(self.overage.keys()));
+        objects.extend(self.tenant.iter().map(|tenant| ObjectId::new("tenant", tenant.as_str())));
+        objects.extend(Standard::named(&self.tier).is_none().then(|| ObjectId::new("tier", &self.tier)));
+        Ok(Needs { objects, ..Needs::default() })
+    }
+}
+
+/// The settings of billing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BillingSpec {
+    /// An ISO 4217 code.
+    pub currency: String,
+    /// Multipliers in thousandths that replace those of the tiers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tiers: BTreeMap<String, u32>,
+}
+
+impl Default for BillingSpec {
+    fn default() -> Self {
+        Self { currency: "USD".into(), tiers: BTreeMap::new() }
+    }
+}
+
+impl BillingSpec {
+    /// The decimals of the currency's minor unit, to which invoice lines are rounded.
+    pub fn decimals(&self) -> u32 {
+        match self.currency.as_str() {
+            "BIF" | "CLP" | "DJF" | "GNF" | "ISK" | "JPY" | "KMF" | "KRW" | "PYG" | "RWF" | "UGX" | "VND" | "VUV"
+            | "XAF" | "XOF" | "XPF" => 0,
+            "BHD" | "IQD" | "JOD" | "KWD" | "LYD" | "OMR" | "TND" => 3,
+            _ => 2,
+        }
+    }
+}
+
+impl Declared for BillingSpec {
+    const KIND: &'static str = BILLING;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if id.name != SETTINGS {
+            return Err(format!("there is only one billing object; name it {SETTINGS}"));
+        }
+        if self.currency.len() != 3 || !self.currency.bytes().all(|byte| byte.is_ascii_uppercase()) {
+            return Err(format!("{} is not a currency; use a code such as USD or EUR", shown(&self.currency)));
+        }
+        if self.tiers.len() > MAX_TIERS || self.tiers.keys().any(|tier| HolderId::new(tier).is_err()) {
+            return Err(format!("tiers may name at most {MAX_TIERS} tiers, in lowercase letters, digits and '-'"));
+        }
+        let custom = self.tiers.keys().filter(|tier| Standard::named(tier).is_none());
+        Ok(Needs { objects: custom.map(|tier| ObjectId::new("tier", tier)).collect(), ..Needs::default() })
+    }
+
+    /// Amounts do not name their currency, so a new one would change what every stored amount means.
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        for edit in edits {
+            let [before, after] = [&edit.before, &edit.after].map(|spec| spec.clone().unwrap_or_default().currency);
+            if before == after {
+                continue;
+            }
+            for name in objects.all(PRICE)?.into_keys() {
+                if objects.existed(&ObjectId::new(PRICE, &name))? {
+                    return invalid(format!("the currency cannot change, because price {name} is in {before}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn meters<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<ObjectId> {
+    let names: BTreeSet<_> = names.into_iter().filter(|name| *name != SERVICE_HOURS).collect();
+    names.into_iter().map(|name| ObjectId::new(METER, name)).collect()
+}
+
+fn check_amounts<'a>(amounts: impl IntoIterator<Item = &'a Money>, per: Quantity) -> Result<(), String> {
+    if amounts.into_iter().any(|amount| amount.0 < 0) {
+        return Err("an amount cannot be negative".into());
+    }
+    if per.0 > 0 { Ok(()) } else { Err("per must be more than 0".into()) }
+}
+
+fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>, fields: &str) -> Result<(), String> {
+    match texts.all(|text| (1..=MAX_FIELD_BYTES).contains(&text.len())) {
+        true => Ok(()),
+        false => Err(format!("the values of {fields} must have 1 to {MAX_FIELD_BYTES} bytes")),
+    }
+}
+
+fn invalid(detail: String) -> Answer {
+    Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+}

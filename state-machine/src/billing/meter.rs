@@ -1,0 +1,179 @@
+//! The `meter` kind, and the rule by which a meter reads usage from an event.
+
+use super::calendar::Day;
+use super::money::Quantity;
+use crate::base::canonical::{self, Json};
+use crate::base::content::{Content, MAX_ATTRIBUTE_BYTES};
+use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::ids::{HolderId, TenantId};
+use crate::base::quote::shown;
+use crate::base::time::WallMillis;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const METER: &str = "meter";
+/// The built-in meter of the hours that a customer's services were placed. Prices may name it.
+pub const SERVICE_HOURS: &str = "service-hours";
+pub const MAX_METERS: usize = 256;
+/// The most dimensions of a meter.
+pub const MAX_DIMENSIONS: usize = 8;
+/// The longest name of a field, and the longest value of a dimension, in bytes.
+pub const MAX_FIELD_BYTES: usize = 128;
+const MAX_CUSTOMER_BYTES: usize = 64;
+/// The largest quantity of one event. A sum of 10^11 such events still fits.
+const MAX_QUANTITY: Quantity = Quantity::whole(10_i64.pow(18));
+
+/// Values by the dimension's name in lower case.
+pub type Dimensions = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct MeterSpec {
+    /// The tenant whose events it reads.
+    #[serde(default = "default_tenant")]
+    pub tenant: TenantId,
+    #[serde(rename = "type")]
+    pub event_type: String,
+    /// The field of an event's data that it sums. Without one, each event counts as 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub by: Vec<String>,
+    /// An event without the quantity is skipped. Otherwise it is malformed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
+}
+
+fn default_tenant() -> TenantId {
+    TenantId::new("default").expect("a valid name")
+}
+
+/// What one event adds to one meter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    pub customer: String,
+    pub day: Day,
+    pub dimensions: Dimensions,
+    pub quantity: Quantity,
+}
+
+/// The customer that an event's subject names.
+pub fn customer_name(subject: &str) -> Result<String, String> {
+    let name = subject.trim().to_ascii_lowercase();
+    let is_valid = name.len() <= MAX_CUSTOMER_BYTES
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let rule = "letters, digits, '-', '_' and '.', starting with a letter or digit";
+    is_valid
+        .then_some(name)
+        .ok_or_else(|| format!("{} is not a customer's name; use 1 to {MAX_CUSTOMER_BYTES} {rule}", shown(subject)))
+}
+
+impl MeterSpec {
+    /// `None` if the event is not for this meter. The error says why the event is malformed.
+    pub fn read(&self, event: &Content) -> Result<Option<Usage>, String> {
+        if event.tenant != self.tenant || attribute(event, "type") != Some(&self.event_type) {
+            return Ok(None);
+        }
+        let data = match canonical::parse(&event.payload) {
+            Ok(data @ Json::Object(_)) => data,
+            _ if event.payload.is_empty() || self.quantity.is_none() && self.by.is_empty() => Json::Null,
+            _ => return Err("its data is not a JSON object".into()),
+        };
+        let quantity = match &self.quantity {
+            None => Quantity::ONE,
+            Some(name) => match field(&data, name)? {
+                Some(value) => quantity(value).map_err(|why| format!("field {}: {why}", shown(name)))?,
+                None if self.optional => return Ok(None),
+                None => return Err(format!("its data has no field {}", shown(name))),
+            },
+        };
+        let customer = customer_name(attribute(event, "subject").ok_or("it has no subject to name the customer")?)?;
+        let time = attribute(event, "time").ok_or("it has no time")?;
+        let day = Day::of(WallMillis::from_rfc3339(time).ok_or("its time is before 1970")?);
+        let mut dimensions = Dimensions::new();
+        for name in &self.by {
+            let key = name.to_ascii_lowercase();
+            let value = match field(&data, name)? {
+                Some(value) => Some(scalar(value).map_err(|why| format!("field {}: {why}", shown(name)))?),
+                None => attribute(event, &key),
+            };
+            let Some(value) = value.map(str::trim).filter(|value| !value.is_empty()) else { continue };
+            if value.len() > MAX_FIELD_BYTES {
+                return Err(format!("field {} is longer than {MAX_FIELD_BYTES} bytes", shown(name)));
+            }
+            dimensions.insert(key, value.into());
+        }
+        Ok(Some(Usage { customer, day, dimensions, quantity }))
+    }
+}
+
+pub(super) fn attribute<'a>(event: &'a Content, name: &str) -> Option<&'a str> {
+    event.attributes.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+/// Finds a member by its exact name, then in any letter case, then as a path with dots. A null counts as absent.
+fn field<'a>(data: &'a Json<'a>, name: &str) -> Result<Option<&'a Json<'a>>, String> {
+    let Json::Object(members) = data else { return Ok(None) };
+    let mut alike = members.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
+    let found = match (members.iter().find(|(known, _)| known == name), alike.next(), alike.next()) {
+        (Some((_, value)), ..) | (_, Some((_, value)), None) => Some(value),
+        (_, Some((one, _)), Some((other, _))) => {
+            return Err(format!("its data has both {} and {}", shown(one), shown(other)));
+        }
+        (_, None, _) => match name.split_once('.') {
+            Some((outer, inner)) => field(data, outer)?.map_or(Ok(None), |outer| field(outer, inner))?,
+            None => None,
+        },
+    };
+    Ok(found.filter(|value| **value != Json::Null))
+}
+
+fn scalar<'a>(value: &'a Json<'a>) -> Result<&'a str, String> {
+    match value {
+        Json::Number(text) | Json::String(text) => Ok(text),
+        Json::Bool(value) => Ok(if *value { "true" } else { "false" }),
+        _ => Err("expected a single value, not a list or an object".into()),
+    }
+}
+
+fn quantity(value: &Json<'_>) -> Result<Quantity, String> {
+    let quantity = Quantity::parse_rounded(scalar(value)?)?;
+    match quantity.0.abs() <= MAX_QUANTITY.0 {
+        true => Ok(quantity),
+        false => Err(format!("the quantity of one event is at most {MAX_QUANTITY}")),
+    }
+}
+
+impl Declared for MeterSpec {
+    const KIND: &'static str = METER;
+    const SINCE: u32 = crate::audit::SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        HolderId::new(&id.name).map_err(|_| "use 1 to 64 lowercase letters, digits and '-' in its name")?;
+        if id.name == SERVICE_HOURS {
+            return Err(format!("{SERVICE_HOURS} is a built-in meter; choose another name"));
+        }
+        if !(1..=MAX_ATTRIBUTE_BYTES).contains(&self.event_type.len()) {
+            return Err(format!("type must have 1 to {MAX_ATTRIBUTE_BYTES} bytes"));
+        }
+        if self.quantity.iter().chain(&self.by).any(|name| !(1..=MAX_FIELD_BYTES).contains(&name.len())) {
+            return Err(format!("the names in quantity and by must have 1 to {MAX_FIELD_BYTES} bytes"));
+        }
+        let distinct: BTreeSet<_> = self.by.iter().map(|name| name.to_ascii_lowercase()).collect();
+        if self.by.len() > distinct.len().min(MAX_DIMENSIONS) {
+            return Err(format!("by may name at most {MAX_DIMENSIONS} dimensions, each once"));
+        }
+        // Every cloud, also a renewed one, gets the events of a declared tenant.
+        Ok(Needs { objects: vec![ObjectId::new("tenant", self.tenant.as_str())], ..Needs::default() })
+    }
+
+    fn may_become(&self, new: Option<&Self>) -> Result<(), String> {
+        match new.is_none_or(|new| new == self) {
+            true => Ok(()),
+            false => Err("a meter never changes, because its counters would mix; declare one with another name".into()),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Reads billing's objects as of a height of the register, so that a cloud that counts later gets the same result.
+
+use super::declared::{BILLING, BillingSpec, SETTINGS};
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::domains::services::{Standard, TierDefinition};
+use crate::register::{self, objects::Object};
+use serde::de::DeserializeOwned;
+
+/// The height that reads the newest version of each object.
+pub const NOW: u64 = u64::MAX;
+/// Objects that one scan reads.
+const PAGE: usize = 256;
+
+/// The spec of one object; `None` if it did not exist at that height.
+pub fn spec_at<T: DeserializeOwned>(
+    records: &dyn Records,
+    kind: &str,
+    name: &str,
+    height: u64,
+) -> Result<Option<T>, Broken> {
+    let id = ObjectId::new(kind, name);
+    parse(&id, register::object_at(records, &id, height)?)
+}
+
+/// The first `limit` objects of a kind whose names come after `after`.
+pub fn specs_at<T: DeserializeOwned>(
+    records: &dyn Records,
+    kind: &str,
+    after: Option<&str>,
+    limit: usize,
+    height: u64,
+) -> Result<Vec<(String, T)>, Broken> {
+    let (mut found, mut after) = (Vec::new(), after.map(|name| ObjectId::new(kind, name)));
+    while found.len() < limit {
+        let wanted = PAGE.min(limit - found.len());
+        let page = register::objects(records, Some(kind), after.as_ref(), wanted)?;
+        let is_last = page.len() < wanted;
+        for (id, newest) in page {
+            let object =
+                if newest.height <= height { Some(newest) } else { register::object_at(records, &id, height)? };
+            found.extend(parse(&id, object)?.map(|spec| (id.name.clone(), spec)));
+            after = Some(id);
+        }
+        if is_last {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+pub fn settings(records: &dyn Records, height: u64) -> Result<BillingSpec, Broken> {
+    Ok(spec_at(records, BILLING, SETTINGS, height)?.unwrap_or_default())
+}
+
+/// A tier's price multiplier in thousandths; `None` if there is no such tier.
+pub fn multiplier(records: &dyn Records, tier: &str, height: u64) -> Result<Option<u32>, Broken> {
+    let standard = || Standard::named(tier).map(|tier| tier.tier().price_milli);
+    if let Some(known) = settings(records, height)?.tiers.get(tier).copied().or_else(standard) {
+        return Ok(Some(known));
+    }
+    let custom = spec_at::<TierDefinition>(records, "tier", tier, height)?;
+    Ok(custom.map(|tier| tier.price_milli.unwrap_or(tier.like.tier().price_milli)))
+}
+
+fn parse<T: DeserializeOwned>(id: &ObjectId, object: Option<Object>) -> Result<Option<T>, Broken> {
+    let spec = object.and_then(|object| object.spec).map(|spec| serde_json::from_slice(&spec));
+    spec.transpose().map_err(|error| Broken(format!("{id} was checked and cannot be read: {error}")))
+}
