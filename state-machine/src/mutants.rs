@@ -154,6 +154,15 @@ planted! {
     GoesOnFromFinalAlone, Model, "state-machine/src/register/order.rs", "new links go on from the highest FINAL one rather than from the highest with two votes";
     GoesOnFromAny, Core, "state-machine/src/register/order.rs", "a cloud votes for a link that goes on from any one with two votes";
     NumbersNotAscending, Core, "state-machine/src/register/order.rs", "a cloud votes for a lower number after a higher one";
+    // ---- the audit log ----
+    SecondVoteListed, Core, "state-machine/src/audit/derive.rs", "a cloud's second vote on an event counts towards listing it";
+    CutsNeverRest, Core, "state-machine/src/audit/derive.rs", "the events that carry a cut are reason enough for the next one";
+    CutRootNotChecked, Core, "state-machine/src/audit/derive.rs", "a cloud adopts a cut whose root it did not derive";
+    StaleCutAdopted, Core, "state-machine/src/audit/heads.rs", "a cloud adopts a cut that holds back votes which it saw long ago";
+    LateVotesListAgain, Core, "state-machine/src/audit/derive.rs", "the late vote of a cloud that was away lists an event again";
+    ConvictedVotesListed, Core, "state-machine/src/audit/heads.rs", "the votes of a convicted epoch still list events";
+    PageNotChecked, Core, "state-machine/src/audit/append.rs", "entries are appended although they do not lead to the cut's root";
+    RolledBackCutStays, Core, "state-machine/src/audit/append.rs", "the entries of a cut stay listed after the register rolled it back";
     // ---- rollouts ----
     LastReplicaIsUpdated, Core, "state-machine/src/domains/services/rollout/rule.rs", "a rollout takes the last healthy replica out of service";
     StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";

@@ -1,6 +1,7 @@
 //! The wiring of the state machine: which part applies each command, which facts it emits, in which lane a command waits for Raft, and
 //! which kinds of objects exist. A new domain or kind is registered here.
 
+use crate::audit;
 use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objects, Others};
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records, Row};
@@ -153,6 +154,7 @@ domains! {
     Register: register, register::Command, Clouds, register::Register;
     Services: services, services::Command, Clients;
     Queues: queues, Box<queues::Command>, Clients, queues::Queues;
+    Audit: audit, audit::Command, Clouds, audit::AuditLog;
 }
 
 macro_rules! kinds {
@@ -293,6 +295,7 @@ kinds! {
         traffic::WeightSpec;
         queues::QueueSpec;
         queues::HomeSpec;
+        audit::Cut;
         secrets::SecretSpec;
         billing::BillingSpec;
         billing::MeterSpec;

@@ -24,6 +24,7 @@ pub mod domain {
     pub const AGENT_REPORT: &str = "tercet/v1/agent-report";
     pub const DEPLOYMENT: &str = "tercet/v1/deployment";
     pub const LEASE_GRANT: &str = "tercet/v1/lease-grant";
+    pub const CUT: &str = "tercet/v1/cut";
     pub const DECISION: &str = "tercet/v1/decision";
     pub const OBJECT: &str = "tercet/v1/object";
     pub const RESULTS: &str = "tercet/v1/results";

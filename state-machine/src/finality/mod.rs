@@ -7,6 +7,6 @@ pub mod epochs;
 pub mod events;
 pub mod evidence;
 pub mod ledger;
-mod logs;
+pub(crate) mod logs;
 pub mod mirrors;
 pub mod read;

@@ -12,7 +12,7 @@ use super::{LINKS, MOTIONS};
 use crate::base::canonical::canonicalise;
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
-use crate::base::ids::Hash;
+use crate::base::ids::{CloudId, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::table::{Record, Table};
 use crate::base::time::{Millis, WallMillis};
@@ -35,7 +35,12 @@ const MAX_ALIKE: usize = 4;
 /// So many are looked through for one to answer.
 const MAX_ANSWERED: usize = 32;
 
-/// Motions by what they want, the latest first.
+/// The kinds whose objects one cloud proposes and another verifies and adopts, because no two would compute the same bytes.
+pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
+/// How many of one cloud's latest motions [`proposals`] looks at.
+const MAX_PROPOSALS: usize = 8;
+
+/// Motions by what they want, the latest first. Those of [`ADOPTED`] kinds have a second row, by kind and writer.
 const HEARD: Table<Heard> = Table::new(b'M');
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -208,14 +213,40 @@ fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Resu
 /// Notes a motion, so that it is found by what it wants.
 pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broken> {
     let Some(motion) = held(tx, &id)? else { return Ok(()) };
+    let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
     if let Some((wanted, time)) = motion.row() {
-        HEARD.put(
-            tx.records,
-            &[&wanted.0[..], &time, &id.0].concat(),
-            &Heard { id, content, since: tx.ledger.now(), at: motion.at },
-        );
+        HEARD.put(tx.records, &[&wanted.0[..], &time, &id.0].concat(), &heard);
+    }
+    let kind = motion.operation.kind.as_str();
+    if ADOPTED.contains(&kind) {
+        let record = tx.ledger.tag(&own(LINKS), &key(MOTIONS, &id)).map(|tag| tx.record(&tag)).transpose()?.flatten();
+        let writer = record.as_ref().and_then(|record| record.votes.first()).map(|vote| &vote.cloud);
+        let time = (u64::MAX >> 1).saturating_sub(heard.since.0).to_be_bytes();
+        HEARD.put(tx.records, &[&by_writer(kind, writer).0[..], &time, &id.0].concat(), &heard);
     }
     Ok(())
+}
+
+/// Each cloud's motions are listed apart, so that a liar's many cannot hide another's. `None` if the body came before any vote.
+fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
+    sha256(format!("{kind} {}", writer.map_or("", CloudId::as_str)).as_bytes())
+}
+
+/// What other clouds recently proposed for objects of an [`ADOPTED`] kind and this cloud has not voted on, the newest first. To adopt
+/// one, verify it and wish for the same bytes.
+pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
+    let mut found = Vec::new();
+    for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {
+        for (_, heard) in HEARD.starting(records, &by_writer(kind, writer).0, None, MAX_PROPOSALS)? {
+            if logged.0.saturating_sub(heard.since.0) <= LIFE_MS && heard.lacks_own_vote(ledger, records)? {
+                let event = ledger.event(records, &own(LINKS), &key(MOTIONS, &heard.id))?;
+                let motion = event.and_then(|event| event.bodies.iter().find_map(|body| Motion::read(&body.content)));
+                found.extend(motion.map(|motion| (heard.since, motion.operation)));
+            }
+        }
+    }
+    found.sort_by_key(|(since, _)| std::cmp::Reverse(*since));
+    Ok(found.into_iter().map(|(_, operation)| operation).collect())
 }
 
 pub(super) fn held(tx: &Tx<'_>, id: &Hash) -> Result<Option<Motion>, Broken> {

@@ -5,7 +5,7 @@ use super::apply::Head;
 use super::link::{Link, Place};
 use crate::base::declared::ObjectId;
 use crate::base::ids::{CloudId, Hash};
-use crate::base::records::Row;
+use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Rejection;
 use crate::base::table::{Record, Table};
 use crate::base::time::{Millis, WallMillis};
@@ -42,6 +42,12 @@ pub struct Object {
 }
 
 impl Object {
+    /// The hash of the link that put this version into force.
+    pub(crate) fn link(&self, records: &dyn Records) -> Result<Hash, Broken> {
+        let outcome = OUTCOMES.get(records, &self.change.0)?;
+        outcome.map(|it| it.place.link).ok_or_else(|| Broken(format!("the outcome of change {} is gone", self.change)))
+    }
+
     /// What a change names that replaces this version.
     pub fn hash(&self, id: &ObjectId) -> Hash {
         let out = Writer::new(domain::OBJECT).lp(id.kind.as_bytes()).lp(id.name.as_bytes()).u64(self.version);

@@ -5,6 +5,7 @@
 
 mod alerts;
 mod billing;
+mod cuts;
 mod devices;
 mod effects;
 mod field;
@@ -44,6 +45,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         traffic::KINDS,
         queues::KINDS,
         billing::KINDS,
+        cuts::KINDS,
         alerts::KINDS,
         sets::KINDS,
         // Last, because the author of a file may lose their rights by it.

@@ -1,0 +1,120 @@
+//! Stores the entries of agreed cuts, page by page, and truncates the log when the register rolls a cut back.
+
+use super::cut::Cut;
+use super::read::{consistency_proof, cut, entries, last_cut};
+use super::tables::{CUT_HASHES, CUTS, ENTRIES, Entry, Listed, POSITIONS, PROGRESS, Position, Progress, StoredCut};
+use super::tree::Extension;
+use crate::base::ids::Hash;
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::transparency::verify_consistency;
+use serde::{Deserialize, Serialize};
+
+/// The entries of a page, except the last one of a cut.
+pub const MAX_PAGE: usize = 1_024;
+
+/// Consecutive entries of one cut. It need not be trusted, because the proof ties it to the cut's root.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    pub cut: u64,
+    pub first: u64,
+    /// Empty only in a cut that lists nothing.
+    pub entries: Vec<Entry>,
+    /// That the log up to the end of this page is a prefix of the log at the cut.
+    pub proof: Vec<Hash>,
+}
+
+/// An agreed cut whose entries are not all stored here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unlisted {
+    pub before: Cut,
+    pub cut: Cut,
+    /// Where its next page starts.
+    pub next: u64,
+}
+
+/// The cut that this cloud has to list next, if there is one.
+pub fn unlisted(records: &dyn Records) -> Result<Option<Unlisted>, Broken> {
+    let Some((stored, next)) = next_cut(records, &Progress::read(records)?)? else { return Ok(None) };
+    Ok(Some(Unlisted { before: last_cut(records)?.map(|it| it.cut).unwrap_or_default(), cut: stored.cut, next }))
+}
+
+fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<(StoredCut, u64)>, Broken> {
+    let Listed { cut, size } = progress.listed;
+    let next = StoredCut::in_register(records, cut + 1, size)?;
+    Ok(next.map(|next| (next, progress.partial.map_or(size, |(_, reached)| reached))))
+}
+
+impl Page {
+    /// A page of a cut that is listed here, for a cloud that cannot derive it.
+    pub fn stored(records: &dyn Records, number: u64, first: u64) -> Result<Option<Self>, Broken> {
+        let Some(stored) = cut(records, number)?.filter(|it| (it.first..=it.cut.size).contains(&first)) else {
+            return Ok(None);
+        };
+        let entries = entries(records, first, (stored.cut.size - first).min(MAX_PAGE as u64) as usize)?;
+        let proof = consistency_proof(records, first + entries.len() as u64, stored.cut.size)?;
+        Ok(Some(Self { cut: number, first, entries, proof }))
+    }
+
+    /// Whether this cloud would append it now.
+    pub fn fits(&self, records: &dyn Records) -> Result<bool, Broken> {
+        Ok(reply(self.check(records, &Progress::read(records)?))?.is_ok())
+    }
+
+    fn check(&self, records: &dyn Records, progress: &Progress) -> Answer<(StoredCut, Extension<'static>)> {
+        let refuse = |why: &str| {
+            let detail = format!("the page at position {} of cut {} {why}", self.first, self.cut);
+            Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+        };
+        let next = next_cut(records, progress)?;
+        let Some((stored, _)) = next.filter(|(it, next)| (it.cut.number, *next) == (self.cut, self.first)) else {
+            return refuse("is not the next one");
+        };
+        if self.entries.len() as u64 != (stored.cut.size - self.first).min(MAX_PAGE as u64) {
+            return refuse(&format!("must have {MAX_PAGE} entries, or all that are left"));
+        }
+        let extension = ENTRIES.extend(records, self.first, self.entries.iter().flat_map(Entry::words).collect())?;
+        let (size, root) = (extension.frontier.size(), extension.frontier.root());
+        if !verify_consistency(size, stored.cut.size, &root, &stored.cut.root, &self.proof) && !mutant!(PageNotChecked)
+        {
+            return refuse("does not lead to the cut's root");
+        }
+        Ok((stored, extension))
+    }
+}
+
+/// Stores a page. Returns how far the log is listed if that completed a cut.
+pub(super) fn append(records: &mut dyn RecordsMut, page: &Page) -> Answer<Option<Listed>> {
+    let mut progress = Progress::read(records)?;
+    let (stored, extension) = page.check(records, &progress)?;
+    let size = extension.frontier.size();
+    extension.store(records)?;
+    for (entry, position) in page.entries.iter().zip(page.first..) {
+        POSITIONS.put(records, &entry.tag.0, &Position(position));
+    }
+    progress.partial = (size < stored.cut.size).then_some((stored.hash, size));
+    if progress.partial.is_none() {
+        CUT_HASHES.extend(records, progress.listed.cut, vec![stored.hash])?.store(records)?;
+        CUTS.put(records, &page.cut.to_be_bytes(), &stored);
+        progress.listed = Listed { cut: page.cut, size };
+    }
+    PROGRESS.put(records, &[], &progress);
+    Ok(progress.partial.is_none().then_some(progress.listed))
+}
+
+/// Drops the cuts that the register no longer has in the same links. Returns what is left if it dropped any.
+pub(super) fn truncate(records: &mut dyn RecordsMut) -> Result<Option<Listed>, Broken> {
+    let mut progress = Progress::read(records)?;
+    let before = progress.listed;
+    while let Some(last) = CUTS.get(records, &progress.listed.cut.to_be_bytes())?
+        && StoredCut::in_register(records, last.cut.number, last.first)?.as_ref() != Some(&last)
+        && !mutant!(RolledBackCutStays)
+    {
+        progress.listed = Listed { cut: last.cut.number - 1, size: last.first };
+    }
+    let next = next_cut(records, &progress)?.map(|(next, _)| next.hash);
+    progress.partial = progress.partial.filter(|(cut, _)| Some(*cut) == next);
+    PROGRESS.put(records, &[], &progress);
+    Ok((progress.listed != before).then_some(progress.listed))
+}

@@ -1,0 +1,194 @@
+//! Derives the entries of a cut from the vote logs. It only reads, in short steps, so the leader runs it outside `apply`. Its memory
+//! depends on the leaves that the cut adds, not on the length of any log.
+
+use super::append::{MAX_PAGE, Page};
+use super::cut::Cut;
+use super::heads::{epochs_of, holds};
+use super::read::{key_of, position_below};
+use super::tables::{ENTRIES, Entry};
+use crate::base::genesis::{CLOUDS, CloudSet};
+use crate::base::ids::{CloudId, EpochId, Hash, Tag};
+use crate::base::records::{Broken, Records};
+use crate::base::transparency::{Frontier, Leaf, Nodes, Verdict, Vote, consistency_proof};
+use crate::finality::ledger::Ledger;
+use crate::finality::logs::StoredNodes;
+use crate::register::LINKS;
+use std::ops::Range;
+
+/// How many leaves one step reads, or how many tags it decides.
+const STEP_LEAVES: u64 = 2_048;
+const STEP_TAGS: usize = 256;
+/// More new leaves than these are worth a cut, whatever they are.
+const MAX_UNCUT: u64 = 1_024;
+
+/// A cloud's first vote on a tag: `None` if there is none, `Some(None)` if it rejects.
+type FirstVote = Option<Option<Hash>>;
+
+struct NewVote {
+    tag: Tag,
+    cloud: u8,
+    confirms: Option<Hash>,
+}
+
+fn confirmed(vote: &Vote) -> Option<Hash> {
+    (vote.verdict == Verdict::Confirm).then_some(vote.content)
+}
+
+pub struct Derivation {
+    before: Cut,
+    cut: Cut,
+    /// Leaves to read, the next ones last.
+    unread: Vec<(CloudId, EpochId, Range<u64>)>,
+    /// Votes by the first byte of their tags, so that no step sorts them all. The next ones come last.
+    buckets: Vec<Vec<NewVote>>,
+    sorted: Vec<NewVote>,
+    entries: Vec<Entry>,
+    frontier: Frontier,
+    /// The nodes that the entries complete, by level.
+    levels: Vec<Vec<Hash>>,
+}
+
+impl Derivation {
+    /// Starts on the heads of `cut`. `before` must be listed here. `None` if this cloud does not hold the leaves that the cut adds.
+    pub fn new(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut) -> Result<Option<Self>, Broken> {
+        let mut unread = Vec::new();
+        for head in cut.heads.iter().filter(|head| head.size > before.size_of(&head.epoch)) {
+            if !holds(ledger, records, head)? {
+                return Ok(None);
+            }
+            unread.push((head.cloud.clone(), head.epoch, before.size_of(&head.epoch)..head.size));
+        }
+        unread.sort_by_key(|(cloud, epoch, _)| epochs_of(ledger, cloud).iter().rev().position(|it| it == epoch));
+        Ok(Some(Self {
+            before: before.clone(),
+            cut: cut.clone(),
+            unread,
+            buckets: (0..256).map(|_| Vec::new()).collect(),
+            sorted: Vec::new(),
+            entries: Vec::new(),
+            frontier: Frontier::at(&ENTRIES.nodes(records), before.size)?,
+            levels: vec![Vec::new(); 64],
+        }))
+    }
+
+    /// Does a bounded amount of work, and returns whether the derivation is complete.
+    pub fn step(&mut self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
+        if let Some((cloud, epoch, Range { start, end })) = self.unread.pop() {
+            let to = end.min(start + STEP_LEAVES);
+            let voter = ledger.genesis.position(&cloud).ok_or_else(|| Broken(format!("{cloud} is not a voter")))?;
+            for leaf in (StoredNodes { records, cloud: &cloud, epoch: &epoch }).leaves(start, to)? {
+                if let Leaf::Vote(vote) = leaf {
+                    let new = NewVote { tag: vote.tag, cloud: voter as u8, confirms: confirmed(&vote) };
+                    self.buckets[usize::from(!vote.tag.0[0])].push(new);
+                }
+            }
+            self.unread.extend((to < end).then_some((cloud, epoch, to..end)));
+            return Ok(false);
+        }
+        for _ in 0..STEP_TAGS {
+            let Some((tag, votes)) = self.next_tag() else {
+                (self.cut.size, self.cut.root) = (self.frontier.size(), self.frontier.root());
+                return Ok(true);
+            };
+            if let Some(content) = self.decide(ledger, records, &tag, votes)? {
+                let entry = Entry { tag, content };
+                self.frontier.append_to(entry.leaf_hash(), |level, _, hash| self.levels[usize::from(level)].push(hash));
+                self.entries.push(entry);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The next tag in ascending order, with each cloud's first vote among the new leaves.
+    fn next_tag(&mut self) -> Option<(Tag, [FirstVote; CLOUDS])> {
+        while self.sorted.is_empty() {
+            self.sorted = self.buckets.pop()?;
+            // Stable: a cloud's votes on one tag stay in the order of its log.
+            self.sorted.sort_by(|one, other| one.tag.cmp(&other.tag));
+            self.sorted.reverse();
+        }
+        let (tag, mut votes) = (self.sorted.last()?.tag, [None; CLOUDS]);
+        while let Some(vote) = self.sorted.pop_if(|vote| vote.tag == tag) {
+            let first = &mut votes[usize::from(vote.cloud)];
+            if first.is_none() || mutant!(SecondVoteListed) {
+                *first = Some(vote.confirms);
+            }
+        }
+        Some((tag, votes))
+    }
+
+    /// The content with which a tag joins the log at this cut, if it does.
+    fn decide(
+        &self,
+        ledger: &Ledger,
+        records: &dyn Records,
+        tag: &Tag,
+        mut votes: [FirstVote; CLOUDS],
+    ) -> Result<Option<Hash>, Broken> {
+        if position_below(records, tag, self.before.size)?.is_some() && !mutant!(LateVotesListAgain) {
+            return Ok(None);
+        }
+        let genesis = &ledger.genesis;
+        // Usually all clouds agree within one cut. An earlier vote of one liar then changes nothing, and is not looked up.
+        let is_unanimous = votes.iter().all(|vote| *vote == votes[0]);
+        if !(is_unanimous && genesis.clouds().all(|cloud| genesis.lives_without(cloud)))
+            && let Some(record) = ledger.seen(records, tag)?
+        {
+            for (first, cloud) in votes.iter_mut().zip(genesis.clouds()) {
+                let earlier = record.mirrored_votes_of(cloud).filter(|vote| {
+                    vote.index < self.before.size_of(&vote.epoch) && !self.cut.convicted.contains(&vote.epoch)
+                });
+                let earliest = earlier.min_by_key(|it| (ledger.opening_of(&it.epoch).map(|it| it.number), it.index));
+                *first = earliest.map(|it| confirmed(&it.vote)).or(*first);
+            }
+        }
+        let voters = |content: &Hash| (0..CLOUDS).filter(|at| votes[*at] == Some(Some(*content))).collect::<CloudSet>();
+        Ok(votes.iter().flatten().flatten().copied().find(|content| genesis.is_quorum(voters(content))))
+    }
+
+    /// The cut with the derived size and root, once the derivation is complete.
+    pub fn cut(&self) -> &Cut {
+        &self.cut
+    }
+
+    /// Whether it derived the size and root that a cut states.
+    pub fn confirms(&self, cut: &Cut) -> bool {
+        self.cut == *cut || mutant!(CutRootNotChecked)
+    }
+
+    /// Whether the cut is worth making. The links and motions that carry cuts are not, or an idle cluster would never rest.
+    pub fn has_news(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
+        if ledger.genesis.clouds().map(|cloud| self.cut.advance(&self.before, cloud)).sum::<u64>() > MAX_UNCUT {
+            return Ok(true);
+        }
+        for entry in &self.entries {
+            let is_own = key_of(ledger, records, entry)?.is_some_and(|(tenant, _)| tenant.as_str() == LINKS);
+            if !is_own || mutant!(CutsNeverRest) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The page that starts at a position within the cut.
+    pub fn page(&self, records: &dyn Records, first: u64) -> Result<Page, Broken> {
+        let skip = first.saturating_sub(self.before.size) as usize;
+        let entries: Vec<Entry> = self.entries.iter().skip(skip).take(MAX_PAGE).copied().collect();
+        let proof = consistency_proof(&WithStored(self, records), first + entries.len() as u64, self.cut.size)?;
+        Ok(Page { cut: self.cut.number, first, entries, proof })
+    }
+}
+
+/// The stored tree, continued by a derivation.
+struct WithStored<'a>(&'a Derivation, &'a dyn Records);
+
+impl Nodes for WithStored<'_> {
+    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
+        let Self(derivation, records) = self;
+        let Some(new) = index.checked_sub(derivation.before.size >> level) else {
+            return ENTRIES.nodes(*records).node(level, index);
+        };
+        let found = derivation.levels[usize::from(level)].get(new as usize).copied();
+        found.ok_or_else(|| Broken(format!("node {index} of level {level} was not derived")))
+    }
+}

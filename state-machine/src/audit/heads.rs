@@ -1,0 +1,122 @@
+//! Which heads the next cut may name: those that this cloud would propose, and its checks of another cloud's.
+
+use super::cut::{Cut, Head, MAX_ADVANCE};
+use crate::base::ids::{CloudId, EpochId, Hash};
+use crate::base::records::{Broken, Records};
+use crate::finality::epochs;
+use crate::finality::ledger::Ledger;
+use crate::finality::logs::StoredNodes;
+
+/// The cut after `before` with the heads that this cloud holds, each cloud's advanced by at most `limit` leaves. Its size and root
+/// are still those of `before`.
+pub fn draft(ledger: &Ledger, records: &dyn Records, before: &Cut, limit: u64) -> Result<Cut, Broken> {
+    let frozen = ledger.memory.frozen.iter().map(|(_, epoch)| *epoch).filter(|_| !mutant!(ConvictedVotesListed));
+    let mut convicted: Vec<EpochId> = frozen.chain(before.convicted.iter().copied()).collect();
+    convicted.sort_unstable();
+    convicted.dedup();
+    draft_without(ledger, records, before, limit, convicted)
+}
+
+fn draft_without(
+    ledger: &Ledger,
+    records: &dyn Records,
+    before: &Cut,
+    limit: u64,
+    convicted: Vec<EpochId>,
+) -> Result<Cut, Broken> {
+    let mut heads: Vec<Head> = before.heads.iter().filter(|head| !convicted.contains(&head.epoch)).cloned().collect();
+    for cloud in ledger.genesis.clouds() {
+        let mut room = limit;
+        for epoch in epochs_of(ledger, cloud).into_iter().filter(|epoch| !convicted.contains(epoch)) {
+            let (old, end) = (before.size_of(&epoch), end(ledger, records, cloud, &epoch)?);
+            let held = match before.head(&epoch) {
+                // This cloud is behind the last cut, or mirrors another fork.
+                Some(head) if !holds(ledger, records, head)? => 0,
+                _ => ledger.log_size(cloud, &epoch).unwrap_or(0),
+            };
+            let size = held.min(end.unwrap_or(u64::MAX)).min(old.saturating_add(room)).max(old);
+            if size > old
+                && let Some(root) = root_at(ledger, records, cloud, &epoch, size)?
+            {
+                heads.retain(|head| head.epoch != epoch);
+                heads.push(Head { cloud: cloud.clone(), epoch, size, root });
+                room -= size - old;
+            }
+            // A cloud's first vote must be in a cut before its later ones.
+            if end.is_none_or(|end| size < end) {
+                break;
+            }
+        }
+    }
+    heads.sort_unstable_by(|one, other| (&one.cloud, one.epoch).cmp(&(&other.cloud, other.epoch)));
+    Ok(Cut { number: before.number + 1, previous: before.hash(), heads, convicted, ..*before })
+}
+
+/// Why this cloud does not accept the heads of another cloud's cut. It says nothing of their age, nor of the cut's size and root.
+pub fn objection(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut) -> Result<Option<String>, Broken> {
+    if let Err(why) = cut.may_follow(before) {
+        return Ok(Some(why));
+    }
+    let is_proven = |epoch: &EpochId| ledger.opening_of(epoch).is_some_and(|it| ledger.is_flagged(&it.cloud));
+    if !cut.convicted.iter().all(|epoch| before.convicted.contains(epoch) || is_proven(epoch)) {
+        return Ok(Some("it leaves out a cloud that is not convicted here".into()));
+    }
+    if !draft(ledger, records, before, 0)?.convicted.iter().all(|epoch| cut.convicted.contains(epoch)) {
+        return Ok(Some("it counts the votes of a convicted epoch".into()));
+    }
+    let own = draft_without(ledger, records, before, u64::MAX, cut.convicted.clone())?;
+    for head in cut.heads.iter().filter(|head| before.head(&head.epoch) != Some(head)) {
+        if head.size > own.size_of(&head.epoch) || !holds(ledger, records, head)? {
+            return Ok(Some(format!("this cloud does not hold its head of cloud {}", head.cloud)));
+        }
+        let mut earlier = epochs_of(ledger, &head.cloud).into_iter().take_while(|epoch| *epoch != head.epoch);
+        if earlier.any(|epoch| cut.size_of(&epoch) < own.size_of(&epoch)) {
+            return Ok(Some(format!("it skips the end of an earlier epoch of cloud {}", head.cloud)));
+        }
+    }
+    Ok(None)
+}
+
+/// The clouds whose heads in `cut` are neither at their limit nor as recent as in `view`, an earlier [`draft`] of this cloud.
+pub fn stale_clouds(before: &Cut, cut: &Cut, view: &Cut) -> Vec<CloudId> {
+    let is_stale = |seen: &&Head| {
+        cut.size_of(&seen.epoch) < seen.size
+            && !cut.convicted.contains(&seen.epoch)
+            && cut.advance(before, &seen.cloud) < MAX_ADVANCE
+            && !mutant!(StaleCutAdopted)
+    };
+    let mut clouds: Vec<CloudId> = view.heads.iter().filter(is_stale).map(|head| head.cloud.clone()).collect();
+    clouds.dedup();
+    clouds
+}
+
+/// The known epochs of a cloud, the oldest first.
+pub(super) fn epochs_of(ledger: &Ledger, cloud: &CloudId) -> Vec<EpochId> {
+    let known = ledger.memory.openings.iter().zip(&ledger.epochs).filter(|(opening, _)| opening.cloud == *cloud);
+    let mut numbered: Vec<(u32, EpochId)> = known.map(|(opening, (_, epoch))| (opening.number, *epoch)).collect();
+    numbered.sort_unstable();
+    numbered.into_iter().map(|(_, epoch)| epoch).collect()
+}
+
+/// Where a closed epoch ends, once its successor has said so. Later leaves are void.
+fn end(ledger: &Ledger, records: &dyn Records, cloud: &CloudId, epoch: &EpochId) -> Result<Option<u64>, Broken> {
+    if epochs::stands(ledger, records, (cloud, epoch), 0)? == Some(false) {
+        return Ok(Some(0));
+    }
+    Ok(epochs::adopted(ledger, records, cloud, epoch)?.map(|head| head.size))
+}
+
+pub(super) fn holds(ledger: &Ledger, records: &dyn Records, head: &Head) -> Result<bool, Broken> {
+    Ok(root_at(ledger, records, &head.cloud, &head.epoch, head.size)? == Some(head.root))
+}
+
+fn root_at(
+    ledger: &Ledger,
+    records: &dyn Records,
+    cloud: &CloudId,
+    epoch: &EpochId,
+    size: u64,
+) -> Result<Option<Hash>, Broken> {
+    let log = ledger.memory.logs.get(&(cloud.clone(), *epoch)).filter(|log| size <= log.size());
+    log.map(|log| StoredNodes { records, cloud, epoch }.root(&log.frontier, size)).transpose()
+}

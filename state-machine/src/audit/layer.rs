@@ -1,0 +1,103 @@
+//! The audit log as a layer of the state machine: its command and facts, and the changes that start it or ask for a cut.
+
+use super::append::{Page, append, truncate};
+use super::cut::CUT;
+use super::read::{cut_of_change, is_on, last_cut};
+use super::tables::{Listed, PROGRESS, Progress};
+use crate::base::declared::ObjectId;
+use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::Answer;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::{Ledger, Tx};
+use crate::register::{self, Stateful};
+use serde::{Deserialize, Serialize};
+
+/// Auditing starts with the first object of one of these kinds.
+const STARTING: [&str; 3] = ["audit", "snapshot-request", "meter"];
+/// Metering reads these as of a cut, so a change of one is followed by a cut, as is a change of a starting kind.
+const BILLING: [&str; 3] = ["billing", "customer", "price"];
+
+/// It keeps nothing in memory.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct AuditLog;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    Append(Page),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "fact", rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Fact {
+    /// All entries of this cut are stored here.
+    CutListed { cut: u64, size: u64 },
+    /// The register rolled back the cuts after this one.
+    AuditLogTruncated { cut: u64, size: u64 },
+}
+
+impl Fact {
+    /// They belong to no tenant.
+    pub fn tenant(&self) -> Option<&TenantId> {
+        None
+    }
+}
+
+impl Stateful for AuditLog {
+    type Command = Command;
+    type Fact = Fact;
+    type Reply = ();
+
+    fn load(_: &dyn Records) -> Result<Self, Broken> {
+        Ok(Self)
+    }
+
+    fn apply(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, Command::Append(page): &Command) -> Answer {
+        if let Some(Listed { cut, size }) = append(tx.records, page)? {
+            facts.tell(Fact::CutListed { cut, size });
+        }
+        Ok(())
+    }
+
+    fn object_changed(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
+        let kind = id.kind.as_str();
+        if kind == CUT
+            && let Some(Listed { cut, size }) = truncate(tx.records)?
+        {
+            facts.tell(Fact::AuditLogTruncated { cut, size });
+        }
+        if (STARTING.contains(&kind) || (BILLING.contains(&kind) && is_on(tx.records)?))
+            && let Some(object) = register::object(tx.records, id)?
+        {
+            let mut progress = Progress::read(tx.records)?;
+            progress.request = progress.request.max(Some((object.height, object.change)));
+            PROGRESS.put(tx.records, &[], &progress);
+        }
+        Ok(())
+    }
+}
+
+/// How soon the next cut is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// At the usual interval, if there are new events.
+    Usual,
+    /// At once if there are new events: the change that asked for a cut is not listed yet.
+    Soon,
+    /// At once: no cut has followed the change that asked for one.
+    Now,
+}
+
+pub fn urgency(ledger: &Ledger, records: &dyn Records) -> Result<Urgency, Broken> {
+    let Some((height, change)) = Progress::read(records)?.request else { return Ok(Urgency::Usual) };
+    Ok(match last_cut(records)? {
+        Some(last) if last.height > height => match cut_of_change(ledger, records, &change)? {
+            Some(_) => Urgency::Usual,
+            None => Urgency::Soon,
+        },
+        _ => Urgency::Now,
+    })
+}

@@ -1,0 +1,112 @@
+//! What a cloud stores of the audit log.
+
+use super::cut::{self, Cut};
+use super::tree::Tree;
+use crate::base::ids::{Hash, Tag};
+use crate::base::records::{Broken, Records};
+use crate::base::table::{Record, Table};
+use crate::base::time::WallMillis;
+use crate::base::transparency::leaf_hash;
+use crate::register;
+use serde::{Deserialize, Serialize};
+
+/// The entries, by position.
+pub(super) const ENTRIES: Tree =
+    Tree { table: Table::new(b'L'), width: 2, hash_leaf: |words| Entry::of(words).leaf_hash() };
+/// The hashes of the listed cuts, by number from 1.
+pub(super) const CUT_HASHES: Tree = Tree { table: Table::new(b'0'), width: 1, hash_leaf: |words| words[0] };
+/// Positions, by tag. A rollback leaves rows behind, so a reader compares with the entry.
+pub(super) const POSITIONS: Table<Position> = Table::new(b'X');
+/// Listed cuts, by number. Those beyond [`Progress::listed`] were rolled back.
+pub(super) const CUTS: Table<StoredCut> = Table::new(b'1');
+/// One row, which exists once auditing is on.
+pub(super) const PROGRESS: Table<Progress> = Table::new(b'2');
+
+/// One confirmed event in the audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub tag: Tag,
+    /// Salted, as votes name it.
+    pub content: Hash,
+}
+
+impl Entry {
+    pub(super) fn of(words: &[Hash]) -> Self {
+        Self { tag: Tag(words[0].0), content: words[1] }
+    }
+
+    pub(super) fn words(&self) -> [Hash; 2] {
+        [Hash(self.tag.0), self.content]
+    }
+
+    /// Its leaf: the tag, then the content.
+    pub fn bytes(&self) -> [u8; 64] {
+        let mut bytes = [0; 64];
+        bytes[..32].copy_from_slice(&self.tag.0);
+        bytes[32..].copy_from_slice(&self.content.0);
+        bytes
+    }
+
+    pub fn leaf_hash(&self) -> Hash {
+        leaf_hash(&self.bytes())
+    }
+}
+
+/// A cut, with its place in the register.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredCut {
+    pub cut: Cut,
+    pub hash: Hash,
+    /// The position of its first entry. They end before `cut.size`.
+    pub first: u64,
+    /// The height, time and hash of the link that executed it. After a rollback, the same cut may return in another link.
+    pub height: u64,
+    pub time: WallMillis,
+    pub link: Hash,
+    /// The motion that carried it.
+    pub change: Hash,
+}
+
+impl StoredCut {
+    /// A cut as the register has it now.
+    pub(super) fn in_register(records: &dyn Records, number: u64, first: u64) -> Result<Option<Self>, Broken> {
+        let Some(object) = register::version(records, &cut::id(), number)? else { return Ok(None) };
+        let (cut, link) = (parse(object.spec.as_deref())?, object.link(records)?);
+        let (height, time, change) = (object.height, object.time, object.change);
+        Ok(Some(Self { hash: cut.hash(), cut, first, height, time, link, change }))
+    }
+}
+
+pub(super) fn parse(spec: Option<&[u8]>) -> Result<Cut, Broken> {
+    serde_json::from_slice(spec.unwrap_or_default()).map_err(|error| Broken(format!("a cut is unreadable: {error}")))
+}
+
+/// The last cut whose entries are all stored here (0 for none), and the size of the audit log at that cut.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    pub cut: u64,
+    pub size: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub listed: Listed,
+    /// The hash of the next cut and the size reached, while only some of its pages are stored.
+    pub partial: Option<(Hash, u64)>,
+    /// The height and hash of the latest change that asks for a cut.
+    pub request: Option<(u64, Hash)>,
+}
+
+impl Progress {
+    pub fn read(records: &dyn Records) -> Result<Self, Broken> {
+        Ok(PROGRESS.get(records, &[])?.unwrap_or_default())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Position(pub u64);
+
+impl Record for Position {}
+impl Record for StoredCut {}
+impl Record for Progress {}
