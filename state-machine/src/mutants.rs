@@ -169,6 +169,15 @@ planted! {
     FailedRolloutGoesOn, Core, "state-machine/src/domains/services/rollout/rule.rs", "a crash of the new version does not end its rollout";
     RolloutIsIgnored, Node, "node/src/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
+    // ---- pricing ----
+    PricingSwitchIgnored, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change prices although automatic pricing is off";
+    ContractOverridden, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change the price of a customer with a contract";
+    PriceStepsTooClose, Core, "state-machine/src/billing/pricing/bounds.rs", "automatic price steps follow each other on any day";
+    PriceWindowIgnored, Core, "state-machine/src/billing/pricing/bounds.rs", "automatic price steps add up without a bound for 30 days";
+    PriceBelowCost, Core, "state-machine/src/billing/pricing/bounds.rs", "an automatic step lowers a price below its unit cost";
+    PriceHistoryRewritten, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may drop or edit earlier ones";
+    PriceChangeBackdated, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may start on a day that has begun";
+    PriceStepUnbounded, Core, "state-machine/src/billing/pricing/bounds.rs", "the register trusts the size of a price step that two clouds want";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

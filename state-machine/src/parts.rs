@@ -301,6 +301,9 @@ kinds! {
         billing::MeterSpec;
         billing::PriceSpec;
         billing::CustomerSpec;
+        billing::pricing::PolicySpec;
+        billing::pricing::AdjustmentSpec;
+        billing::pricing::DecisionSpec;
     }
 }
 

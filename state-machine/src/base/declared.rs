@@ -112,12 +112,13 @@ pub(crate) trait Objects {
     fn needing(&self, id: &ObjectId) -> Result<Vec<ObjectId>, Broken>;
 
     /// The rules under which the change is executed. A check that came with later rules must not run.
-    #[allow(dead_code)]
     fn rules(&self) -> u32;
 
     /// The time of the change's link. It is the same on every cloud, and never goes backwards.
-    #[allow(dead_code)]
     fn time(&self) -> WallMillis;
+
+    /// Whether the clouds make the change, and not an account.
+    fn is_motion(&self) -> bool;
 }
 
 /// A kind of objects.

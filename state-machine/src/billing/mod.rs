@@ -6,6 +6,7 @@ mod declared;
 mod meter;
 mod money;
 mod objects;
+pub mod pricing;
 mod progress;
 
 pub use calendar::{Day, GRACE_MS, Month};

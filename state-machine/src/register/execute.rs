@@ -66,6 +66,7 @@ struct After<'a> {
     staged: &'a BTreeMap<ObjectId, Staged>,
     rules: u32,
     time: WallMillis,
+    is_motion: bool,
 }
 
 impl Objects for After<'_> {
@@ -104,6 +105,10 @@ impl Objects for After<'_> {
     fn time(&self) -> WallMillis {
         self.time
     }
+
+    fn is_motion(&self) -> bool {
+        self.is_motion
+    }
 }
 
 pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Context<'_>) -> Answer<Vec<ObjectId>> {
@@ -128,7 +133,8 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
     for (id, new) in &staged {
         check_references(records, id, new, &staged, &author, at.kinds)?;
     }
-    let after = After { records: &*records, staged: &staged, rules: at.rules, time: at.link.time };
+    let is_motion = matches!(listed, Listed::Motion(_));
+    let after = After { records: &*records, staged: &staged, rules: at.rules, time: at.link.time, is_motion };
     for (id, new) in &staged {
         if let Some(spec) = &new.object.spec {
             at.kinds.follows(id, spec, &after)?;

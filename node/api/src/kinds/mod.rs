@@ -9,6 +9,7 @@ mod cuts;
 mod devices;
 mod effects;
 mod field;
+mod pricing;
 mod queues;
 mod schema;
 mod services;
@@ -46,6 +47,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         queues::KINDS,
         billing::KINDS,
         cuts::KINDS,
+        pricing::KINDS,
         alerts::KINDS,
         sets::KINDS,
         // Last, because the author of a file may lose their rights by it.

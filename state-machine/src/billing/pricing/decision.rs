@@ -1,0 +1,73 @@
+//! The kind `pricing-decision`: an administrator's answer to a proposal. It is named `CUSTOMER.TOPIC`, and is written in the same change
+//! as the objects that an approval changes. Its versions are the history of that topic.
+
+use crate::audit;
+use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::billing::customer_name;
+use serde::{Deserialize, Serialize};
+
+pub const DECISION: &str = "pricing-decision";
+const MAX_TEXT_BYTES: usize = 1_024;
+
+/// A customer has at most one proposal for each topic.
+pub mod topic {
+    pub const ALL: [&str; 7] = [TIER, PRICE, CONTRACT, OVERAGE, CAP, CONCURRENCY, SCENARIO];
+    pub const TIER: &str = "tier";
+    pub const PRICE: &str = "price";
+    pub const CONTRACT: &str = "contract";
+    pub const OVERAGE: &str = "overage";
+    pub const CAP: &str = "cap";
+    pub const CONCURRENCY: &str = "concurrency";
+    pub const SCENARIO: &str = "scenario";
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DecisionSpec {
+    pub verdict: Verdict,
+    /// The change that was decided on, in words.
+    pub change: String,
+    /// The optimizer's reason.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The number of the snapshot behind the proposal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Verdict {
+    Approved,
+    Rejected,
+    RolledBack,
+}
+
+impl Verdict {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Approved => "approved",
+            Self::Rejected => "rejected",
+            Self::RolledBack => "rolled-back",
+        }
+    }
+}
+
+impl Declared for DecisionSpec {
+    const KIND: &'static str = DECISION;
+    const SINCE: u32 = audit::SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        // A name with a slash would show the reason, and the margin in it, to a tenant.
+        let is_named = |(customer, topic)| customer_name(customer).is_ok() && topic::ALL.contains(&topic);
+        if !id.name.rsplit_once('.').is_some_and(is_named) {
+            return Err("name it CUSTOMER.TOPIC, as `tercet pricing approve` does".into());
+        }
+        if self.change.len().max(self.reason.len()) > MAX_TEXT_BYTES {
+            return Err(format!("change and reason have at most {MAX_TEXT_BYTES} bytes each"));
+        }
+        Ok(Needs::default())
+    }
+}

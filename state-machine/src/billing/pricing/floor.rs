@@ -1,0 +1,69 @@
+//! The least price factor at which no price is below its unit cost.
+
+use super::adjustment::{MAX_FACTOR, ONE};
+use crate::billing::{CustomerSpec, Day, Dimensions, Money, PriceSpec, Quantity, mul_div_rem};
+
+/// The price list from one day on. Every entry counts, because a customer may start to use any of them.
+#[derive(Debug, Clone)]
+pub struct Floor {
+    /// By name, which breaks ties between entries.
+    prices: Vec<PriceSpec>,
+    from: Day,
+    /// The highest ratio of a cost to the list price of the same usage.
+    ratio_ppm: i128,
+}
+
+impl Floor {
+    /// `prices` are ordered by name.
+    pub fn new(prices: Vec<PriceSpec>, from: Day) -> Self {
+        let (floor, mut highest) = (Self { prices, from, ratio_ppm: 0 }, 0);
+        for sold in floor.prices.iter().filter(|it| it.price.is_some()) {
+            for bought in floor.costs(&sold.meter).filter(|bought| overlap(sold, bought)) {
+                let ratio_ppm = ratio_ppm(bought, sold.price.unwrap_or_default(), sold.per);
+                if ratio_ppm > highest && floor.meet(sold, bought) {
+                    highest = ratio_ppm;
+                }
+            }
+        }
+        Self { ratio_ppm: highest, ..floor }
+    }
+
+    pub fn factor_ppm(&self, customer: &CustomerSpec, multiplier_milli: u32) -> u32 {
+        let overage = customer.overage.iter().flat_map(|(meter, overage)| {
+            let current = self.costs(meter).filter(|it| self.wins(it, &it.matches, it.from, |it| it.cost));
+            current.map(|bought| ratio_ppm(bought, overage.price, overage.per))
+        });
+        let factor = rounded_up(overage.fold(self.ratio_ppm, i128::max), 1_000, multiplier_milli.into());
+        factor.map_or(MAX_FACTOR, |factor| factor.min(MAX_FACTOR.into()) as u32)
+    }
+
+    fn costs<'a>(&'a self, meter: &'a str) -> impl Iterator<Item = &'a PriceSpec> {
+        self.prices.iter().filter(move |it| it.cost.is_some() && it.meter == meter)
+    }
+
+    /// Whether some usage has this price and this cost. If any has, so has the usage with the fewest dimensions, on the first day.
+    fn meet(&self, sold: &PriceSpec, bought: &PriceSpec) -> bool {
+        let dimensions: Dimensions = sold.matches.clone().into_iter().chain(bought.matches.clone()).collect();
+        let day = sold.from.max(bought.from);
+        self.wins(sold, &dimensions, day, |it| it.price) && self.wins(bought, &dimensions, day, |it| it.cost)
+    }
+
+    fn wins(&self, entry: &PriceSpec, usage: &Dimensions, day: Day, amount: fn(&PriceSpec) -> Option<Money>) -> bool {
+        let rivals = self.prices.iter().filter(|it| it.meter == entry.meter && amount(it).is_some());
+        rivals.filter(|it| it.applies(usage, day.max(self.from))).max_by_key(|it| it.rank()) == Some(entry)
+    }
+}
+
+fn overlap(a: &PriceSpec, b: &PriceSpec) -> bool {
+    a.matches.iter().all(|(name, value)| b.matches.get(name).is_none_or(|other| other == value))
+}
+
+/// Cost ÷ price. No factor lowers a price of zero, so that sets no floor.
+fn ratio_ppm(bought: &PriceSpec, price: Money, per: Quantity) -> i128 {
+    let cost = rounded_up(bought.cost.unwrap_or_default().0, per.0, bought.per.0);
+    if price.is_zero() { 0 } else { cost.and_then(|cost| rounded_up(cost, ONE.into(), price.0)).unwrap_or(i128::MAX) }
+}
+
+fn rounded_up(a: i128, b: i128, divisor: i128) -> Option<i128> {
+    mul_div_rem(a, b, divisor).and_then(|(quotient, rest)| quotient.checked_add((rest != 0).into()))
+}

@@ -1,0 +1,79 @@
+//! The kind `pricing`: the switch for automatic pricing, its bounds, and the optimizer's thresholds.
+
+use super::adjustment::{ONE, WINDOW_DAYS};
+use crate::audit;
+use crate::base::declared::{Declared, Needs, ObjectId};
+use serde::{Deserialize, Serialize};
+
+pub const PRICING: &str = "pricing";
+/// The name of the one `pricing` object.
+pub const POLICY_NAME: &str = "cluster";
+
+// A policy can tighten these bounds, and never widen them.
+const MAX_STEP_PPM: u32 = 50_000;
+const MAX_CHANGE_PPM: u32 = 100_000;
+const MIN_DAYS_APART: u32 = 7;
+/// The thresholds are at least this far apart, so that one step cannot cross the band between them.
+const MIN_BAND_PPM: u32 = 100_000;
+const MAX_ELASTICITY_MILLI: u32 = 10_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct PolicySpec {
+    pub auto_pricing: bool,
+    /// The largest automatic step.
+    pub max_step_ppm: u32,
+    /// The largest automatic change within 30 days.
+    pub max_change_ppm: u32,
+    pub days_apart: u32,
+    pub low_margin_ppm: u32,
+    pub high_margin_ppm: u32,
+    /// The assumed loss of volume, in percent, for each percent of price. Only simulated effects use it.
+    pub elasticity_milli: u32,
+}
+
+impl Default for PolicySpec {
+    fn default() -> Self {
+        Self {
+            auto_pricing: false,
+            max_step_ppm: MAX_STEP_PPM,
+            max_change_ppm: MAX_CHANGE_PPM,
+            days_apart: MIN_DAYS_APART,
+            low_margin_ppm: 350_000,
+            high_margin_ppm: 750_000,
+            elasticity_milli: 0,
+        }
+    }
+}
+
+impl PolicySpec {
+    pub fn id() -> ObjectId {
+        ObjectId::new(PRICING, POLICY_NAME)
+    }
+}
+
+impl Declared for PolicySpec {
+    const KIND: &'static str = PRICING;
+    const SINCE: u32 = audit::SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let wrong = if id.name != POLICY_NAME {
+            "there is only one pricing object; leave out its name"
+        } else if self.max_step_ppm > MAX_STEP_PPM {
+            "maxStepPpm is at most 5%; larger changes need an administrator"
+        } else if self.max_change_ppm > MAX_CHANGE_PPM {
+            "maxChangePpm is at most 10%; larger changes need an administrator"
+        } else if self.days_apart < MIN_DAYS_APART || i64::from(self.days_apart) > WINDOW_DAYS {
+            "daysApart must be 7 to 30"
+        } else if self.high_margin_ppm >= ONE || self.low_margin_ppm.saturating_add(MIN_BAND_PPM) > self.high_margin_ppm
+        {
+            "highMarginPpm must be below 100%, and at least 10 points above lowMarginPpm"
+        } else if self.elasticity_milli > MAX_ELASTICITY_MILLI {
+            "elasticityMilli is at most 10"
+        } else {
+            return Ok(Needs::default());
+        };
+        Err(wrong.into())
+    }
+}
