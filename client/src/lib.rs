@@ -40,6 +40,7 @@ pub mod queues;
 pub mod secrets;
 pub mod services;
 pub mod sign;
+mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod terminal;

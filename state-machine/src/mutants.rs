@@ -178,6 +178,8 @@ planted! {
     PriceHistoryRewritten, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may drop or edit earlier ones";
     PriceChangeBackdated, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may start on a day that has begun";
     PriceStepUnbounded, Core, "state-machine/src/billing/pricing/bounds.rs", "the register trusts the size of a price step that two clouds want";
+    SnapshotNotChained, Core, "state-machine/src/audit/snapshot.rs", "the register takes an audit snapshot that does not name its predecessor's digest";
+    BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

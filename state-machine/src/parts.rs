@@ -304,6 +304,9 @@ kinds! {
         billing::pricing::PolicySpec;
         billing::pricing::AdjustmentSpec;
         billing::pricing::DecisionSpec;
+        crate::audit::snapshot::AuditSpec;
+        crate::audit::snapshot::RequestSpec;
+        crate::audit::snapshot::Snapshot;
     }
 }
 

@@ -28,6 +28,7 @@ pub mod rollouts;
 pub mod schemas;
 pub mod secrets;
 pub mod services;
+pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;

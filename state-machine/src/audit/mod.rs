@@ -24,6 +24,9 @@ pub use read::{
 };
 pub use tables::{Entry, Listed, StoredCut};
 
+pub mod bundle;
+pub mod snapshot;
+
 /// The register rules that brought the audit log and billing.
 pub const SINCE: u32 = 7;
 

@@ -32,6 +32,9 @@ pub mod domain {
     pub const ROOT_PASS: &str = "tercet/v1/root-pass";
     pub const CHALLENGE: &str = "tercet/v1/challenge";
     pub const DEVICE_REQUEST: &str = "tercet/v1/device-request";
+    pub const SNAPSHOT: &str = "tercet/v1/snapshot";
+    pub const BUNDLE: &str = "tercet/v1/bundle";
+    pub const LEDGER_ROW: &str = "tercet/v1/ledger-row";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }
 
@@ -145,6 +148,20 @@ impl<'a> Reader<'a> {
 
     pub fn u64(&mut self) -> Result<u64, WireError> {
         Ok(u64::from_be_bytes(self.array()?))
+    }
+
+    /// A count of at most `max`, and then so many items.
+    pub(crate) fn list<T>(
+        &mut self,
+        what: &str,
+        max: usize,
+        mut item: impl FnMut(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Vec<T>, WireError> {
+        let count = self.u32()? as usize;
+        if count > max {
+            return Err(WireError(format!("{count} {what}, at most {max} are allowed")));
+        }
+        (0..count).map(|_| item(self)).collect()
     }
 
     pub fn finish(self) -> Result<(), WireError> {

@@ -7,6 +7,7 @@ mod adopt;
 mod agent;
 mod alert;
 mod apply;
+mod audit;
 mod bench;
 mod completions;
 mod delete;

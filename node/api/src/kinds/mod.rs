@@ -14,6 +14,7 @@ mod queues;
 mod schema;
 mod services;
 mod sets;
+mod snapshots;
 mod tenants;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         cuts::KINDS,
         pricing::KINDS,
         alerts::KINDS,
+        snapshots::KINDS,
         sets::KINDS,
         // Last, because the author of a file may lose their rights by it.
         tenants::ADMINISTRATION,

@@ -55,8 +55,8 @@ impl Certificate {
             key_salt: Hash(reader.array()?),
             content_salt: Hash(reader.array()?),
             envelope_salt: Hash(reader.array()?),
-            notes: read_list(&mut reader, "notes", CLOUDS, read_note)?,
-            votes: read_list(&mut reader, "votes", CLOUDS, read_vote)?,
+            notes: reader.list("notes", CLOUDS, read_note)?,
+            votes: reader.list("votes", CLOUDS, read_vote)?,
         };
         reader.finish()?;
         if certificate.bytes() != bytes {
@@ -84,7 +84,7 @@ fn write_content(out: Writer, content: &Content) -> Writer {
 fn read_content(reader: &mut Reader<'_>) -> Result<Content, WireError> {
     let tenant = TenantId::new(reader.text(TenantId::MAX_BYTES)?).map_err(|error| WireError(error.to_string()))?;
     let key = read_key(reader)?;
-    let attributes = read_list(reader, "attributes", MAX_ATTRIBUTES, |reader| {
+    let attributes = reader.list("attributes", MAX_ATTRIBUTES, |reader| {
         let name = reader.text(MAX_ATTRIBUTE_NAME_BYTES)?.to_owned();
         Ok((name, reader.text(MAX_ATTRIBUTE_BYTES)?.to_owned()))
     })?;
@@ -144,26 +144,12 @@ fn read_vote(reader: &mut Reader<'_>) -> Result<ProvenVote, WireError> {
     let Leaf::Vote(vote) = Leaf::decode(reader.lp(MAX_LEAF_BYTES)?)? else {
         return invalid(format!("the leaf of {cloud} is not a vote"));
     };
-    let proofs = read_list(reader, "proofs", CLOUDS, |reader| {
+    let proofs = reader.list("proofs", CLOUDS, |reader| {
         let size = reader.u64()?;
-        let path = read_list(reader, "hashes of a proof", MAX_PATH, |reader| reader.array().map(Hash))?;
+        let path = reader.list("hashes of a proof", MAX_PATH, |reader| reader.array().map(Hash))?;
         Ok(InclusionProof { size, path })
     })?;
     Ok(ProvenVote { cloud, epoch, index, vote, proofs })
-}
-
-/// A count of at most `max`, and then so many items.
-fn read_list<'a, T>(
-    reader: &mut Reader<'a>,
-    what: &str,
-    max: usize,
-    mut item: impl FnMut(&mut Reader<'a>) -> Result<T, WireError>,
-) -> Result<Vec<T>, WireError> {
-    let count = reader.u32()? as usize;
-    if count > max {
-        return invalid(format!("{count} {what}, at most {max} are allowed"));
-    }
-    (0..count).map(|_| item(reader)).collect()
 }
 
 fn invalid<T>(why: String) -> Result<T, WireError> {

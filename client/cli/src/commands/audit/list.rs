@@ -1,0 +1,63 @@
+//! `tercet audit list`.
+
+use crate::exit::Failure;
+use crate::output::{self, grouped};
+use crate::session::Globals;
+use clap::Args;
+use tercet_api::snapshots::{MAX_SNAPSHOTS, SnapshotView};
+
+/// Hexadecimal digits of a digest in a table.
+const SHORT_DIGEST: usize = 16;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet audit list
+  tercet audit list --from 1 --limit 1000 -o json")]
+pub struct List {
+    /// Start at this snapshot [default: show the latest ones]
+    #[arg(long, value_name = "NUMBER")]
+    from: Option<u64>,
+    /// The most snapshots to show
+    #[arg(long, value_name = "N", default_value_t = 30)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=MAX_SNAPSHOTS as i64))]
+    limit: u16,
+}
+
+pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let after = command.from.map(|from| from.saturating_sub(1));
+    let list = client.snapshots(&globals.reading(), after, command.limit.into()).await?;
+    if globals.is_json() {
+        return output::json(&list);
+    }
+    if list.latest == 0 {
+        return output::print(match list.auditing {
+            true => "no snapshots yet; the clouds are working on the first one",
+            false => "no snapshots; `tercet audit snapshot` makes the first one and starts auditing",
+        });
+    }
+    let row = |view: &SnapshotView| {
+        vec![
+            view.number.to_string(),
+            view.snapshot.time.to_rfc3339(),
+            grouped(view.snapshot.log_size),
+            view.digest.to_string()[..SHORT_DIGEST].to_owned(),
+            if view.provisional { "provisional" } else { "final" }.to_owned(),
+            anchors(view),
+        ]
+    };
+    let header = ["snapshot", "time", "events", "digest", "state", "anchors"];
+    output::print(&output::table(&header, list.snapshots.iter().map(row)))?;
+    if (list.snapshots.len() as u64) < list.latest {
+        tercet::tell!("showing {} of {} snapshots; --from and --limit show others", list.snapshots.len(), list.latest);
+    }
+    Ok(())
+}
+
+fn anchors(view: &SnapshotView) -> String {
+    match view.anchored_by {
+        _ if !view.anchors.is_empty() => view.anchors.join(", "),
+        Some(later) => format!("through snapshot {later}"),
+        None => "-".into(),
+    }
+}

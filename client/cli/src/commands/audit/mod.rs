@@ -1,0 +1,24 @@
+//! `tercet audit`: the audit log, its snapshots and their proofs.
+
+mod list;
+pub mod snapshot;
+
+use crate::exit::Failure;
+use crate::session::Globals;
+use clap::Subcommand;
+
+/// Snapshot and anchor the audit log, and export and verify proofs
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Have the clouds agree on a snapshot now; the first one starts auditing
+    Snapshot(snapshot::Snapshot),
+    /// List snapshots and their anchors
+    List(list::List),
+}
+
+pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Snapshot(command) => snapshot::run(globals, &command).await,
+        Command::List(command) => list::run(globals, &command).await,
+    }
+}

@@ -1,0 +1,101 @@
+//! `tercet audit snapshot`: requests a snapshot and waits for it.
+
+use crate::commands::event::import::bar;
+use crate::declared::{AccountArgs, Cluster};
+use crate::exit::{Failure, WAITING};
+use crate::output::{self, grouped};
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use std::time::{Duration, Instant};
+use tercet::client::{Patience, Route};
+use tercet_api::snapshots::{SnapshotList, SnapshotView};
+use tercet_core::audit::snapshot::{SINGLETON, SNAPSHOT_REQUEST};
+use tercet_core::declared::ObjectId;
+
+/// How long to wait unless `--timeout` says otherwise. The first snapshot has to list every stored event.
+const WAIT: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(100);
+/// How long each cloud may take to get a snapshot that two have agreed on.
+const FOLLOWS: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet audit snapshot
+  tercet audit snapshot -o json | jq -r .digest
+
+The snapshot covers the events that were confirmed before this command. Only a cluster administrator may request one.")]
+pub struct Snapshot {
+    #[command(flatten)]
+    account: AccountArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Snapshot) -> Result<(), Failure> {
+    let view = take(&Cluster::of(globals)?, &command.account).await?;
+    if globals.is_json() {
+        return output::json(&view);
+    }
+    let state = match view.provisional {
+        true => "provisional: two clouds agree, and it is final once the third has seen it",
+        false => "final",
+    };
+    output::print(&output::fields(&[
+        ("snapshot", view.number.to_string()),
+        ("digest", view.digest.to_string()),
+        ("time", view.snapshot.time.to_rfc3339()),
+        ("events", grouped(view.snapshot.log_size)),
+        ("state", state.to_owned()),
+    ]))
+}
+
+/// Requests a snapshot, and returns it once the clouds have agreed.
+pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<SnapshotView, Failure> {
+    let (author, id) = (account.author(&cluster.context)?, ObjectId::new(SNAPSHOT_REQUEST, SINGLETON));
+    let plan = async || {
+        let spec = cluster.object(&id).await?.and_then(|object| object.spec);
+        let serial = spec.and_then(|spec| spec["serial"].as_u64()).unwrap_or(0).saturating_add(1);
+        Ok(cluster.plan([(id.clone(), json!({ "serial": serial }))]).await?.steps)
+    };
+    let made = cluster.make(&author, "", &id, plan).await?;
+    let spinner = bar(None).with_message("waiting for two clouds to agree on the snapshot");
+    spinner.enable_steady_tick(POLL);
+    let patience = cluster.globals.timeout.unwrap_or(WAIT);
+    let answers = |list: &SnapshotList| list.answered_request >= made.object.version;
+    let found = wait(cluster, &cluster.globals.reading(), patience, answers).await;
+    spinner.finish_and_clear();
+    let mut view = found?.ok_or_else(|| {
+        let why = "the request is in force, but the clouds have not agreed on the snapshot yet. It completes automatically; \
+                   see `tercet audit list` and `tercet alert list`";
+        Failure::new(WAITING, why)
+    })?;
+    // The next command may ask another cloud. Once all have the snapshot, it is also about to be final.
+    let is_whole = made.told.done.len() == cluster.client.clouds().len();
+    let number = view.number;
+    let has_it = |list: &SnapshotList| list.latest >= number;
+    let follow = async |cloud: &_| wait(cluster, &Route::Only(Clone::clone(cloud)), FOLLOWS, has_it).await;
+    futures::future::join_all(made.told.done.iter().map(follow)).await;
+    if is_whole && view.provisional {
+        let is_final = |list: &SnapshotList| list.snapshots.iter().any(|it| it.number == number && !it.provisional);
+        view = wait(cluster, &cluster.globals.reading(), FOLLOWS, is_final).await.ok().flatten().unwrap_or(view);
+    }
+    Ok(view)
+}
+
+/// The latest snapshot, once the list satisfies a condition; `None` if it does not in time.
+async fn wait(
+    cluster: &Cluster<'_>,
+    route: &Route,
+    patience: Duration,
+    is_done: impl Fn(&SnapshotList) -> bool,
+) -> Result<Option<SnapshotView>, Failure> {
+    let client = cluster.globals.client(&cluster.context, Patience::interactive(patience.max(FOLLOWS)))?;
+    let begun = Instant::now();
+    while begun.elapsed() < patience {
+        let mut list = client.snapshots(route, None, 1).await?;
+        if is_done(&list) {
+            return Ok(list.snapshots.pop());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(None)
+}

@@ -1,0 +1,42 @@
+//! Snapshots of the audit log. Bundles are binary (docs/PROTOCOL.md).
+
+#[cfg(feature = "schemas")]
+use crate::schemas::HashHex;
+use serde::{Deserialize, Serialize};
+use tercet_core::audit::snapshot::Snapshot;
+use tercet_core::ids::Hash;
+
+/// The most snapshots of one page.
+pub const MAX_SNAPSHOTS: usize = 1000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotView {
+    pub number: u64,
+    #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
+    pub digest: Hash,
+    /// The fields that the digest covers, as in the object of the kind `snapshot`.
+    #[cfg_attr(feature = "schemas", schema(value_type = Object))]
+    pub snapshot: Snapshot,
+    /// Until all three clouds have seen it, a lying cloud could still have it rolled back.
+    pub provisional: bool,
+    /// The kinds of anchor that have a receipt for this very snapshot.
+    pub anchors: Vec<String>,
+    /// The first anchored snapshot that is this one or chains to it.
+    pub anchored_by: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotList {
+    /// Whether auditing has started.
+    pub auditing: bool,
+    /// The number of the latest snapshot, or 0.
+    pub latest: u64,
+    /// The highest version of the `snapshot-request` object that the latest snapshot answers, or 0.
+    pub answered_request: u64,
+    /// Oldest first.
+    pub snapshots: Vec<SnapshotView>,
+}

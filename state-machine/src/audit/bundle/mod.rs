@@ -1,0 +1,213 @@
+//! Bundles: self-contained proofs about one snapshot, which anyone can verify offline with only the trust bundle.
+
+mod bytes;
+
+pub use bytes::MAX_BUNDLE_BYTES;
+
+use super::snapshot::{SNAPSHOT, Snapshot};
+use crate::base::content::{salted, tag};
+use crate::base::ids::{CloudId, FedId, Hash};
+use crate::base::transparency::{leaf_hash, node_hash, root_from_inclusion};
+use crate::base::wire::{Writer, domain};
+use crate::finality::certificate::{self, Certificate, TrustBundle};
+use crate::register::motion::Motion;
+
+/// What HTTP calls a bundle.
+pub const MEDIA_TYPE: &str = "application/vnd.tercet.bundle";
+/// The most snapshots between a bundle's own and an anchored one.
+pub const MAX_LATER: usize = 8_192;
+pub const MAX_RECEIPTS: usize = 16;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bundle {
+    pub federation: FedId,
+    /// The certificate of the motion that made the snapshot. The snapshot is its payload.
+    pub certificate: Vec<u8>,
+    pub subject: Subject,
+    /// The snapshots that follow, up to the last one that has a receipt here.
+    pub later: Vec<Snapshot>,
+    /// Ascending by snapshot and kind.
+    pub receipts: Vec<Receipt>,
+}
+
+/// What a bundle proves about its snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Subject {
+    /// An event's certificate, and the path of its entry to the root of the log.
+    Event {
+        certificate: Vec<u8>,
+        position: u64,
+        path: Vec<Hash>,
+    },
+    LedgerRow(LedgerRow),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LedgerRow {
+    pub row: Vec<u8>,
+    pub salt: Hash,
+    pub path: Vec<Step>,
+}
+
+/// A sibling on the way from a leaf to the root. A snapshot does not state the ledger's size, so the path names the sides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Left(Hash),
+    Right(Hash),
+}
+
+/// An anchor's proof that a snapshot's digest existed. `tercet-anchor` verifies it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Receipt {
+    pub snapshot: u64,
+    pub kind: String,
+    pub bytes: Vec<u8>,
+}
+
+/// What a verified bundle says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verified {
+    pub subject: Proven,
+    pub snapshot: Snapshot,
+    /// The clouds whose votes certify the snapshot.
+    pub voters: Vec<CloudId>,
+    /// Each with the snapshot that it claims to anchor, which chains to this one. The receipts themselves are not verified yet.
+    pub receipts: Vec<(Snapshot, Receipt)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Proven {
+    Event { event: Box<certificate::Verified>, position: u64 },
+    LedgerRow(Vec<u8>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BundleError {
+    #[error("this is not a bundle; pass what `tercet audit export` wrote")]
+    Unknown,
+    #[error("the bundle is damaged: it was changed in transit or cut short; copy it again, as a binary file")]
+    Damaged,
+    #[error(
+        "the bundle is of federation {found}, but the trust bundle is of {expected}; use that cluster's trust.json"
+    )]
+    Foreign { found: FedId, expected: FedId },
+    #[error("{0}")]
+    Invalid(String),
+}
+
+pub(super) fn require(holds: bool, otherwise: &str) -> Result<(), BundleError> {
+    if holds { Ok(()) } else { Err(BundleError::Invalid(otherwise.to_owned())) }
+}
+
+impl Bundle {
+    /// Decodes and verifies everything but the receipts.
+    pub fn verify(bytes: &[u8], trust: &TrustBundle) -> Result<Verified, BundleError> {
+        let Self { federation, certificate, subject, later, receipts } = Self::decode(bytes)?;
+        let expected = trust.genesis.fed_id();
+        if federation != expected {
+            return Err(BundleError::Foreign { found: federation, expected });
+        }
+        let (snapshot, voters) = certified_snapshot(&certificate, trust)?;
+        let subject = match subject {
+            Subject::Event { certificate, position, path } => {
+                let (event, _, entry) = certified_event(&certificate, trust)?;
+                let is_listed = is_in_log(&snapshot, position, &entry, &path) || mutant!(BundlePathNotChecked);
+                require(is_listed, "the event is not at that position of the snapshot's log")?;
+                Proven::Event { event: Box::new(event), position }
+            }
+            Subject::LedgerRow(row) => {
+                require(row.root() == snapshot.ledger_root, "the row is not in the snapshot's ledger")?;
+                Proven::LedgerRow(row.row)
+            }
+        };
+        let receipts = chained(&snapshot, &later, receipts)?;
+        Ok(Verified { subject, snapshot, voters, receipts })
+    }
+}
+
+/// The snapshot that a motion's certificate proves, and the clouds that voted for it.
+pub fn certified_snapshot(certificate: &[u8], trust: &TrustBundle) -> Result<(Snapshot, Vec<CloudId>), BundleError> {
+    let verified = Certificate::verify(certificate, trust)
+        .map_err(|why| BundleError::Invalid(format!("the snapshot's certificate: {}", why.0)))?;
+    let operation = Motion::read(&verified.content).map(|motion| motion.operation);
+    let snapshot = operation.filter(|operation| operation.kind == SNAPSHOT).and_then(|operation| {
+        let snapshot: Snapshot = serde_json::from_str(operation.spec?.get()).ok()?;
+        let is_sound = operation.name == snapshot.number.to_string() && snapshot.federation == trust.genesis.fed_id();
+        is_sound.then_some(snapshot)
+    });
+    let snapshot = snapshot.ok_or_else(|| BundleError::Invalid("the certificate is not that of a snapshot".into()))?;
+    Ok((snapshot, verified.voters))
+}
+
+/// An entry of the audit log as its leaf holds it: the tag, then the salted content.
+pub type EntryBytes = [u8; 64];
+
+pub fn entry_bytes(tag: &[u8; 32], content: &Hash) -> EntryBytes {
+    std::array::from_fn(|at| if at < 32 { tag[at] } else { content.0[at - 32] })
+}
+
+/// A verified event, its certificate, and the entry that the log must have for it.
+pub fn certified_event(
+    bytes: &[u8],
+    trust: &TrustBundle,
+) -> Result<(certificate::Verified, Certificate, EntryBytes), BundleError> {
+    let invalid = |why: String| BundleError::Invalid(format!("the event's certificate: {why}"));
+    let event = Certificate::verify(bytes, trust).map_err(|why| invalid(why.0))?;
+    let certificate = Certificate::decode(bytes).map_err(|why| invalid(why.0))?;
+    let tag = tag(&trust.genesis.fed_id(), &event.content.tenant, &event.content.key, &certificate.key_salt);
+    let entry = entry_bytes(&tag.0, &salted(&event.content_hash, &certificate.content_salt));
+    Ok((event, certificate, entry))
+}
+
+pub(super) fn is_in_log(snapshot: &Snapshot, position: u64, entry: &EntryBytes, path: &[Hash]) -> bool {
+    root_from_inclusion(leaf_hash(entry), position, snapshot.log_size, path) == Some(snapshot.log_root)
+}
+
+/// Pairs each receipt with its snapshot. The last one needs a receipt, since nothing else vouches for its bytes.
+fn chained(
+    own: &Snapshot,
+    later: &[Snapshot],
+    receipts: Vec<Receipt>,
+) -> Result<Vec<(Snapshot, Receipt)>, BundleError> {
+    let chain: Vec<&Snapshot> = std::iter::once(own).chain(later).collect();
+    require(chain.is_sorted_by(|before, next| next.succeeds(before)), "the later snapshots do not form a chain")?;
+    let is_sorted = receipts.is_sorted_by(|a, b| (a.snapshot, &a.kind, &a.bytes) < (b.snapshot, &b.kind, &b.bytes));
+    require(is_sorted, "the receipts are not in order")?;
+    let last = receipts.last().map_or(own.number, |receipt| receipt.snapshot);
+    require(last == chain[later.len()].number, "the chain of snapshots does not end at the last receipt")?;
+    let pair = |receipt: Receipt| {
+        let snapshot = chain.iter().find(|snapshot| snapshot.number == receipt.snapshot);
+        let snapshot = snapshot.ok_or_else(|| BundleError::Invalid("a receipt is of an earlier snapshot".into()))?;
+        Ok(((*snapshot).clone(), receipt))
+    };
+    receipts.into_iter().map(pair).collect()
+}
+
+/// The leaf hash of a row of the ledger.
+pub fn ledger_leaf(row: &[u8], salt: &Hash) -> Hash {
+    leaf_hash(&Writer::new(domain::LEDGER_ROW).raw(&salt.0).lp(row).finish())
+}
+
+impl LedgerRow {
+    /// The root that its path leads to.
+    pub fn root(&self) -> Hash {
+        self.path.iter().fold(ledger_leaf(&self.row, &self.salt), |hash, step| match step {
+            Step::Left(sibling) => node_hash(sibling, &hash),
+            Step::Right(sibling) => node_hash(&hash, sibling),
+        })
+    }
+}
+
+/// An RFC 6962 inclusion proof with the side of each sibling.
+pub fn steps(index: u64, size: u64, path: &[Hash]) -> Vec<Step> {
+    // Below the level at which the leaf's path meets the right edge, the index has the sides. Above it, all siblings are on the left.
+    let inner = u64::BITS - (index ^ size.saturating_sub(1)).leading_zeros();
+    let step = |(level, hash): (u32, &Hash)| match level < inner && index >> level & 1 == 0 {
+        true => Step::Right(*hash),
+        false => Step::Left(*hash),
+    };
+    (0..).zip(path).map(step).collect()
+}

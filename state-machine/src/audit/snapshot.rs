@@ -1,0 +1,208 @@
+//! Snapshots: immutable objects that name the roots of the audit log, its cuts, usage and the ledger, each chained to the one before.
+
+use super::SINCE;
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use crate::base::ids::{FedId, Hash};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::time::{DAY_MS, WallMillis};
+use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
+use crate::register::{self, objects::Object};
+use serde::{Deserialize, Serialize};
+
+pub const AUDIT: &str = "audit";
+pub const SNAPSHOT_REQUEST: &str = "snapshot-request";
+pub const SNAPSHOT: &str = "snapshot";
+/// The name of the one `audit` object and of the one `snapshot-request` object.
+pub const SINGLETON: &str = "cluster";
+/// The shortest interval of scheduled snapshots.
+const MIN_INTERVAL_MS: u64 = 600_000;
+/// What the first snapshot names as its predecessor's digest.
+pub const NO_PREVIOUS: Hash = Hash([0; 32]);
+
+/// The state of the audit log and of billing at one cut. The object's name is its number.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Snapshot {
+    pub federation: FedId,
+    /// 1 for the first one.
+    pub number: u64,
+    /// The digest of the snapshot before.
+    pub previous: Hash,
+    /// The number of the last cut that it covers, and so the size of the tree of cuts.
+    pub cut: u64,
+    /// The time of that cut's link.
+    pub time: WallMillis,
+    pub cuts_root: Hash,
+    pub log_size: u64,
+    pub log_root: Hash,
+    pub usage_root: Hash,
+    pub ledger_root: Hash,
+}
+
+impl Snapshot {
+    pub fn bytes(&self) -> Vec<u8> {
+        let out = Writer::new(domain::SNAPSHOT).raw(&self.federation.0).u64(self.number).raw(&self.previous.0);
+        let out = out.u64(self.cut).u64(self.time.0).raw(&self.cuts_root.0);
+        out.u64(self.log_size).raw(&self.log_root.0).raw(&self.usage_root.0).raw(&self.ledger_root.0).finish()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes, domain::SNAPSHOT)?;
+        let snapshot = Self {
+            federation: FedId(reader.array()?),
+            number: reader.u64()?,
+            previous: Hash(reader.array()?),
+            cut: reader.u64()?,
+            time: WallMillis(reader.u64()?),
+            cuts_root: Hash(reader.array()?),
+            log_size: reader.u64()?,
+            log_root: Hash(reader.array()?),
+            usage_root: Hash(reader.array()?),
+            ledger_root: Hash(reader.array()?),
+        };
+        reader.finish()?;
+        Ok(snapshot)
+    }
+
+    /// What the next snapshot names, and what is anchored.
+    pub fn digest(&self) -> Hash {
+        sha256(&self.bytes())
+    }
+
+    /// Whether it is the next one in the chain after `before`.
+    pub fn succeeds(&self, before: &Self) -> bool {
+        before.number.checked_add(1) == Some(self.number)
+            && (self.federation, self.previous) == (before.federation, before.digest())
+            && self.cut > before.cut
+            && self.log_size >= before.log_size
+    }
+}
+
+impl Declared for Snapshot {
+    const KIND: &'static str = SNAPSHOT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if self.number == 0 || id.name != self.number.to_string() {
+            return Err("a snapshot is named by its number, from 1".into());
+        }
+        Ok(Needs { writers: Writers::Clouds, ..Needs::default() })
+    }
+
+    fn may_become(&self, _: Option<&Self>) -> Result<(), String> {
+        Err("a snapshot cannot be changed or deleted".into())
+    }
+
+    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
+        let before = others.get(&id_of(self.number - 1))?.and_then(|spec| serde_json::from_slice(&spec).ok());
+        let is_chained = match before {
+            Some(before) => self.succeeds(&before),
+            None => self.number == 1 && self.previous == NO_PREVIOUS,
+        };
+        if is_chained || mutant!(SnapshotNotChained) {
+            return Ok(());
+        }
+        let detail = format!("{id} does not continue the chain of snapshots");
+        Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+    }
+}
+
+/// The schedule of snapshots. Declaring it starts auditing.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AuditSpec {
+    pub snapshot_every_ms: u64,
+}
+
+impl Declared for AuditSpec {
+    const KIND: &'static str = AUDIT;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        if self.snapshot_every_ms < MIN_INTERVAL_MS || !DAY_MS.is_multiple_of(self.snapshot_every_ms) {
+            return Err("snapshotEveryMs must be at least 10m and divide a day evenly, such as 1h, 6h or 1d".into());
+        }
+        singleton(id)
+    }
+}
+
+/// Each version of this object asks for a snapshot. The first one starts auditing.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RequestSpec {
+    pub serial: u64,
+}
+
+impl Declared for RequestSpec {
+    const KIND: &'static str = SNAPSHOT_REQUEST;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        singleton(id)
+    }
+}
+
+fn singleton(id: &ObjectId) -> Result<Needs, String> {
+    match id.name == SINGLETON {
+        true => Ok(Needs::default()),
+        false => Err(format!("there is only one {} object; name it {SINGLETON}", id.kind)),
+    }
+}
+
+pub fn id_of(number: u64) -> ObjectId {
+    ObjectId::new(SNAPSHOT, number.to_string())
+}
+
+pub fn get(records: &dyn Records, number: u64) -> Result<Option<Snapshot>, Broken> {
+    let spec = register::object(records, &id_of(number))?.and_then(|object| object.spec);
+    let read = spec.map(|spec| serde_json::from_slice(&spec)).transpose();
+    read.map_err(|error| Broken(format!("snapshot {number} cannot be read: {error}")))
+}
+
+/// The number of the latest snapshot, or 0. Numbers have no gaps, so this takes a logarithmic number of reads.
+pub fn count(records: &dyn Records) -> Result<u64, Broken> {
+    let is_missing = |number| Ok(register::object(records, &id_of(number))?.is_none());
+    let mut beyond = 1;
+    while !is_missing(beyond)? {
+        beyond *= 2;
+    }
+    Ok(search(beyond / 2 + 1, beyond, is_missing)?.unwrap_or(beyond) - 1)
+}
+
+pub fn latest(records: &dyn Records) -> Result<Option<Snapshot>, Broken> {
+    get(records, count(records)?)
+}
+
+/// The first snapshot that satisfies a condition which, once true, holds for all later ones.
+pub fn first(records: &dyn Records, wanted: impl Fn(&Snapshot) -> bool) -> Result<Option<Snapshot>, Broken> {
+    let found = search(1, count(records)?, |number| Ok(get(records, number)?.is_some_and(|it| wanted(&it))))?;
+    found.map_or(Ok(None), |number| get(records, number))
+}
+
+/// Binary search for the least number from `from` to `to` that satisfies a monotonic condition.
+pub(super) fn search(from: u64, to: u64, holds: impl Fn(u64) -> Result<bool, Broken>) -> Result<Option<u64>, Broken> {
+    let (mut low, mut high) = (from, to + 1);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        if holds(middle)? { high = middle } else { low = middle + 1 }
+    }
+    Ok((low <= to).then_some(low))
+}
+
+/// The interval of snapshots under this version of the `audit` object.
+pub(super) fn interval_ms(schedule: Option<&Object>) -> u64 {
+    let spec = schedule.and_then(|object| serde_json::from_slice::<AuditSpec>(object.spec.as_ref()?).ok());
+    spec.map_or(DAY_MS, |spec| spec.snapshot_every_ms)
+}
+
+/// Whether a snapshot needs a newer cut than the last one, which has this height and time.
+pub fn wants_cut(records: &dyn Records, last_cut: Option<(u64, WallMillis)>, now: WallMillis) -> Result<bool, Broken> {
+    let Some((height, time)) = last_cut else { return Ok(true) };
+    let schedule = register::object(records, &ObjectId::new(AUDIT, SINGLETON))?;
+    let request = register::object(records, &ObjectId::new(SNAPSHOT_REQUEST, SINGLETON))?;
+    let interval = interval_ms(schedule.as_ref());
+    Ok(now.0 / interval > time.0 / interval || schedule.iter().chain(&request).any(|object| object.height > height))
+}
