@@ -307,6 +307,7 @@ kinds! {
         crate::audit::snapshot::AuditSpec;
         crate::audit::snapshot::RequestSpec;
         crate::audit::snapshot::Snapshot;
+        billing::economics::ScenarioSpec;
     }
 }
 
@@ -320,6 +321,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
     Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },
     Limit { kind: billing::PRICE, most: billing::MAX_PRICES, is_per_tenant: false },
+    Limit { kind: billing::economics::SCENARIO, most: billing::economics::MAX_SCENARIOS, is_per_tenant: false },
     Limit { kind: billing::CUSTOMER, most: billing::MAX_CUSTOMERS, is_per_tenant: false },
 ];
 

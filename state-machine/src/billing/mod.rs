@@ -3,6 +3,7 @@
 mod calendar;
 mod counters;
 mod declared;
+pub mod economics;
 mod meter;
 mod money;
 mod objects;

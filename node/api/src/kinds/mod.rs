@@ -7,6 +7,7 @@ mod alerts;
 mod billing;
 mod cuts;
 mod devices;
+mod economics;
 mod effects;
 mod field;
 mod pricing;
@@ -47,6 +48,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         traffic::KINDS,
         queues::KINDS,
         billing::KINDS,
+        economics::KINDS,
         cuts::KINDS,
         pricing::KINDS,
         alerts::KINDS,

@@ -1,0 +1,83 @@
+//! From a change in latency to an SLA credit. A tier allows 5 % of requests to miss its target. Exceeding that budget earns a credit
+//! of 10 %, and ten times the budget, which is half of all requests, earns 25 % (`domains/services/compliance.rs`).
+
+use super::{Change, Item, ScenarioSpec, Totals};
+
+/// The assumed ratio of the p95 latency to the median.
+pub const TAIL_RATIO: u32 = 2;
+
+/// The latency behind one invoice line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Latency {
+    /// Before the change.
+    pub p95_ms: u32,
+    pub source: Source,
+    pub change: Change,
+    pub target_ms: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Source {
+    Measured,
+    Stated,
+    /// Unknown, so taken to be exactly the target: the worst case that still complies.
+    Assumed,
+}
+
+impl Source {
+    pub fn as_str(self) -> &'static str {
+        ["measured", "stated", "assumed"][self as usize]
+    }
+}
+
+impl Totals {
+    /// `None` unless the scenario changes the latency in the region of the customer or of the item. If it changes both, the larger
+    /// change counts.
+    pub fn latency(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
+        let regions = [self.region.as_deref(), item.region.as_deref()];
+        let known = regions.into_iter().flatten().filter_map(|region| scenario.latency_change(Some(region)));
+        let change = known.max().or_else(|| scenario.latency_change(None))?;
+        Some(Latency { change, ..self.latency_before(item, scenario)? })
+    }
+
+    /// The latency without any change. `None` if the customer has no target.
+    pub fn latency_before(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
+        let target_ms = self.target_ms?;
+        let stated = |region: Option<&str>| scenario.stated_p95_ms(&self.name, region);
+        let regions = [self.region.as_deref(), item.region.as_deref()];
+        let stated = regions.into_iter().flatten().find_map(|region| stated(Some(region))).or_else(|| stated(None));
+        let (p95_ms, source) = match (stated, self.p95_ms) {
+            (Some(ms), _) => (ms, Source::Stated),
+            (None, Some(ms)) => (ms, Source::Measured),
+            (None, None) => (target_ms, Source::Assumed),
+        };
+        Some(Latency { p95_ms, source, change: Change::default(), target_ms })
+    }
+}
+
+impl Latency {
+    /// The p95 after the change. It is rounded up, so that it exceeds the target exactly if the target is missed.
+    pub fn after_ms(&self) -> u64 {
+        (u64::from(self.p95_ms) * self.change.factor_ppm().unsigned_abs()).div_ceil(1_000_000)
+    }
+
+    /// The share of revenue that is owed after the change.
+    pub fn credit_ppm(&self) -> u32 {
+        self.credit_ppm_at(self.after_ms())
+    }
+
+    /// The share of revenue that is owed at this p95.
+    pub fn credit_ppm_at(&self, p95_ms: u64) -> u32 {
+        let target_ms = u64::from(self.target_ms);
+        if p95_ms > target_ms * u64::from(TAIL_RATIO) {
+            250_000
+        } else if p95_ms > target_ms {
+            100_000
+        } else {
+            0
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Cost, revenue, penalty and margin of a customer's month, as it was and under a scenario. The arithmetic is exact and uses no
+//! randomness, so the optimizer on every cloud and `tercet economics simulate` get the same digits.
+
+mod latency;
+mod scenario;
+
+pub use latency::{Latency, Source, TAIL_RATIO};
+pub use scenario::{ALL, Change, MAX_SCENARIOS, MAX_SELECTORS, SCENARIO, ScenarioSpec, is_in_region};
+
+use super::money::{Money, mul_div, mul_div_rem};
+
+/// A margin below this is too thin.
+pub const MARGIN_FLOOR_PPM: i64 = 350_000;
+
+const MILLION: i128 = 1_000_000;
+
+/// One customer's month.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Totals {
+    pub name: String,
+    pub region: Option<String>,
+    /// The lines of its invoice, without SLA credits.
+    pub items: Vec<Item>,
+    /// The SLA credits that it is already owed, as a positive amount.
+    pub credit: Money,
+    /// The p95 latency that its tier promises. Without one, latency costs nothing.
+    pub target_ms: Option<u32>,
+    /// The measured p95 latency.
+    pub p95_ms: Option<u32>,
+    /// The decimals of the currency, to which a penalty is rounded.
+    pub decimals: u32,
+}
+
+/// One invoice line.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Item {
+    /// The name of the price that rated it.
+    pub price: String,
+    pub provider: Option<String>,
+    pub region: Option<String>,
+    /// Not rounded.
+    pub cost: Money,
+    /// Rounded, as it is billed.
+    pub revenue: Money,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Outcome {
+    pub cost: Money,
+    pub revenue: Money,
+    pub penalty: Money,
+}
+
+impl Totals {
+    pub fn new(name: impl Into<String>) -> Self {
+        let (name, items, credit) = (name.into(), Vec::new(), Money::ZERO);
+        Self { name, region: None, items, credit, target_ms: None, p95_ms: None, decimals: 2 }
+    }
+
+    /// `None` on overflow.
+    pub fn baseline(&self) -> Option<Outcome> {
+        self.under(&ScenarioSpec::default())
+    }
+
+    /// `None` on overflow. Penalties do not add up: as with SLA credits, the worst one counts.
+    pub fn under(&self, scenario: &ScenarioSpec) -> Option<Outcome> {
+        // Cost and penalty are summed in millionths, so that each is rounded once.
+        let (mut cost, mut revenue, mut penalty) = (0_i128, 0_i128, 0_i128);
+        for item in &self.items {
+            let factor = scenario.cost_change(item.provider.as_deref()).unwrap_or_default().factor_ppm();
+            let for_latency = self.latency(item, scenario).map_or(0, |latency| latency.credit_ppm());
+            let rate = for_latency.max(scenario.penalty_ppm.unwrap_or(0));
+            cost = cost.checked_add(item.cost.0.checked_mul(factor.into())?)?;
+            revenue = revenue.checked_add(item.revenue.0)?;
+            penalty = penalty.checked_add(item.revenue.0.checked_mul(rate.into())?)?;
+        }
+        let cent = 10_i128.pow(Money::DECIMALS.saturating_sub(self.decimals));
+        let penalty = (mul_div(penalty, 1, MILLION * cent)? * cent).max(self.credit.0).max(0);
+        Some(Outcome::new(Money(mul_div(cost, 1, MILLION)?), Money(revenue), Money(penalty)))
+    }
+}
+
+impl Item {
+    pub fn new(cost: Money, revenue: Money) -> Self {
+        Self { cost, revenue, ..Self::default() }
+    }
+}
+
+impl Outcome {
+    pub fn new(cost: Money, revenue: Money, penalty: Money) -> Self {
+        Self { cost, revenue, penalty }
+    }
+
+    pub fn checked_add(self, other: Self) -> Option<Self> {
+        let (cost, revenue) = (self.cost.checked_add(other.cost)?, self.revenue.checked_add(other.revenue)?);
+        Some(Self::new(cost, revenue, self.penalty.checked_add(other.penalty)?))
+    }
+
+    /// Revenue − cost − penalty. `None` on overflow.
+    pub fn profit(&self) -> Option<Money> {
+        self.revenue.checked_sub(self.cost)?.checked_sub(self.penalty)
+    }
+
+    /// Profit ÷ revenue, rounded half to even. There is no margin without revenue.
+    pub fn margin_ppm(&self) -> Option<i64> {
+        if self.revenue.0 <= 0 {
+            return None;
+        }
+        mul_div(self.profit()?.0, MILLION, self.revenue.0)?.try_into().ok()
+    }
+
+    /// Without a margin, any loss is below the floor.
+    pub fn is_below(&self, floor_ppm: i64) -> bool {
+        self.margin_ppm().map_or_else(|| self.profit().is_none_or(|profit| profit.0 < 0), |margin| margin < floor_ppm)
+    }
+
+    /// The least factor on prices, in millionths, that reaches this margin while the penalty stays the same share of revenue.
+    /// `None` if no factor does.
+    pub fn factor_for(&self, margin_ppm: i64) -> Option<i64> {
+        let kept = self.revenue.0.checked_mul(MILLION - i128::from(margin_ppm))?;
+        let for_cost = kept.checked_sub(self.penalty.0.checked_mul(MILLION)?)?;
+        if self.revenue.0 <= 0 || for_cost <= 0 {
+            return None;
+        }
+        let (factor, rest) = mul_div_rem(self.cost.0.max(0), MILLION * MILLION, for_cost)?;
+        i64::try_from(factor).ok()?.checked_add((rest > 0).into())
+    }
+}
