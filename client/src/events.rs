@@ -354,7 +354,7 @@ fn submit_call(signer: &Signer, draft: &Draft) -> Result<Call, Error> {
     Ok(Call::new(Method::POST, &["v1", "tenants", signer.tenant().as_str(), "events"]).json(&json))
 }
 
-fn event_call(tenant: &TenantId, key: &EventKey, rest: &[&str]) -> Call {
+pub(crate) fn event_call(tenant: &TenantId, key: &EventKey, rest: &[&str]) -> Call {
     let mut path = vec!["v1", "tenants", tenant.as_str(), "events", key.id()];
     path.extend(rest);
     Call::get(&path).query_unless_empty("source", key.source())

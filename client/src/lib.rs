@@ -12,6 +12,7 @@ macro_rules! tell {
 }
 
 pub mod agent;
+mod anchors;
 mod batcher;
 pub mod certificates;
 pub mod cgroup;

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 /// What each domain keeps in this node's memory.
 #[derive(Default)]
 pub(crate) struct Domains {
+    pub anchors: crate::anchors::Folder,
     pub queues: queues::WhileLeading,
 }
 

@@ -1,6 +1,7 @@
 //! `tercetd`: one node of a Tercet cloud. It replicates the state machine with Raft, signs committed state, exchanges
 //! logs with the other clouds, and serves the API.
 
+mod anchors;
 mod assignments;
 mod batcher;
 pub mod config;

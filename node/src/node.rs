@@ -141,6 +141,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let dns =
         crate::dns::run(core.replica.clone(), client.host().to_string(), config.root.clone(), core.published.clone());
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
+    let _anchors =
+        AbortOnDropHandle::new(tokio::spawn(crate::anchors::run(core.federation.clone(), config.root.clone())));
     let api = Api {
         directory,
         node: config.node.clone(),

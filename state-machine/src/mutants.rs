@@ -144,6 +144,9 @@ planted! {
     QueueOldMarksCount, Core, "state-machine/src/queues/copies.rs", "a renewed cloud sends no copies of pages whose numbers it used before";
     QueueCopiesNotPassedOn, Core, "state-machine/src/queues/copies.rs", "a cloud keeps another one's copies to itself";
 
+    // ---- anchors ----
+    AnchorSignedTwice, Core, "state-machine/src/audit/anchors/attempt.rs", "a second signed transaction replaces the one that was broadcast";
+
     // ---- the register ----
     MotionOfOneCloud, Core, "state-machine/src/register/motion.rs", "what one cloud alone wants comes into force";
     MotionsNeverEnd, Core, "state-machine/src/register/motion.rs", "what a cloud wanted long ago counts towards a quorum today";

@@ -2,6 +2,7 @@
 //! which kinds of objects exist. A new domain or kind is registered here.
 
 use crate::audit;
+use crate::audit::anchors;
 use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objects, Others};
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records, Row};
@@ -155,6 +156,7 @@ domains! {
     Services: services, services::Command, Clients;
     Queues: queues, Box<queues::Command>, Clients, queues::Queues;
     Audit: audit, audit::Command, Clouds, audit::AuditLog;
+    Anchors: anchors, Box<anchors::Command>, Clouds;
 }
 
 macro_rules! kinds {
@@ -297,6 +299,7 @@ kinds! {
         queues::HomeSpec;
         audit::Cut;
         secrets::SecretSpec;
+        anchors::Receipt;
         billing::BillingSpec;
         billing::MeterSpec;
         billing::PriceSpec;

@@ -8,6 +8,7 @@
 
 pub mod agents;
 pub mod alerts;
+pub mod anchors;
 pub mod clouds;
 pub mod compliance;
 pub mod deployments;

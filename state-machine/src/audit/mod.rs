@@ -24,6 +24,7 @@ pub use read::{
 };
 pub use tables::{Entry, Listed, StoredCut};
 
+pub mod anchors;
 pub mod bundle;
 pub mod snapshot;
 

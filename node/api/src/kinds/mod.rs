@@ -4,6 +4,7 @@
 //! Each domain has one file here. `tests.rs` fails if a descriptor disagrees with the kind's Rust type.
 
 mod alerts;
+mod anchors;
 mod billing;
 mod cuts;
 mod devices;
@@ -54,6 +55,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         alerts::KINDS,
         snapshots::KINDS,
         sets::KINDS,
+        anchors::KINDS,
         // Last, because the author of a file may lose their rights by it.
         tenants::ADMINISTRATION,
     ];

@@ -2,6 +2,7 @@
 
 pub mod agents;
 pub mod alerts;
+pub mod anchors;
 pub mod batch;
 pub mod certificates;
 pub mod clouds;
@@ -40,6 +41,7 @@ pub fn routes() -> Routes {
     Routes::default()
         .and(agents::routes())
         .and(alerts::routes())
+        .and(anchors::routes())
         .and(batch::routes())
         .and(certificates::routes())
         .and(clouds::routes())

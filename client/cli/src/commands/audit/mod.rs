@@ -1,5 +1,6 @@
 //! `tercet audit`: the audit log, its snapshots and their proofs.
 
+mod anchor;
 mod list;
 pub mod snapshot;
 
@@ -12,6 +13,8 @@ use clap::Subcommand;
 pub enum Command {
     /// Have the clouds agree on a snapshot now; the first one starts auditing
     Snapshot(snapshot::Snapshot),
+    /// Send the latest snapshot to the anchors in anchors.toml, or show their states
+    Anchor(anchor::Anchor),
     /// List snapshots and their anchors
     List(list::List),
 }
@@ -19,6 +22,7 @@ pub enum Command {
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Snapshot(command) => snapshot::run(globals, &command).await,
+        Command::Anchor(command) => anchor::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
     }
 }

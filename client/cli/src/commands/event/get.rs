@@ -8,6 +8,9 @@ use clap::Args;
 use tercet::events::{EventView, VoteView, Wait};
 use tercet_core::ids::CloudId;
 
+/// The key under which an ANCHORED event lists its receipts.
+const ANCHORS: &str = "anchors";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet event get order-17
@@ -25,16 +28,25 @@ pub struct Get {
 pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
-    let Some(wait) = command.wait.map(Wait::from) else {
-        return show(globals, &command.key, &client.event(&globals.reading(), &tenant, &key).await?);
+    let (route, wait) = (globals.reading(), command.wait.map(Wait::from));
+    let mut view = match wait {
+        None => client.event(&route, &tenant, &key).await?,
+        Some(wait) => {
+            client.wait_for(&route, &tenant, &key, wait, Some(globals.timeout.unwrap_or(DEFAULT_WAIT))).await?
+        }
     };
-    let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
-    let view = client.wait_for(&globals.reading(), &tenant, &key, wait, Some(limit)).await?;
-    show(globals, &command.key, &view)?;
-    if wait.is_met_by(view.level) {
-        return Ok(());
+    // Older nodes lack the route, and the event is worth showing without its anchors.
+    if Wait::Final.is_met_by(view.level)
+        && let Ok(found) = client.event_anchors(&route, &tenant, &key).await
+        && !found.anchors.is_empty()
+    {
+        view.extra.insert(ANCHORS.into(), serde_json::json!(found.anchors));
     }
-    Err(super::missed(globals, &command.key.tenant, wait, view.level, &key))
+    show(globals, &command.key, &view)?;
+    match wait.filter(|wait| !wait.is_met_by(view.level)) {
+        Some(wait) => Err(super::missed(globals, &command.key.tenant, wait, view.level, &key)),
+        None => Ok(()),
+    }
 }
 
 pub fn show(globals: &Globals, asked: &KeyArgs, view: &EventView) -> Result<(), Failure> {
@@ -59,6 +71,10 @@ pub fn show(globals: &Globals, asked: &KeyArgs, view: &EventView) -> Result<(), 
         let other = envelope.get("payloadBase64").map(|base64| format!("base64 {}", output::text(base64)));
         rows.push(("payload", shortened(&other.unwrap_or_else(|| text("payload")))));
     }
+    for anchor in view.extra.get(ANCHORS).and_then(|anchors| anchors.as_array()).into_iter().flatten() {
+        let (method, time) = (output::text(&anchor["method"]), output::moment(&anchor["time"]));
+        rows.push(("anchor", format!("{method} at {time}, snapshot {}", anchor["snapshot"])));
+    }
     output::print(&format!("{}\n\n{}", output::fields(&rows), votes(&view.votes)))?;
     if view.marks.conflict {
         let contents = super::command(globals, &asked.tenant, "contents", &asked.key()?);
@@ -81,6 +97,7 @@ pub fn votes(votes: &[VoteView]) -> String {
 fn marks(view: &EventView) -> String {
     let marks = view.marks;
     let said = [
+        (view.extra.contains_key(ANCHORS), Colour::Green, "ANCHORED"),
         (marks.review, Colour::Yellow, "REVIEW: the level depends on a convicted cloud"),
         (marks.conflict, Colour::Red, "CONFLICT: two contents are FINAL; an operator must decide"),
         (marks.dissent, Colour::Yellow, "dissent: one vote differs"),

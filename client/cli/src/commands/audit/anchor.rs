@@ -1,0 +1,246 @@
+//! `tercet audit anchor`.
+
+use crate::exit::{Failure, OTHER, REFUSED, WAITING};
+use crate::output::{self, Colour, paint};
+use crate::session::Globals;
+use clap::Args;
+use futures::future::join_all;
+use serde::Serialize;
+use std::time::Duration;
+use tercet::client::{Patience, Route};
+use tercet::{Client, tell};
+use tercet_api::anchors::{AnchorAttempt, AnchorStatus, Anchors};
+use tercet_core::audit::anchors::{Method, Stage};
+use tercet_core::ids::CloudId;
+use tercet_core::time::WallMillis;
+use tokio::time::{Instant, sleep};
+
+/// Longer than a node waits for an outside service by default.
+const DEFAULT_WAIT: Duration = Duration::from_secs(45);
+/// How long a cloud has to report its anchors before the next one is chosen.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(250);
+/// A second cloud that can verify a proof does so within this time.
+const ADOPTION_WAIT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet audit anchor                       (the latest snapshot, everywhere that anchors.toml says)
+  tercet audit anchor --to rfc3161
+  tercet audit anchor --to bitcoin --wait --timeout 3h
+  tercet audit anchor --status              (sends nothing)")]
+pub struct Anchor {
+    /// Only this method: rfc3161, opentimestamps, bitcoin or ethereum
+    #[arg(long, value_name = "METHOD", value_delimiter = ',')]
+    to: Vec<Method>,
+    /// Wait until the snapshot is anchored, or until --timeout is over
+    #[arg(long)]
+    wait: bool,
+    /// Show each cloud's anchors, and send nothing
+    #[arg(long, conflicts_with = "wait")]
+    status: bool,
+}
+
+/// An anchor with a receipt, or one cloud's attempt.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    method: Method,
+    snapshot: Option<u64>,
+    state: &'static str,
+    cloud: Option<CloudId>,
+    every: Option<String>,
+    /// The time that the receipt proves.
+    time: Option<WallMillis>,
+    attempt: Option<AnchorAttempt>,
+}
+
+const ANCHORED: &str = "anchored";
+
+pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
+    let (context, client) = globals.asking()?;
+    let mut clouds = ask_clouds(globals, &*globals.client(&context, Patience::interactive(ASK_TIMEOUT))?).await?;
+    let errors =
+        Vec::from_iter(clouds.iter().flat_map(|(cloud, seen)| {
+            seen.errors.iter().map(move |error| format!("anchors.toml of {cloud}: {error}"))
+        }));
+    let wanted = |method: &Method| command.to.is_empty() || command.to.contains(method);
+    clouds.iter_mut().for_each(|(_, seen)| seen.anchors.retain(|status| wanted(&status.method)));
+    if command.status {
+        return show(globals, &overview(&clouds), &errors);
+    }
+    // The first cloud also sends the scheduled anchors, so choosing it avoids a second fee.
+    let sender = |method| clouds.iter().find(|(_, seen)| status_of(seen, method).is_some_and(|it| it.sends));
+    let senders = Vec::from_iter(Method::ALL.into_iter().filter_map(|method| Some((method, &sender(method)?.0))));
+    let missing = command.to.iter().find(|method| sender(**method).is_none());
+    if senders.is_empty() || missing.is_some() {
+        let what = missing.map_or("anchors".into(), |method| format!("to {method}"));
+        let why = errors
+            .first()
+            .map_or("configure it in anchors.toml, beside cluster.toml (see docs/anchors.md)", String::as_str);
+        return Err(Failure::new(REFUSED, format!("no cloud that answers sends {what}; {why}")));
+    }
+    let snapshot = clouds.iter().filter_map(|(_, seen)| seen.snapshot).max();
+    let snapshot =
+        snapshot.ok_or_else(|| Failure::new(REFUSED, "there is no snapshot yet; run `tercet audit snapshot` first"))?;
+    let limit = globals.timeout.unwrap_or(if command.wait { Duration::MAX } else { DEFAULT_WAIT });
+    let sent =
+        senders.iter().map(|(method, cloud)| send(globals, &client, (cloud, snapshot, *method), command.wait, limit));
+    let rows = join_all(sent).await.into_iter().collect::<Result<Vec<Row>, Failure>>()?;
+    show(globals, &rows, &errors)?;
+    let later = globals.advice("`tercet audit anchor --status` shows the progress".into());
+    if let Some(row) = rows.iter().find(|row| row.problem().is_some()) {
+        Err(Failure::new(OTHER, format!("the {} anchor failed and will be retried; {later}", row.method)))
+    } else if rows.iter().any(|row| row.state == "pending" || (command.wait && row.state != ANCHORED)) {
+        Err(Failure::new(WAITING, format!("snapshot {snapshot} is not anchored yet, and the clouds go on; {later}")))
+    } else {
+        Ok(())
+    }
+}
+
+/// The clouds that answer, in genesis order, which is by name.
+async fn ask_clouds(globals: &Globals, client: &Client) -> Result<Vec<(CloudId, Anchors)>, Failure> {
+    let all = client.clouds().iter().map(|cloud| cloud.name.clone());
+    let asked = all.filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == cloud));
+    let answers = asked.map(|cloud| async { (client.anchors(&Route::Only(cloud.clone())).await, cloud) });
+    let (mut answered, mut failed) = (Vec::new(), Vec::new());
+    for (answer, cloud) in join_all(answers).await {
+        match answer {
+            Ok(anchors) => answered.push((cloud, anchors)),
+            Err(error) => failed.push((cloud, Failure::from(error))),
+        }
+    }
+    if answered.is_empty() && !failed.is_empty() {
+        return Err(failed.remove(0).1);
+    }
+    for (cloud, failure) in failed.iter().filter(|_| !globals.is_json()) {
+        tell!("warning: cloud {cloud} is left out: {}", failure.message);
+    }
+    answered.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(answered)
+}
+
+/// Requests one anchor, and follows it for as long as that takes only seconds. With `wait`, it follows it to its receipt.
+async fn send(
+    globals: &Globals,
+    client: &Client,
+    (cloud, snapshot, method): (&CloudId, u64, Method),
+    wait: bool,
+    limit: Duration,
+) -> Result<Row, Failure> {
+    let (begun, mut is_sent, mut told) = (Instant::now(), false, String::new());
+    loop {
+        let seen = client.anchors(&Route::Only(cloud.clone())).await?;
+        let status = status_of(&seen, method).cloned().unwrap_or_else(|| AnchorStatus::new(method));
+        if status.receipt.as_ref().is_some_and(|receipt| receipt.snapshot >= snapshot) {
+            return Ok(Row::of_receipt(&status));
+        }
+        let attempt = status.attempts.iter().find(|attempt| attempt.snapshot >= snapshot).filter(|_| is_sent);
+        // A cloud may be a moment behind the one that named the snapshot.
+        if !is_sent && seen.snapshot >= Some(snapshot) {
+            client.send_anchor(cloud, snapshot, method).await?;
+            is_sent = true;
+        }
+        let stage = attempt.map_or(Stage::Pending, |attempt| attempt.state);
+        let row = Row { snapshot: Some(snapshot), ..Row::of_attempt(cloud, &status, attempt) };
+        let is_settled = match stage {
+            _ if row.problem().is_some() => true,
+            Stage::Pending => false,
+            Stage::Confirmed => begun.elapsed() >= ADOPTION_WAIT,
+            Stage::Submitted | Stage::Reorganised => true,
+        };
+        if (is_settled && !wait) || begun.elapsed() >= limit {
+            return Ok(row);
+        }
+        let progress = format!("{method}: {} {}", row.state, row.detail());
+        if wait && !globals.is_json() && std::mem::replace(&mut told, progress) != told {
+            tell!("{}", told.trim_end());
+        }
+        sleep(if is_settled { POLL * 4 } else { POLL }).await;
+    }
+}
+
+fn status_of(seen: &Anchors, method: Method) -> Option<&AnchorStatus> {
+    seen.anchors.iter().find(|status| status.method == method)
+}
+
+/// For each method, the latest receipt and every cloud's attempts after it.
+fn overview(clouds: &[(CloudId, Anchors)]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for method in Method::ALL {
+        let known = Vec::from_iter(clouds.iter().filter_map(|(cloud, seen)| Some((cloud, status_of(seen, method)?))));
+        let furthest = known
+            .iter()
+            .map(|(_, status)| Row::of_receipt(status))
+            .max_by_key(|row| (row.snapshot, row.every.is_some()));
+        let Some(anchored) = furthest else { continue };
+        let attempts = known
+            .iter()
+            .flat_map(|(cloud, status)| status.attempts.iter().map(|it| Row::of_attempt(cloud, status, Some(it))));
+        let attempts = Vec::from_iter(attempts.filter(|row| row.snapshot > anchored.snapshot));
+        rows.extend((anchored.snapshot.is_some() || attempts.is_empty()).then_some(anchored));
+        rows.extend(attempts);
+    }
+    rows
+}
+
+fn show(globals: &Globals, rows: &[Row], errors: &[String]) -> Result<(), Failure> {
+    if globals.is_json() {
+        return output::json(&serde_json::json!({ "anchors": rows, "errors": errors }));
+    }
+    errors.iter().for_each(|error| tell!("warning: {error}"));
+    if rows.is_empty() {
+        return output::print("no anchors are configured; anchors.toml goes beside cluster.toml (see docs/anchors.md)");
+    }
+    let cells = rows.iter().map(|row| {
+        let colour = match row.state {
+            ANCHORED => Colour::Green,
+            _ if row.problem().is_some() => Colour::Red,
+            _ => Colour::Yellow,
+        };
+        let [every, snapshot, cloud] =
+            [row.every.clone(), row.snapshot.map(|it| it.to_string()), row.cloud.as_ref().map(ToString::to_string)]
+                .map(|cell| cell.unwrap_or_else(|| "-".into()));
+        vec![row.method.to_string(), every, snapshot, paint(colour, row.state), cloud, row.detail()]
+    });
+    output::print(&output::table(&["method", "every", "snapshot", "state", "cloud", "detail"], cells))
+}
+
+impl Row {
+    fn of_receipt(status: &AnchorStatus) -> Self {
+        let (snapshot, time) = status.receipt.as_ref().map(|receipt| (receipt.snapshot, receipt.time)).unzip();
+        let (method, state) = (status.method, if snapshot.is_some() { ANCHORED } else { "none" });
+        Self { method, snapshot, state, cloud: None, every: status.every.clone(), time, attempt: None }
+    }
+
+    fn of_attempt(cloud: &CloudId, status: &AnchorStatus, attempt: Option<&AnchorAttempt>) -> Self {
+        let state = match attempt.map_or(Stage::Pending, |attempt| attempt.state) {
+            Stage::Pending => "pending",
+            Stage::Submitted => "submitted",
+            Stage::Reorganised => "reorganised",
+            Stage::Confirmed => "confirmed",
+        };
+        let (snapshot, cloud, attempt) = (attempt.map(|it| it.snapshot), Some(cloud.clone()), attempt.cloned());
+        Self { snapshot, state, cloud, time: None, attempt, ..Self::of_receipt(status) }
+    }
+
+    fn problem(&self) -> Option<&String> {
+        self.attempt.as_ref()?.problem.as_ref()
+    }
+
+    fn detail(&self) -> String {
+        let Some(attempt) = &self.attempt else {
+            return self.time.map(|time| format!("existed at {}", time.to_rfc3339())).unwrap_or_default();
+        };
+        let waits_for = match (attempt.state, self.method, attempt.block) {
+            (Stage::Pending, ..) => None,
+            (Stage::Confirmed, ..) => Some(format!("waiting for a second cloud with [{}] to verify it", self.method)),
+            (_, Method::OpenTimestamps, _) => Some("waiting for a calendar's Bitcoin block, usually for hours".into()),
+            (.., None) => Some("waiting for a block".into()),
+            (_, Method::Ethereum, Some(block)) => Some(format!("waiting until block {block} is finalized")),
+            (.., Some(block)) => Some(format!("waiting for six confirmations of block {block}")),
+        };
+        let transaction = attempt.transaction.as_ref().map(|id| format!("transaction {id}"));
+        Vec::from_iter(attempt.problem.clone().or(waits_for).into_iter().chain(transaction)).join("; ")
+    }
+}

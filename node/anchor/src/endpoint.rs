@@ -1,0 +1,170 @@
+//! HTTP and JSON-RPC requests to one configured service. Replies are bounded in size and time, and redirects are not followed. Errors
+//! call the service by its role, because a URL may hold an API key.
+
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, StatusCode, Url, redirect::Policy};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::Duration;
+use tercet_core::quote::escape;
+
+/// The list of transactions in a full Bitcoin block takes about 1 MiB.
+const MAX_RPC_BYTES: usize = 4 << 20;
+/// The most characters of a service's own message that an error quotes.
+const MAX_QUOTED_CHARS: usize = 200;
+/// Shorter parts of a URL, such as `v3`, are no secrets.
+const MIN_SECRET_BYTES: usize = 8;
+
+pub struct Endpoint {
+    pub name: String,
+    url: Url,
+    /// Holds `USER:PASSWORD`. It is read for each request, because Bitcoin Core writes a new cookie at each start.
+    credentials_file: Option<PathBuf>,
+    timeout: Duration,
+}
+
+/// The error that a JSON-RPC service replied with.
+pub struct Refusal {
+    pub code: i64,
+    pub message: String,
+}
+
+impl Endpoint {
+    pub fn new(name: &str, url: &str, credentials_file: Option<PathBuf>, timeout: Duration) -> Result<Self, String> {
+        let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+        let url = url.ok_or("write a URL that starts with https:// or http://")?;
+        Ok(Self { name: name.into(), url, credentials_file, timeout })
+    }
+
+    /// Whether `url` names this endpoint.
+    pub fn is_at(&self, url: &str) -> bool {
+        let place = |url: &Url| (url.origin(), url.path().trim_end_matches('/').to_owned());
+        Url::parse(url).is_ok_and(|url| place(&url) == place(&self.url))
+    }
+
+    /// Requests `path` below the URL: a POST if there is a body, with its media type. Returns `None` for the status 404.
+    pub async fn fetch(
+        &self,
+        path: &[&str],
+        body: Option<(&str, Vec<u8>)>,
+        limit: usize,
+    ) -> Result<Option<Vec<u8>>, String> {
+        match self.send(path, body, limit).await? {
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (status, reply) if status.is_success() => Ok(Some(reply)),
+            (status, _) => Err(self.bad_status(status)),
+        }
+    }
+
+    pub async fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, String> {
+        self.try_call(method, params).await?.map_err(|refusal| refusal.message)
+    }
+
+    /// Like `call`, for a caller that expects some refusals.
+    pub async fn try_call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        params: Value,
+    ) -> Result<Result<T, Refusal>, String> {
+        #[derive(Deserialize)]
+        struct Reply {
+            #[allow(dead_code, reason = "a reply without it is not JSON-RPC")]
+            id: u8,
+            #[serde(default)]
+            result: Value,
+            #[serde(default)]
+            error: Value,
+        }
+        let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string();
+        let (status, reply) = self.send(&[], Some(("application/json", request.into())), MAX_RPC_BYTES).await?;
+        match serde_json::from_slice::<Reply>(&reply) {
+            // Older versions of Bitcoin Core send their errors with the status 500.
+            Ok(Reply { error, .. }) if !error.is_null() => {
+                let says = self.quoted(error["message"].as_str().unwrap_or("no reason given"));
+                let message = format!("{} refused {method}: {says}", self.name);
+                Ok(Err(Refusal { code: error["code"].as_i64().unwrap_or(0), message }))
+            }
+            _ if !status.is_success() => Err(self.bad_status(status)),
+            Ok(Reply { result, .. }) => serde_json::from_value(result).map(Ok).map_err(|_| self.nonsense(method)),
+            Err(_) => Err(format!("the reply of {} is not JSON-RPC; check its URL", self.name)),
+        }
+    }
+
+    pub fn nonsense(&self, method: &str) -> String {
+        format!("{} answered {method} with something that is not a valid result", self.name)
+    }
+
+    /// A service's own words, shortened, escaped, and without the credentials that it may repeat.
+    pub fn quoted(&self, text: &str) -> String {
+        let (url, stored) = (&self.url, self.credentials().ok().flatten());
+        let parts = url.path().split('/').chain(url.query().into_iter().flat_map(|query| query.split(['&', '='])));
+        let passwords = url.password().into_iter().chain(stored.as_ref().map(|(_, password)| password.as_str()));
+        let secrets = parts.chain([url.username()]).filter(|part| part.len() >= MIN_SECRET_BYTES).chain(passwords);
+        let text = secrets.filter(|it| !it.is_empty()).fold(text.to_owned(), |text, it| text.replace(it, "[hidden]"));
+        escape(&text.chars().take(MAX_QUOTED_CHARS).collect::<String>()).into_owned()
+    }
+
+    async fn send(
+        &self,
+        path: &[&str],
+        body: Option<(&str, Vec<u8>)>,
+        limit: usize,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
+        let mut url = self.url.clone();
+        if !path.is_empty() {
+            url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
+        }
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let client = Client::builder().no_proxy().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
+        let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
+        let client = client.build().map_err(|error| self.failure(error))?;
+        let mut request = match body {
+            Some((media_type, body)) => client.post(url).header(CONTENT_TYPE, media_type).body(body),
+            None => client.get(url),
+        };
+        if let Some((user, password)) = self.credentials()? {
+            request = request.basic_auth(user, Some(password));
+        }
+        let mut response = request.send().await.map_err(|error| self.failure(error))?;
+        let mut reply = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(error))? {
+            if reply.len() + chunk.len() > limit {
+                return Err(format!("the reply of {} exceeds the limit of {limit} bytes; check its URL", self.name));
+            }
+            reply.extend_from_slice(&chunk);
+        }
+        Ok((response.status(), reply))
+    }
+
+    fn credentials(&self) -> Result<Option<(String, String)>, String> {
+        let Some(file) = &self.credentials_file else { return Ok(None) };
+        let failed =
+            |why: String| format!("cannot read the credentials of {} from {}: {why}", self.name, file.display());
+        let bytes = std::fs::read(file).map_err(|error| failed(error.to_string()))?;
+        let text = tercet_core::text::decode(&bytes).map_err(|_| failed("it is not text".into()))?;
+        let (user, password) =
+            text.trim().split_once(':').ok_or_else(|| failed("write them as USER:PASSWORD".into()))?;
+        Ok(Some((user.into(), password.into())))
+    }
+
+    fn bad_status(&self, status: StatusCode) -> String {
+        let advice = match status.as_u16() {
+            401 | 403 => "; check its credentials",
+            300..=399 => "; redirects are not followed, so configure the final URL",
+            _ => "",
+        };
+        format!("{} answered with the HTTP status {status}{advice}", self.name)
+    }
+
+    fn failure(&self, error: reqwest::Error) -> String {
+        if error.is_timeout() {
+            return format!("{} did not answer within {:?}", self.name, self.timeout);
+        }
+        let error = error.without_url();
+        let cause = std::iter::successors(Some(&error as &dyn Error), |&error| error.source()).last();
+        format!("cannot reach {}: {}", self.name, self.quoted(&cause.unwrap_or(&error).to_string()))
+    }
+}

@@ -1,0 +1,74 @@
+//! Anchors: proofs from outside the cluster that a snapshot's digest existed at some time.
+//!
+//! A [`Receipt`] is an object that two clouds have verified. Everything before that is an [`Attempt`], which only its own cloud stores.
+//! Nothing here parses a proof or contacts anybody; `tercet-anchor` does both.
+
+mod attempt;
+mod receipt;
+mod schedule;
+
+pub(crate) use attempt::apply;
+pub use attempt::{Attempt, Block, Command, MAX_OPEN, Observation, Stage, Step, attempt, open_attempts};
+pub use receipt::{RECEIPT, Receipt, covering, first_receipt, latest_receipt, receipts_of};
+pub use schedule::Schedule;
+
+use crate::base::ids::TenantId;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The largest proof, and the largest transaction that a cloud commits to.
+pub const MAX_PROOF_BYTES: usize = 32 << 10;
+
+/// A way to anchor a digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Method {
+    Rfc3161,
+    OpenTimestamps,
+    Bitcoin,
+    Ethereum,
+}
+
+impl Method {
+    pub const ALL: [Self; 4] = [Self::Rfc3161, Self::OpenTimestamps, Self::Bitcoin, Self::Ethereum];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Rfc3161 => "rfc3161",
+            Self::OpenTimestamps => "opentimestamps",
+            Self::Bitcoin => "bitcoin",
+            Self::Ethereum => "ethereum",
+        }
+    }
+
+    /// Whether each anchor pays a transaction fee.
+    pub fn costs_money(self) -> bool {
+        matches!(self, Self::Bitcoin | Self::Ethereum)
+    }
+}
+
+impl fmt::Display for Method {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl std::str::FromStr for Method {
+    type Err = String;
+
+    /// In any letter case.
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|method| method.as_str().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| format!("{name:?} is not an anchor; use rfc3161, opentimestamps, bitcoin or ethereum"))
+    }
+}
+
+/// Attempts are not reported to watchers, and a receipt is reported like any object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fact {}
+
+impl Fact {
+    pub fn tenant(&self) -> Option<&TenantId> {
+        match *self {}
+    }
+}

@@ -1,0 +1,56 @@
+//! When an anchor is due. Periods follow the snapshots' own times in UTC, so clouds with the same schedule agree without their clocks.
+
+use crate::audit::snapshot::{self, Snapshot};
+use crate::base::records::{Broken, Records};
+use crate::base::time::DAY_MS;
+
+/// How often a method anchors the latest snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Schedule {
+    Snapshot,
+    Day,
+    /// From Monday.
+    Week,
+    Month,
+    /// Only when an administrator asks.
+    Request,
+}
+
+impl Schedule {
+    pub const ALL: [Self; 5] = [Self::Snapshot, Self::Day, Self::Week, Self::Month, Self::Request];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Snapshot => "snapshot",
+            Self::Day => "day",
+            Self::Week => "week",
+            Self::Month => "month",
+            Self::Request => "request",
+        }
+    }
+
+    /// The first snapshot of a later period than snapshot `anchored` (0 for none). If there is one, an anchor is due.
+    pub fn due(self, records: &dyn Records, anchored: u64) -> Result<Option<Snapshot>, Broken> {
+        if self == Self::Request {
+            return Ok(None);
+        }
+        let done = snapshot::get(records, anchored)?.map(|it| self.period(&it));
+        snapshot::first(records, |it| Some(self.period(it)) > done)
+    }
+
+    fn period(self, snapshot: &Snapshot) -> u64 {
+        let day = snapshot.time.0 / DAY_MS;
+        match self {
+            Self::Snapshot | Self::Request => snapshot.number,
+            Self::Day => day,
+            // 1970 began on a Thursday.
+            Self::Week => (day + 3) / 7,
+            // The digits of `YYYY-MM`.
+            Self::Month => {
+                let digits = snapshot.time.to_rfc3339().into_bytes().into_iter().filter(u8::is_ascii_digit).take(6);
+                digits.fold(0, |month, digit| month * 10 + u64::from(digit - b'0'))
+            }
+        }
+    }
+}
