@@ -31,6 +31,7 @@ pub mod evidence;
 pub mod files;
 pub mod http;
 pub mod import;
+mod invoices;
 pub mod kept;
 pub mod leases;
 pub mod logs;

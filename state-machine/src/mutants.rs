@@ -181,6 +181,11 @@ planted! {
     PriceHistoryRewritten, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may drop or edit earlier ones";
     PriceChangeBackdated, Core, "state-machine/src/billing/pricing/bounds.rs", "a price change may start on a day that has begun";
     PriceStepUnbounded, Core, "state-machine/src/billing/pricing/bounds.rs", "the register trusts the size of a price step that two clouds want";
+    InvoiceRoundsHalfUp, Core, "state-machine/src/billing/rating/rate.rs", "an invoice line rounds half a cent up, not to the even cent";
+    InvoiceRoundedTwice, Core, "state-machine/src/billing/rating/rate.rs", "an invoice line is rounded to twelve decimals and then to cents";
+    MonthClosesWithoutGrace, Core, "state-machine/src/billing/invoices/close.rs", "a month closes at its end, not four days later";
+    ClosingReadsNewestObjects, Core, "state-machine/src/billing/invoices/close.rs", "a cloud that closes a month late uses prices that came after the cut";
+    UnpricedUsageDropped, Core, "state-machine/src/billing/invoices/close.rs", "usage that is unpriced when its month closes is never billed";
     SnapshotNotChained, Core, "state-machine/src/audit/snapshot.rs", "the register takes an audit snapshot that does not name its predecessor's digest";
     BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
 }

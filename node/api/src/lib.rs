@@ -9,6 +9,7 @@
 pub mod agents;
 pub mod alerts;
 pub mod anchors;
+pub mod billing;
 pub mod clouds;
 pub mod compliance;
 pub mod deployments;

@@ -4,11 +4,14 @@ mod calendar;
 mod counters;
 mod declared;
 pub mod economics;
+pub mod invoices;
+pub mod ledger;
 mod meter;
 mod money;
 mod objects;
 pub mod pricing;
 mod progress;
+pub mod rating;
 
 pub use calendar::{Day, GRACE_MS, Month};
 pub use counters::{At, By, Closed, Counter, MAX_COUNTERS, Malformed, Total};

@@ -1,0 +1,93 @@
+//! The tables of priced and unpriced usage that invoices and usage reports share.
+
+use crate::output::{self, Colour, grouped, paint};
+use tercet_api::billing::InvoiceStatus;
+use tercet_core::billing::rating::{Line, LineKind, Unpriced};
+use tercet_core::billing::{BillingSpec, Day, Dimensions, Money, Quantity};
+
+/// Every digit of an amount, and at least the currency's usual decimals.
+pub fn money(amount: Money, currency: &str) -> String {
+    let mut settings = BillingSpec::default();
+    settings.currency = currency.into();
+    amount.fixed(settings.decimals())
+}
+
+pub fn status(status: InvoiceStatus) -> String {
+    paint(if status == InvoiceStatus::Final { Colour::Green } else { Colour::Yellow }, status.as_str())
+}
+
+pub fn table(lines: &[Line], currency: &str, with_costs: bool) -> String {
+    let has_included = lines.iter().any(|line| !line.included.is_zero());
+    let row = |line: &Line| {
+        let mut row = vec![item(&line.meter, &line.dimensions), days(line.from, line.to)];
+        row.extend(match line.kind {
+            LineKind::Usage => [grouped(line.events), quantity(line.quantity)],
+            LineKind::Credit => ["-".into(), format!("{} %", line.quantity)],
+            _ => ["-".into(), quantity(line.quantity)],
+        });
+        row.extend(has_included.then(|| quantity(line.included)));
+        row.extend([price(line), money(line.amount, currency)]);
+        row.extend(with_costs.then(|| cost(line, currency)));
+        row
+    };
+    let mut header = vec!["item", "days", "events", "quantity"];
+    header.extend(has_included.then_some("included"));
+    header.extend(["price", "amount"]);
+    header.extend(with_costs.then_some("cost"));
+    output::table(&header, lines.iter().map(row))
+}
+
+/// `None` if there is no unpriced usage.
+pub fn unpriced(title: &str, usage: &[Unpriced]) -> Option<String> {
+    let row = |it: &Unpriced| {
+        let (item, days) = (item(&it.meter, &it.dimensions), days(it.from, it.to));
+        vec![item, days, grouped(it.events), quantity(it.quantity), it.reason.to_string()]
+    };
+    let table = output::table(&["item", "days", "events", "quantity", "why"], usage.iter().map(row));
+    (!usage.is_empty()).then(|| format!("{}\n{table}", paint(Colour::Yellow, title)))
+}
+
+fn item(meter: &str, dimensions: &Dimensions) -> String {
+    dimensions.iter().fold(meter.to_owned(), |text, (name, value)| format!("{text} {name}={value}"))
+}
+
+fn days(from: Day, to: Day) -> String {
+    if from == to { from.to_string() } else { format!("{from} to {to}") }
+}
+
+fn quantity(quantity: Quantity) -> String {
+    let text = quantity.to_string();
+    let (sign, digits) = text.split_at(usize::from(quantity.0 < 0));
+    let (whole, fraction) = digits.split_at(digits.find('.').unwrap_or(digits.len()));
+    format!("{sign}{}{fraction}", whole.parse().map_or_else(|_| whole.to_owned(), grouped))
+}
+
+/// Such as `0.0013 per 1,000 × 2.5 (silver)`.
+fn price(line: &Line) -> String {
+    if line.kind == LineKind::Credit {
+        return format!("of {}", Money(-line.unit_price.0));
+    }
+    let factor = |ppm: u64| Money(i128::from(ppm) * Money::ONE.0 / 1_000_000);
+    let mut text = line.unit_price.to_string();
+    if line.per != Quantity::ONE {
+        text += &format!(" per {}", quantity(line.per));
+    }
+    match (&line.price_name, factor(line.multiplier_ppm)) {
+        (None, _) => text += " (overage)",
+        (_, Money::ONE) => {}
+        (_, multiplier) => text += &format!(" × {multiplier} ({})", line.tier),
+    }
+    match factor(line.factor_ppm.into()) {
+        Money::ONE => text,
+        factor => format!("{text} × {factor} (adjustment)"),
+    }
+}
+
+fn cost(line: &Line, currency: &str) -> String {
+    match (line.cost, line.is_cost_missing) {
+        (Some(cost), false) => money(cost, currency),
+        (Some(cost), true) => format!("{} (incomplete)", money(cost, currency)),
+        (None, true) => "unknown".into(),
+        (None, false) => "-".into(),
+    }
+}

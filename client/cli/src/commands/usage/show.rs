@@ -1,0 +1,112 @@
+//! `tercet usage show`.
+
+use crate::commands::invoice::lines::{self, money};
+use crate::exit::Failure;
+use crate::output::{self, Colour, grouped, paint};
+use crate::session::Globals;
+use clap::Args;
+use tercet_api::billing::{UsageReport, UsageReports};
+use tercet_core::billing::{Malformed, Money, Month};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet usage show
+  tercet usage show code --month 2023-11
+  tercet usage show code --month 2023-11 -o json | jq -r .margin
+
+Usage counts for the month of its own time, whichever invoice it is on. Only administrators see costs and margins.")]
+pub struct Show {
+    /// The customer [default: one row for each]
+    customer: Option<String>,
+    /// The month, as YYYY-MM [default: the current one, in UTC]
+    #[arg(long)]
+    month: Option<Month>,
+}
+
+pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
+    let ((_, client), route) = (globals.asking()?, globals.reading());
+    if let Some(customer) = &command.customer {
+        let report = client.usage_report(&route, customer, command.month).await?;
+        return if globals.is_json() { output::json(&report) } else { output::print(&one(&report)) };
+    }
+    let mut all = client.usage_reports(&route, command.month, None).await?;
+    while let Some(after) = all.next.take() {
+        let page = client.usage_reports(&route, Some(all.month), Some(&after)).await?;
+        all.reports.extend(page.reports);
+        all.next = page.next;
+    }
+    if globals.is_json() { output::json(&all) } else { output::print(&overview(&all)) }
+}
+
+fn one(report: &UsageReport) -> String {
+    let UsageReport { customer, month, currency, .. } = report;
+    let tier = report.tier.as_ref().map_or_else(|| "not declared".into(), |tier| format!("tier {tier}"));
+    let mut parts = vec![format!("{customer} ({tier}), {month}, in {currency}{}", provisional(report.provisional))];
+    if !report.lines.is_empty() {
+        let credits = if report.credits.is_zero() { String::new() } else { money(report.credits, currency) };
+        let cost = report.cost.map(|cost| money(cost, currency)).unwrap_or_default();
+        let revenue = money(report.revenue, currency);
+        parts.push(lines::table(&report.lines, currency, report.cost.is_some()));
+        parts.push(output::fields(&[
+            ("revenue", revenue),
+            ("SLA credits", credits),
+            ("cost", cost),
+            ("margin", margin(report)),
+        ]));
+    } else if report.unpriced.is_empty() {
+        parts.push(format!("no usage is counted for {month}; name another month with --month"));
+    }
+    parts.extend(lines::unpriced("Unpriced, and not in the totals:", &report.unpriced));
+    parts.extend(malformed(&report.malformed, report.more_malformed));
+    parts.join("\n\n")
+}
+
+fn overview(all: &UsageReports) -> String {
+    let UsageReports { month, currency, reports, .. } = all;
+    let has_costs = reports.iter().any(|report| report.cost.is_some());
+    let row = |report: &UsageReport| {
+        let unpriced = report.unpriced.iter().map(|usage| usage.events).sum();
+        let unpriced = if report.unpriced.is_empty() { "-".into() } else { paint(Colour::Yellow, &grouped(unpriced)) };
+        let mut row = vec![report.customer.clone(), report.tier.clone().unwrap_or_else(|| "-".into())];
+        row.extend([unpriced, money(report.revenue, currency), money(report.credits, currency)]);
+        row.extend(report.cost.into_iter().flat_map(|cost| [money(cost, currency), margin(report)]));
+        row
+    };
+    let header = ["customer", "tier", "unpriced events", "revenue", "credits", "cost", "margin"];
+    let mut parts = vec![format!("{month}, in {currency}{}", provisional(reports.iter().any(|it| it.provisional)))];
+    parts.push(match reports.is_empty() {
+        true => "no customers".into(),
+        false => output::table(&header[..if has_costs { 7 } else { 5 }], reports.iter().map(row)),
+    });
+    parts.extend(malformed(&all.malformed, all.more_malformed));
+    parts.join("\n\n")
+}
+
+/// Empty for a caller who sees no costs.
+fn margin(report: &UsageReport) -> String {
+    let is_incomplete = report.lines.iter().any(|line| line.is_cost_missing);
+    match (report.cost, report.margin_ppm) {
+        (None, _) => String::new(),
+        (_, None) => "no revenue".into(),
+        (_, Some(ppm)) => {
+            let percent = Money(i128::from(ppm) * Money::ONE.0 / 10_000);
+            let caveat = if is_incomplete { " at most: some usage has no cost" } else { "" };
+            format!("{} %{caveat}", percent.round(1).unwrap_or(percent).fixed(1))
+        }
+    }
+}
+
+fn provisional(is_provisional: bool) -> &'static str {
+    if is_provisional { " (provisional: not all clouds have seen the latest cut)" } else { "" }
+}
+
+fn malformed(events: &[Malformed], has_more: bool) -> Option<String> {
+    let row = |event: &Malformed| {
+        let customer = event.customer.clone().unwrap_or_else(|| "-".into());
+        vec![event.key.to_string(), customer, event.meter.clone(), event.why.clone()]
+    };
+    let title = paint(Colour::Yellow, "Malformed, and not counted (of any month):");
+    let table = output::table(&["event", "customer", "meter", "why"], events.iter().map(row));
+    let more = if has_more { "\nthere may be more; see `tercet usage status`" } else { "" };
+    (has_more || !events.is_empty()).then(|| format!("{title}\n{table}{more}"))
+}

@@ -1,0 +1,178 @@
+//! Usage reports and invoices. Amounts and quantities are decimal strings. Only administrators get costs and margins.
+
+use serde::{Deserialize, Serialize};
+use tercet_core::billing::invoices::Invoice;
+use tercet_core::billing::rating::{Line, Rated, Unpriced};
+use tercet_core::billing::{CustomerSpec, Malformed, Money, Month};
+
+/// One customer's usage in one month, by each event's own time. The totals leave out unpriced usage.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct UsageReport {
+    pub customer: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub month: Month,
+    pub currency: String,
+    /// The tier at the end of the month. Absent if the customer was never declared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub market: Option<String>,
+    /// The sum over the lines: an event that two meters count is counted twice.
+    pub events: u64,
+    /// The sum of the rounded lines, without credits.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub revenue: Money,
+    /// SLA credits, as a positive amount.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub credits: Money,
+    /// The known costs of the lines, not rounded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
+    pub cost: Option<Money>,
+    /// (revenue − cost − credits) ÷ revenue, such as `0.230819`. Absent without revenue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub margin: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub margin_ppm: Option<i64>,
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub lines: Vec<Line>,
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub unpriced: Vec<Unpriced>,
+    /// Events of any month that name this customer or none, and could not be counted. For administrators.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub malformed: Vec<Malformed>,
+    /// There may be more malformed events than are listed.
+    pub more_malformed: bool,
+    /// The last cut of the audit log that is counted.
+    pub cut: u64,
+    /// Not all clouds have seen that cut yet.
+    pub provisional: bool,
+}
+
+impl UsageReport {
+    pub fn of(customer: &str, spec: Option<CustomerSpec>, month: Month, currency: &str, rated: Rated) -> Self {
+        let margin_ppm = rated.margin_ppm();
+        let (tier, region, market) = spec.map(|it| (Some(it.tier), it.region, it.market)).unwrap_or_default();
+        Self {
+            customer: customer.into(),
+            month,
+            currency: currency.into(),
+            tier,
+            region,
+            market,
+            events: rated.events,
+            revenue: rated.revenue,
+            credits: rated.credits,
+            cost: Some(rated.cost),
+            margin: margin_ppm.map(|ppm| Money(i128::from(ppm) * Money::ONE.0 / 1_000_000).to_string()),
+            margin_ppm,
+            lines: rated.lines,
+            unpriced: rated.unpriced,
+            ..Self::default()
+        }
+    }
+
+    /// Removes what customers must not see.
+    pub fn hide_costs(&mut self) {
+        (self.cost, self.margin, self.margin_ppm, self.market) = (None, None, None, None);
+        self.lines.iter_mut().for_each(Line::hide_cost);
+    }
+}
+
+/// A page of the customers that are declared or have usage in a month, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct UsageReports {
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub month: Month,
+    pub currency: String,
+    /// Their own lists of malformed events are empty.
+    pub reports: Vec<UsageReport>,
+    /// Events of any customer and month that could not be counted. For administrators, on the first page.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub malformed: Vec<Malformed>,
+    pub more_malformed: bool,
+    /// Pass it as `after` for the next page. Absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum InvoiceStatus {
+    /// The month is open.
+    Draft,
+    /// The month is closed, but not all clouds have seen the cut that closed it. A lying cloud could still undo that cut.
+    Provisional,
+    Final,
+}
+
+impl InvoiceStatus {
+    pub fn as_str(self) -> &'static str {
+        ["draft", "provisional", "final"][self as usize]
+    }
+}
+
+/// An invoice. Its lines carry costs if an administrator asks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct InvoiceView {
+    pub number: String,
+    pub status: InvoiceStatus,
+    #[serde(flatten)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Object))]
+    pub invoice: Invoice,
+}
+
+impl InvoiceView {
+    pub fn new(invoice: Invoice, status: InvoiceStatus) -> Self {
+        Self { number: invoice.number(), status, invoice }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct InvoiceSummary {
+    pub number: String,
+    pub customer: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub month: Month,
+    pub status: InvoiceStatus,
+    pub currency: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub total: Money,
+    /// The sum over the lines.
+    pub events: u64,
+    pub has_unpriced: bool,
+}
+
+impl From<InvoiceView> for InvoiceSummary {
+    fn from(InvoiceView { number, status, invoice }: InvoiceView) -> Self {
+        let Invoice { customer, month, currency, total, lines, unpriced, .. } = invoice;
+        let (events, has_unpriced) = (lines.iter().map(|line| line.events).sum(), !unpriced.is_empty());
+        Self { number, customer, month, status, currency, total, events, has_unpriced }
+    }
+}
+
+/// A page of invoices, by customer and month.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Invoices {
+    pub invoices: Vec<InvoiceSummary>,
+    /// Pass it as `after` for the next page. Absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}

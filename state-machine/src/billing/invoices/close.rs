@@ -1,0 +1,81 @@
+//! Closes months, a page of customers at a time. It reads objects as of the cut's height, so every cloud writes the same invoices,
+//! whenever it gets there and however it divides the pages.
+
+use super::{ACCOUNTS, Account, account, billable, prepare};
+use crate::base::declared::ObjectId;
+use crate::base::ids::{Hash, TenantId};
+use crate::base::records::{Broken, RecordsMut};
+use crate::base::wire::hmac_sha256;
+use crate::billing::counters::{At, Closed};
+use crate::billing::declared::CUSTOMER;
+use crate::billing::ledger::{self, Ledger};
+use crate::billing::objects::NOW;
+use crate::billing::rating::{LineCost, PriceBook};
+use crate::finality::ledger::Tx;
+use crate::register::change::{self, Change};
+use crate::register::{self, CHANGES, SYSTEM};
+
+/// A page ends after this many customers, or with the customer that brings it to this many counters.
+const PAGE_CUSTOMERS: usize = 128;
+const PAGE_COUNTERS: usize = 8_192;
+
+/// Does one page of the work that a counted cut causes. Returns `None` while there is more.
+pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken> {
+    let mut ledger = Ledger::read(tx.records)?;
+    let month = ledger.last_closed().map_or(at.open, |closed| closed.next().max(at.open));
+    let due = if mutant!(MonthClosesWithoutGrace) { month.end() } else { month.closes_at() };
+    if at.time < due {
+        return Ok(Some(Closed { open: month, ledger: ledger.root() }));
+    }
+    let book = PriceBook::read(tx.records, if mutant!(ClosingReadsNewestObjects) { NOW } else { at.height })?;
+    let (customers, mut counters) = (billable(tx.records, &[month], ledger.cursor.as_deref(), PAGE_CUSTOMERS)?, 0);
+    if customers.is_empty() {
+        ledger.close(month, at.cut);
+    }
+    for customer in customers {
+        let before = account(tx.records, &customer)?;
+        let mut account = before.clone();
+        let (mut invoice, rated) = prepare(tx.records, &book, &customer, month, at.time, &mut account)?;
+        if mutant!(UnpricedUsageDropped) {
+            account.unpriced.clear();
+        }
+        if !invoice.lines.is_empty() {
+            (invoice.cut, invoice.closed_at) = (Some(at.cut), Some(at.time));
+            let costs = Vec::from_iter(invoice.lines.iter_mut().map(|line| line.replace_cost(LineCost::default())));
+            let rows = [serde_json::to_vec(&invoice), serde_json::to_vec(&costs)];
+            let key = secret(tx, &customer)?;
+            ledger.append(tx.records, month, &customer, &key, rows.map(|row| row.expect("invoices are plain JSON")));
+            account.invoiced.push(month);
+        }
+        if account == Account::default() && account != before {
+            ACCOUNTS.remove(tx.records, customer.as_bytes());
+        } else if account != before {
+            ACCOUNTS.put(tx.records, customer.as_bytes(), &account);
+        }
+        ledger.cursor = Some(customer);
+        counters += rated;
+        if counters >= PAGE_COUNTERS {
+            break;
+        }
+    }
+    ledger.write(tx.records);
+    Ok(None)
+}
+
+/// Deletes up to `limit` rows of each table, after a rollback of the register. Returns whether none is left.
+pub(crate) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
+    let deleted = ACCOUNTS.remove_range(records, &[], &[u8::MAX], limit)?;
+    Ok(ledger::clear(records, limit)? && deleted < limit)
+}
+
+/// The key for a customer's salts. It comes from the random nonce of the change that first declared the customer, which every
+/// cloud holds and only administrators can read.
+fn secret(tx: &Tx<'_>, customer: &str) -> Result<Hash, Broken> {
+    let id = ObjectId::new(CUSTOMER, customer);
+    let gone = || Broken(format!("the change that declared {id} is gone"));
+    let first = register::version(tx.records, &id, 1)?.ok_or_else(gone)?;
+    let system = TenantId::new(SYSTEM).expect("a valid name");
+    let event = tx.ledger.event(tx.records, &system, &change::key(CHANGES, &first.change))?.ok_or_else(gone)?;
+    let change = event.bodies.iter().find_map(|body| Change::read(&body.content).ok()).ok_or_else(gone)?;
+    Ok(hmac_sha256(&change.nonce.0, customer.as_bytes()))
+}

@@ -1,0 +1,194 @@
+//! Invoices and usage reports. A draft or a report is rated when it is read; a closed invoice is read from the ledger.
+
+mod close;
+mod hours;
+
+pub(super) use close::{clear, on_cut};
+
+use super::ledger;
+use super::pricing::Factors;
+use super::rating::{Allowances, History, Line, PriceBook, Rated, Terms, Unpriced, Used};
+use super::{By, CUSTOMER, CustomerSpec, Money, Month, NOW, counters, customers_with_usage, progress};
+use crate::base::declared::ObjectId;
+use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records};
+use crate::base::table::{Record, Table};
+use crate::base::time::WallMillis;
+use crate::register;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The most priced lines of an invoice. Further usage goes on the next one.
+pub const MAX_LINES: usize = 5_000;
+
+/// By customer.
+const ACCOUNTS: Table<Account> = Table::new(b'8');
+
+/// What closed months leave behind for a customer's next invoice.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Account {
+    /// The months that have an invoice.
+    invoiced: Vec<Month>,
+    unpriced: Vec<Used>,
+    allowances: Allowances,
+}
+
+impl Record for Account {}
+
+/// The JSON of a closed invoice without its costs is a row of the ledger, so all versions must write the same bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Invoice {
+    pub customer: String,
+    pub month: Month,
+    /// The customer's tenant at the end of the month.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<TenantId>,
+    pub currency: String,
+    pub lines: Vec<Line>,
+    /// Not charged here. It goes on the first invoice for which it has a price.
+    pub unpriced: Vec<Unpriced>,
+    pub total: Money,
+    /// The cut that closed the month, and its time. A draft has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed_at: Option<WallMillis>,
+}
+
+impl Invoice {
+    /// For example `acme-2026-11`.
+    pub fn number(&self) -> String {
+        format!("{}-{}", self.customer, self.month)
+    }
+
+    /// Reads the ledger row that a bundle proves.
+    pub fn from_row(row: &[u8]) -> Result<Self, String> {
+        serde_json::from_slice(row).map_err(|error| format!("the ledger row is not an invoice: {error}"))
+    }
+}
+
+/// A customer's usage and service hours in one month, by each event's own time, whichever invoice it is on.
+pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Rated, Broken> {
+    let mut usage = Vec::from_iter(counters(records, By::EventMonth, month, customer)?.into_iter().map(Used::from));
+    usage.extend(hours::of(records, book.height(), customer, month, progress(records)?.time)?);
+    let history = history(records, customer, book.height())?;
+    rate(records, book, (customer, &history), &usage, &mut Allowances::new(), usize::MAX)
+}
+
+/// The invoice of a month that is still open, as it would be if the month closed now.
+pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Broken> {
+    let (progress, mut account) = (progress(records)?, account(records, customer)?);
+    // In the first days of a month two months are open, and only the earlier one takes over unpriced usage.
+    if progress.open.is_some_and(|open| open < month) {
+        account.unpriced.clear();
+    }
+    Ok(prepare(records, book, customer, month, progress.time, &mut account)?.0)
+}
+
+/// A closed invoice with its costs. `None` if the month is open, or if nothing was charged.
+pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Option<Invoice>, Broken> {
+    let Some((invoice, costs)) = ledger::rows(records, month, customer)? else { return Ok(None) };
+    let mut invoice = Invoice::from_row(&invoice).map_err(Broken)?;
+    let costs: Vec<_> =
+        serde_json::from_slice(&costs).map_err(|error| Broken(format!("an invoice's costs: {error}")))?;
+    for (line, cost) in invoice.lines.iter_mut().zip(costs) {
+        line.replace_cost(cost);
+    }
+    Ok(Some(invoice))
+}
+
+/// The months for which a customer has a closed invoice, in ascending order.
+pub fn invoiced_months(records: &dyn Records, customer: &str) -> Result<Vec<Month>, Broken> {
+    Ok(account(records, customer)?.invoiced)
+}
+
+/// The first `limit` names after `after` that are or were declared as customers, or have usage in that month.
+pub fn customers(
+    records: &dyn Records,
+    month: Month,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<String>, Broken> {
+    let mut names = declared(records, after, limit)?;
+    names.extend(customers_with_usage(records, By::EventMonth, month, after, limit)?);
+    Ok(names.into_iter().take(limit).collect())
+}
+
+/// The first `limit` names after `after` that may have something to be charged for in one of these open months.
+pub fn billable(
+    records: &dyn Records,
+    months: &[Month],
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<String>, Broken> {
+    let mut names = declared(records, after, limit)?;
+    for month in months {
+        names.extend(customers_with_usage(records, By::InvoiceMonth, *month, after, limit)?);
+    }
+    let accounts = ACCOUNTS.starting(records, &[], after.map(str::as_bytes), limit)?;
+    names.extend(accounts.iter().map(|(name, _)| String::from_utf8_lossy(name).into_owned()));
+    Ok(names.into_iter().take(limit).collect())
+}
+
+/// A customer's spec at the end of a month; or else its last one before that; or else its first one.
+pub fn spec_in(records: &dyn Records, customer: &str, month: Month) -> Result<Option<CustomerSpec>, Broken> {
+    Ok(history(records, customer, NOW)?.in_month(month).cloned())
+}
+
+/// Includes deleted customers, whose last days may not be invoiced yet.
+fn declared(records: &dyn Records, after: Option<&str>, limit: usize) -> Result<BTreeSet<String>, Broken> {
+    let after = after.map(|name| ObjectId::new(CUSTOMER, name));
+    Ok(register::objects(records, Some(CUSTOMER), after.as_ref(), limit)?.into_iter().map(|(id, _)| id.name).collect())
+}
+
+fn account(records: &dyn Records, customer: &str) -> Result<Account, Broken> {
+    Ok(ACCOUNTS.get(records, customer.as_bytes())?.unwrap_or_default())
+}
+
+fn history(records: &dyn Records, customer: &str, height: u64) -> Result<History<CustomerSpec>, Broken> {
+    History::read(records, &ObjectId::new(CUSTOMER, customer), height)
+}
+
+/// Rates all that belongs on a month's invoice, and updates the account. Also returns how many counters that was.
+fn prepare(
+    records: &dyn Records,
+    book: &PriceBook,
+    customer: &str,
+    month: Month,
+    until: WallMillis,
+    account: &mut Account,
+) -> Result<(Invoice, usize), Broken> {
+    let mut usage = std::mem::take(&mut account.unpriced);
+    usage.extend(counters(records, By::InvoiceMonth, month, customer)?.into_iter().map(Used::from));
+    usage.extend(hours::of(records, book.height(), customer, month, until)?);
+    let history = history(records, customer, book.height())?;
+    let rated = rate(records, book, (customer, &history), &usage, &mut account.allowances, MAX_LINES)?;
+    account.unpriced = rated.left;
+    let invoice = Invoice {
+        customer: customer.into(),
+        month,
+        tenant: history.in_month(month).and_then(|spec| spec.tenant.clone()),
+        currency: book.settings().currency.clone(),
+        lines: rated.lines,
+        unpriced: rated.unpriced.into_iter().take(MAX_LINES).collect(),
+        total: Money(rated.revenue.0 - rated.credits.0),
+        cut: None,
+        closed_at: None,
+    };
+    Ok((invoice, usage.len()))
+}
+
+fn rate(
+    records: &dyn Records,
+    book: &PriceBook,
+    (name, customer): (&str, &History<CustomerSpec>),
+    usage: &[Used],
+    allowances: &mut Allowances,
+    max_lines: usize,
+) -> Result<Rated, Broken> {
+    let factors = &Factors::read(records, name, book.height())?;
+    let credits = &hours::credits(records, book.height(), usage)?;
+    Ok(Terms { book, customer, factors, credits, max_lines }.rate(usage, allowances))
+}

@@ -1,0 +1,129 @@
+//! The ledger: an append-only Merkle tree over closed invoices, sorted by month and customer. Each invoice is two salted rows, one
+//! for the customer and one with its costs, so the proof of the first reveals nothing about the second or about other customers.
+
+use super::calendar::Month;
+use crate::audit::bundle::{LedgerRow, ledger_leaf, steps};
+use crate::base::ids::Hash;
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table};
+use crate::base::transparency::{Frontier, Nodes, inclusion_proof};
+use crate::base::wire::{Writer, hmac_sha256};
+use serde::{Deserialize, Serialize};
+
+const LEDGER: Table<Ledger> = Table::new(b'9');
+/// By month and customer.
+const INVOICES: Table<Stored> = Table::new(b'W');
+/// The tree's complete subtrees, by level and index.
+const NODES: Table<Node> = Table::new(b'Z');
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Ledger {
+    tree: Frontier,
+    closings: Vec<Closing>,
+    /// The last customer that is done, while a month is being closed.
+    pub cursor: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Closing {
+    month: Month,
+    cut: u64,
+    /// The number of rows afterwards.
+    size: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// The position of the invoice's row. The row of its costs follows.
+    index: u64,
+    salt: Hash,
+    invoice: Vec<u8>,
+    costs: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Node(Hash);
+
+impl Record for Ledger {}
+impl Record for Stored {}
+impl Record for Node {}
+
+impl Ledger {
+    pub fn read(records: &dyn Records) -> Result<Self, Broken> {
+        Ok(LEDGER.get(records, &[])?.unwrap_or_default())
+    }
+
+    pub fn write(&self, records: &mut dyn RecordsMut) {
+        LEDGER.put(records, &[], self);
+    }
+
+    pub fn root(&self) -> Hash {
+        self.tree.root()
+    }
+
+    pub fn last_closed(&self) -> Option<Month> {
+        self.closings.last().map(|closing| closing.month)
+    }
+
+    /// Appends an invoice and its costs. `secret` is the customer's key for salts.
+    pub fn append(
+        &mut self,
+        records: &mut dyn RecordsMut,
+        month: Month,
+        customer: &str,
+        secret: &Hash,
+        [invoice, costs]: [Vec<u8>; 2],
+    ) {
+        let index = self.tree.size();
+        let salt = |at| hmac_sha256(&secret.0, &Writer::new("tercet/v1/ledger-salt").u64(at).finish());
+        for (at, row) in [(index, &invoice), (index + 1, &costs)] {
+            let store = |level, index, hash| NODES.put(records, &node_key(level, index), &Node(hash));
+            self.tree.append_to(ledger_leaf(row, &salt(at)), store);
+        }
+        INVOICES.put(records, &key(month, customer), &Stored { index, salt: salt(index), invoice, costs });
+    }
+
+    pub fn close(&mut self, month: Month, cut: u64) {
+        self.closings.push(Closing { month, cut, size: self.tree.size() });
+        self.cursor = None;
+    }
+}
+
+/// The rows of an invoice and of its costs.
+pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Result<Option<(Vec<u8>, Vec<u8>)>, Broken> {
+    Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| (stored.invoice, stored.costs)))
+}
+
+/// Proves an invoice against the ledger's root after a counted cut. `None` if it was not in the ledger by then.
+pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Option<LedgerRow>, Broken> {
+    let size = Ledger::read(records)?.closings.iter().rfind(|it| it.cut <= cut).map_or(0, |it| it.size);
+    let Some(stored) = INVOICES.get(records, &key(month, customer))?.filter(|it| it.index < size) else {
+        return Ok(None);
+    };
+    let path = steps(stored.index, size, &inclusion_proof(&Tree(records), stored.index, size)?);
+    Ok(Some(LedgerRow { row: stored.invoice, salt: stored.salt, path }))
+}
+
+/// Deletes up to `limit` rows of each table. Returns whether none is left.
+pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
+    LEDGER.remove(records, &[]);
+    let invoices = INVOICES.remove_range(records, &[], &[u8::MAX], limit)?;
+    Ok(NODES.remove_range(records, &[], &[u8::MAX], limit)?.max(invoices) < limit)
+}
+
+struct Tree<'a>(&'a dyn Records);
+
+impl Nodes for Tree<'_> {
+    fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
+        let node = NODES.get(self.0, &node_key(level, index))?;
+        node.map(|node| node.0).ok_or_else(|| Broken(format!("node {index} on level {level} of the ledger is gone")))
+    }
+}
+
+fn key(month: Month, customer: &str) -> Vec<u8> {
+    [&month.0.to_be_bytes(), customer.as_bytes()].concat()
+}
+
+fn node_key(level: u8, index: u64) -> Vec<u8> {
+    [&[level][..], &index.to_be_bytes()].concat()
+}

@@ -1,0 +1,93 @@
+//! The prices, costs and tier multipliers that all customers share.
+
+use super::history::History;
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::billing::calendar::Day;
+use crate::billing::declared::{BILLING, BillingSpec, PRICE, PriceSpec, SETTINGS};
+use crate::billing::meter::Dimensions;
+use crate::billing::objects::{NOW, settings, specs_at};
+use crate::domains::services::{Standard, TierDefinition, kind::TIER};
+use crate::register;
+use std::collections::BTreeMap;
+
+/// A meter, and the first dimension that a price matches.
+type Index = (String, Option<(String, String)>);
+
+#[derive(Debug, Clone)]
+pub struct PriceBook {
+    height: u64,
+    prices: BTreeMap<Index, Vec<(String, PriceSpec)>>,
+    settings: BillingSpec,
+    past_settings: History<BillingSpec>,
+    tiers: BTreeMap<String, History<TierDefinition>>,
+}
+
+impl PriceBook {
+    /// A book that needs no cluster. Its multipliers hold on all days.
+    pub fn new(named: impl IntoIterator<Item = (String, PriceSpec)>, settings: BillingSpec) -> Self {
+        let mut prices = BTreeMap::<Index, Vec<_>>::new();
+        for (name, spec) in named {
+            prices.entry((spec.meter.clone(), spec.matches.clone().pop_first())).or_default().push((name, spec));
+        }
+        Self { height: NOW, prices, past_settings: History::always(settings.clone()), settings, tiers: BTreeMap::new() }
+    }
+
+    /// Adds a custom tier.
+    #[must_use]
+    pub fn with_tier(mut self, name: impl Into<String>, tier: TierDefinition) -> Self {
+        self.tiers.insert(name.into(), History::always(tier));
+        self
+    }
+
+    /// The book at a height of the register. It reads all prices, so use one book for many customers.
+    pub fn read(records: &dyn Records, height: u64) -> Result<Self, Broken> {
+        let mut book = Self::new(specs_at(records, PRICE, None, usize::MAX, height)?, settings(records, height)?);
+        book.height = height;
+        book.past_settings = History::read(records, &ObjectId::new(BILLING, SETTINGS), height)?;
+        for (id, _) in register::objects(records, Some(TIER), None, usize::MAX)? {
+            let history = History::read(records, &id, height)?;
+            book.tiers.insert(id.name, history);
+        }
+        Ok(book)
+    }
+
+    pub fn height(&self) -> u64 {
+        self.height
+    }
+
+    pub fn settings(&self) -> &BillingSpec {
+        &self.settings
+    }
+
+    /// A tier's multiplier on a day, in thousandths; `None` if there was no such tier.
+    pub fn multiplier(&self, tier: &str, day: Day) -> Option<u32> {
+        let set = self.past_settings.on(day).and_then(|settings| settings.tiers.get(tier).copied());
+        set.or_else(|| Standard::named(tier).map(|tier| tier.tier().price_milli)).or_else(|| {
+            let custom = self.tiers.get(tier)?.nearest(day)?;
+            Some(custom.price_milli.unwrap_or(custom.like.tier().price_milli))
+        })
+    }
+
+    /// The entry that gives this usage its selling price, and its name.
+    pub fn price(&self, meter: &str, dimensions: &Dimensions, day: Day) -> Option<(&str, &PriceSpec)> {
+        self.best(meter, dimensions, |spec| spec.price.is_some() && spec.applies(dimensions, day))
+    }
+
+    /// The entry that gives this usage its cost, and its name.
+    pub fn cost(&self, meter: &str, dimensions: &Dimensions, day: Day) -> Option<(&str, &PriceSpec)> {
+        self.best(meter, dimensions, |spec| spec.cost.is_some() && spec.applies(dimensions, day))
+    }
+
+    fn best(
+        &self,
+        meter: &str,
+        dimensions: &Dimensions,
+        fits: impl Fn(&PriceSpec) -> bool,
+    ) -> Option<(&str, &PriceSpec)> {
+        let firsts = dimensions.clone().into_iter().map(Some).chain([None]);
+        let candidates = firsts.filter_map(|first| self.prices.get(&(meter.to_owned(), first))).flatten();
+        let best = candidates.filter(|(_, spec)| fits(spec)).max_by_key(|(name, spec)| (spec.rank(), name));
+        best.map(|(name, spec)| (name.as_str(), spec))
+    }
+}

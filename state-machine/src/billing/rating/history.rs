@@ -1,0 +1,99 @@
+//! What an object said on a past day. Versions carry the time of their link, so all clouds get the same answer.
+
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::base::time::WallMillis;
+use crate::billing::calendar::{Day, Month};
+use crate::register::{self, objects::Object};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+/// An object's spec from each day on. The last version of a day counts for that whole day, and a deletion from the next day on.
+#[derive(Debug, Clone)]
+pub(crate) struct History<T>(BTreeMap<Day, Option<T>>);
+
+impl<T: DeserializeOwned> History<T> {
+    pub fn always(spec: T) -> Self {
+        Self([(Day(0), Some(spec))].into())
+    }
+
+    pub fn read(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Self, Broken> {
+        let (mut days, mut next) = (BTreeMap::new(), register::object_at(records, id, height)?);
+        while let Some(mut object) = next {
+            let day = Day::of(object.time);
+            if object.spec.is_none() {
+                days.entry(day.next()).or_insert(None);
+                object = version(records, id, object.version - 1)?;
+            }
+            days.insert(day, parse(id, &object)?);
+            next = last_before(records, id, object.version, day.start())?;
+        }
+        Ok(Self(days))
+    }
+
+    pub fn on(&self, day: Day) -> Option<&T> {
+        self.0.range(..=day).next_back()?.1.as_ref()
+    }
+
+    /// The first day from `day` on on which the object exists, and its spec then.
+    pub fn on_or_after(&self, day: Day) -> Option<(Day, &T)> {
+        let later = || self.0.range(day..).find_map(|(day, spec)| Some((*day, spec.as_ref()?)));
+        self.on(day).map(|spec| (day, spec)).or_else(later)
+    }
+
+    /// The spec on that day; or else the last one before it; or else the first one after it.
+    pub fn nearest(&self, day: Day) -> Option<&T> {
+        let earlier = self.0.range(..=day).rev().find_map(|(_, spec)| spec.as_ref());
+        earlier.or_else(|| Some(self.on_or_after(day)?.1))
+    }
+
+    /// The spec that is nearest to the month's last day.
+    pub fn in_month(&self, month: Month) -> Option<&T> {
+        self.nearest(Day(month.next().first_day().0 - 1))
+    }
+}
+
+/// A period, without its end.
+pub(crate) type Span = std::ops::Range<WallMillis>;
+
+/// The specs that an object had within a period, each with the time for which it had it.
+pub(crate) fn spans<T: DeserializeOwned>(
+    records: &dyn Records,
+    id: &ObjectId,
+    height: u64,
+    within: &Span,
+) -> Result<Vec<(Span, T)>, Broken> {
+    let Some(newest) = register::object_at(records, id, height)? else { return Ok(Vec::new()) };
+    let mut next =
+        if newest.time < within.end { Some(newest) } else { last_before(records, id, newest.version, within.end)? };
+    let (mut found, mut end) = (Vec::new(), within.end);
+    while let Some(object) = next.filter(|_| end > within.start) {
+        let start = object.time.max(within.start);
+        found.extend(parse(id, &object)?.map(|spec| (start..end, spec)));
+        end = start;
+        next = (object.version > 1).then(|| version(records, id, object.version - 1)).transpose()?;
+    }
+    Ok(found)
+}
+
+/// The last version up to `newest` that is older than `time`.
+fn last_before(records: &dyn Records, id: &ObjectId, newest: u64, time: WallMillis) -> Result<Option<Object>, Broken> {
+    let (mut found, mut low, mut high) = (None, 1, newest + 1);
+    while low < high {
+        let object = version(records, id, low + (high - low) / 2)?;
+        match object.time < time {
+            true => (low, found) = (object.version + 1, Some(object)),
+            false => high = object.version,
+        }
+    }
+    Ok(found)
+}
+
+fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Object, Broken> {
+    register::version(records, id, number)?.ok_or_else(|| Broken(format!("version {number} of {id} is gone")))
+}
+
+fn parse<T: DeserializeOwned>(id: &ObjectId, object: &Object) -> Result<Option<T>, Broken> {
+    let spec = object.spec.as_deref().map(serde_json::from_slice).transpose();
+    spec.map_err(|error| Broken(format!("{id} was checked and cannot be read: {error}")))
+}

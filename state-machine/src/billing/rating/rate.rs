@@ -1,0 +1,212 @@
+//! Groups one customer's usage into lines, and prices each line once.
+
+use super::book::PriceBook;
+use super::history::History;
+use super::{Line, LineKind, MILLION, Rated, Reason, SLA_CREDIT, Unpriced, Used};
+use crate::billing::calendar::Month;
+use crate::billing::declared::{CustomerSpec, PriceSpec};
+use crate::billing::meter::{Dimensions, SERVICE_HOURS};
+use crate::billing::money::{Money, Quantity, mul_div, mul_div_rem};
+use crate::billing::pricing::Factors;
+use std::collections::BTreeMap;
+
+/// The largest amount of a line, 10¹⁸ currency units. Sums of such amounts cannot overflow.
+const MAX_AMOUNT: u128 = 10_u128.pow(30);
+const THOUSAND: u32 = 1_000;
+
+/// How much of each month and meter has been set against an included quantity.
+pub(crate) type Allowances = BTreeMap<(Month, String), Quantity>;
+
+/// What applies to one customer.
+pub(crate) struct Terms<'a> {
+    pub book: &'a PriceBook,
+    pub customer: &'a History<CustomerSpec>,
+    pub factors: &'a Factors,
+    /// SLA credits in percent, by month and service.
+    pub credits: &'a BTreeMap<(Month, String), u8>,
+    /// Usage that would need more lines stays unpriced.
+    pub max_lines: usize,
+}
+
+/// Rates usage under terms that are the same on all days.
+pub fn rate(book: &PriceBook, customer: &CustomerSpec, factors: &Factors, usage: &[Used]) -> Rated {
+    let (customer, credits) = (&History::always(customer.clone()), &BTreeMap::new());
+    Terms { book, customer, factors, credits, max_lines: usize::MAX }.rate(usage, &mut Allowances::new())
+}
+
+/// What the usage of one line has in common. It leaves out the cost, so that an invoice does not show when a cost changed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Key<'a> {
+    month: Month,
+    meter: &'a str,
+    dimensions: &'a Dimensions,
+    price_name: Option<&'a str>,
+    unit_price: Money,
+    per: Quantity,
+    tier: &'a str,
+    multiplier_milli: u32,
+    factor_ppm: u32,
+}
+
+impl Terms<'_> {
+    pub fn rate(&self, usage: &[Used], allowances: &mut Allowances) -> Rated {
+        let (mut groups, mut left) = (BTreeMap::<Key<'_>, Vec<&Used>>::new(), Vec::new());
+        let mut usage = Vec::from_iter(usage);
+        usage.sort_by_key(|used| (used.day, &used.meter, &used.dimensions, used.quantity, used.events));
+        for used in usage {
+            match self.key(used) {
+                Ok(key) => groups.entry(key).or_default().push(used),
+                Err(reason) => left.push((reason, used)),
+            }
+        }
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_by_key(|(key, days)| (key.month, key.meter, days[0].day));
+        let mut rated = Rated::default();
+        for (key, days) in groups {
+            let line = match rated.lines.len() < self.max_lines {
+                true => self.line(&key, &days, allowances).ok_or(Reason::Overflow),
+                false => Err(Reason::TooManyLines),
+            };
+            match line {
+                Ok(line) => {
+                    let credit = self.credit(&line);
+                    rated.events += line.events;
+                    rated.revenue.0 += line.amount.0;
+                    rated.cost.0 += line.cost.unwrap_or_default().0;
+                    rated.credits.0 -= credit.as_ref().map_or(0, |credit| credit.amount.0);
+                    rated.lines.extend([line].into_iter().chain(credit));
+                }
+                Err(reason) => left.extend(days.into_iter().map(|used| (reason, used))),
+            }
+        }
+        rated.unpriced = summarise(&left);
+        rated.left = left.into_iter().map(|(_, used)| used.clone()).collect();
+        rated
+    }
+
+    fn key<'a>(&'a self, used: &'a Used) -> Result<Key<'a>, Reason> {
+        let Used { meter, dimensions, day, .. } = used;
+        // Usage from before the customer was declared gets the terms of its first day.
+        let (terms_day, customer) = self.customer.on_or_after(*day).ok_or(Reason::NoCustomer)?;
+        let is_hours = meter == SERVICE_HOURS;
+        let tier = dimensions.get("tier").filter(|_| is_hours).unwrap_or(&customer.tier);
+        let (price_name, unit_price, per, multiplier_milli) = match customer.overage.get(meter) {
+            Some(overage) => (None, overage.price, overage.per, THOUSAND),
+            None => {
+                let (name, spec) = self.book.price(meter, dimensions, *day).ok_or(Reason::NoPrice)?;
+                let multiplier = self.book.multiplier(tier, terms_day).ok_or(Reason::NoPrice)?;
+                (Some(name), spec.price.ok_or(Reason::NoPrice)?, spec.per, multiplier)
+            }
+        };
+        let factor_ppm = if is_hours { MILLION } else { self.factors.on(*day) };
+        let month = day.month();
+        Ok(Key { month, meter, dimensions, price_name, unit_price, per, tier, multiplier_milli, factor_ppm })
+    }
+
+    /// `None` on overflow, which leaves the allowances as they were.
+    fn line(&self, key: &Key<'_>, days: &[&Used], allowances: &mut Allowances) -> Option<Line> {
+        let quantity = days.iter().try_fold(Quantity::ZERO, |sum, used| sum.checked_add(used.quantity))?;
+        let free = self.customer.in_month(key.month)?.included.get(key.meter).copied().unwrap_or_default();
+        let allowance = (key.month, key.meter.to_owned());
+        let before = allowances.get(&allowance).copied().unwrap_or_default();
+        let after = before.checked_add(quantity)?;
+        // A correction takes back what was charged before it takes back what was free.
+        let free_of = |total: Quantity| total.min(free).max(Quantity::ZERO);
+        let mut line = Line {
+            kind: if key.meter == SERVICE_HOURS { LineKind::ServiceHours } else { LineKind::Usage },
+            meter: key.meter.into(),
+            dimensions: key.dimensions.clone(),
+            from: days.first()?.day,
+            to: days.last()?.day,
+            quantity,
+            events: days.iter().map(|used| used.events).sum(),
+            included: free_of(after).checked_sub(free_of(before))?,
+            price_name: key.price_name.map(str::to_owned),
+            unit_price: key.unit_price,
+            per: key.per,
+            tier: key.tier.into(),
+            multiplier_ppm: u64::from(key.multiplier_milli) * u64::from(THOUSAND),
+            factor_ppm: key.factor_ppm,
+            ..Line::default()
+        };
+        (line.exact, line.amount) = amounts(&line, self.book.settings().decimals())?;
+        self.add_cost(&mut line, days);
+        if !free.is_zero() {
+            allowances.insert(allowance, after);
+        }
+        Some(line)
+    }
+
+    /// A cost that overflows counts as missing: it must not keep usage off an invoice.
+    fn add_cost(&self, line: &mut Line, days: &[&Used]) {
+        let mut quantities = BTreeMap::<&str, (&PriceSpec, Option<Quantity>)>::new();
+        for used in days {
+            match self.book.cost(&line.meter, &line.dimensions, used.day) {
+                Some((name, spec)) => {
+                    let (_, sum) = quantities.entry(name).or_insert((spec, Some(Quantity::ZERO)));
+                    *sum = sum.and_then(|sum| sum.checked_add(used.quantity));
+                }
+                None => line.is_cost_missing = true,
+            }
+        }
+        let cost = quantities.values().try_fold(Money::ZERO, |sum, (spec, quantity)| {
+            sum.checked_add(spec.cost?.scale((*quantity)?.0, spec.per.0)?)
+        });
+        line.cost = cost.filter(|cost| !quantities.is_empty() && cost.0.unsigned_abs() <= MAX_AMOUNT);
+        line.is_cost_missing |= line.cost.is_none();
+        let entries =
+            [PriceBook::cost, PriceBook::price].map(|of| of(self.book, &line.meter, &line.dimensions, line.to));
+        line.provider = entries.iter().flatten().find_map(|(_, spec)| spec.provider.clone());
+        line.region = entries.iter().flatten().find_map(|(_, spec)| spec.region.clone());
+    }
+
+    /// The SLA credit for a line of service hours.
+    fn credit(&self, hours: &Line) -> Option<Line> {
+        let service = hours.dimensions.get("service").filter(|_| hours.kind == LineKind::ServiceHours)?;
+        let percent = self.credits.get(&(hours.from.month(), service.clone()))?;
+        let mut line = Line {
+            kind: LineKind::Credit,
+            meter: SLA_CREDIT.into(),
+            dimensions: hours.dimensions.clone(),
+            from: hours.from,
+            to: hours.to,
+            quantity: Quantity::whole((*percent).min(100).into()),
+            unit_price: Money(-hours.amount.0),
+            per: Quantity::whole(100),
+            tier: hours.tier.clone(),
+            multiplier_ppm: MILLION.into(),
+            factor_ppm: MILLION,
+            ..Line::default()
+        };
+        (line.exact, line.amount) = amounts(&line, self.book.settings().decimals())?;
+        Some(line)
+    }
+}
+
+/// A line's exact amount and its rounded one. Both are rounded from the true quotient, so nothing is rounded twice.
+fn amounts(line: &Line, decimals: u32) -> Option<(Money, Money)> {
+    let charged = line.quantity.checked_sub(line.included)?.0;
+    let scale = i128::from(line.multiplier_ppm / u64::from(THOUSAND)) * i128::from(line.factor_ppm);
+    let (price, per) = (line.unit_price.0.checked_mul(scale)?, line.per.0.checked_mul((THOUSAND * MILLION).into())?);
+    let (quotient, remainder) = mul_div_rem(charged, price, per).filter(|it| it.0.unsigned_abs() <= MAX_AMOUNT)?;
+    let step = 10_i128.pow(Money::DECIMALS - decimals);
+    // Any remainder moves the value off a tie, and half a unit is too little to move it past one.
+    let nudge = if mutant!(InvoiceRoundsHalfUp) { quotient.signum() } else { remainder.signum() };
+    let exact = mul_div(charged, price, per)?;
+    let doubled = if mutant!(InvoiceRoundedTwice) { 2 * exact } else { 2 * quotient + nudge };
+    Some((Money(exact), Money(mul_div(doubled, 1, 2 * step)? * step)))
+}
+
+fn summarise(left: &[(Reason, &Used)]) -> Vec<Unpriced> {
+    let mut sums = BTreeMap::new();
+    for &(reason, Used { meter, dimensions, day, quantity, events }) in left {
+        let sum = sums.entry((day.month(), meter, dimensions, reason)).or_insert_with(|| {
+            let (meter, dimensions) = (meter.clone(), dimensions.clone());
+            Unpriced { meter, dimensions, from: *day, to: *day, quantity: Quantity::ZERO, events: 0, reason }
+        });
+        (sum.from, sum.to) = (sum.from.min(*day), sum.to.max(*day));
+        sum.quantity.0 = sum.quantity.0.saturating_add(quantity.0);
+        sum.events += events;
+    }
+    sums.into_values().collect()
+}
