@@ -28,6 +28,7 @@ pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
 
 /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.
 pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
+    tasks.spawn(crate::metering::lead(shared.clone()));
     tasks.spawn(queues::lead(shared.clone()));
 }
 

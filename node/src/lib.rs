@@ -16,6 +16,7 @@ pub mod keys;
 pub mod local_alerts;
 pub mod log_fields;
 pub mod log_file;
+mod metering;
 pub mod node;
 mod object_cache;
 pub mod peer;

@@ -166,6 +166,14 @@ planted! {
     ConvictedVotesListed, Core, "state-machine/src/audit/heads.rs", "the votes of a convicted epoch still list events";
     PageNotChecked, Core, "state-machine/src/audit/append.rs", "entries are appended although they do not lead to the cut's root";
     RolledBackCutStays, Core, "state-machine/src/audit/append.rs", "the entries of a cut stay listed after the register rolled it back";
+    // ---- metering ----
+    MetersReadAsOfNow, Core, "state-machine/src/billing/layer.rs", "a cloud that counts an old cut uses today's meters";
+    EarlierUsageSkipped, Core, "state-machine/src/billing/layer.rs", "usage that precedes its meter is never counted";
+    NewMeterRecountsOthers, Core, "state-machine/src/billing/layer.rs", "while a new meter catches up, the others count old events again";
+    MissingBodySkipped, Core, "state-machine/src/billing/layer.rs", "an event whose body has not arrived is passed over";
+    MalformedUsageDropped, Core, "state-machine/src/billing/layer.rs", "malformed usage is left out without a trace";
+    RollbackKeepsCounters, Core, "state-machine/src/billing/layer.rs", "counters keep the usage of a cut that was rolled back";
+    LateUsageInClosedMonth, Core, "state-machine/src/billing/counters.rs", "late usage is assigned to an invoice that is closed";
     // ---- rollouts ----
     LastReplicaIsUpdated, Core, "state-machine/src/domains/services/rollout/rule.rs", "a rollout takes the last healthy replica out of service";
     StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";

@@ -157,6 +157,7 @@ domains! {
     Queues: queues, Box<queues::Command>, Clients, queues::Queues;
     Audit: audit, audit::Command, Clouds, audit::AuditLog;
     Anchors: anchors, Box<anchors::Command>, Clouds;
+    Billing: billing, billing::Command, Clouds, billing::Metering;
 }
 
 macro_rules! kinds {

@@ -22,6 +22,7 @@ pub mod health;
 pub mod kinds;
 pub mod leases;
 pub mod logs;
+pub mod metering;
 pub mod objects;
 pub mod problem;
 pub mod queues;

@@ -5,6 +5,7 @@
 mod alerts;
 mod compliance;
 mod lies;
+mod malformed_usage;
 mod motions;
 mod placement;
 mod probes;
@@ -110,6 +111,7 @@ impl Controllers {
             Box::new(compliance::Compliance::default()),
             Box::new(queues::QueueHomes),
             Box::new(lies::Lies),
+            Box::new(malformed_usage::MalformedUsage),
             Box::new(alerts::Alerts),
         ]
     }

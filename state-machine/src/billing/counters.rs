@@ -21,7 +21,9 @@ const COUNTERS: Table<Stored> = Table::new(b'f');
 const TOTALS: Table<Total> = Table::new(b'V');
 /// The months whose usage an invoice carries, by invoice month, customer and the event's month.
 const INVOICED: Table<Month> = Table::new(b'6');
-/// By position and meter.
+/// What a counter held before a cut added to it, by the counter's key and that cut.
+const EARLIER: Table<Earlier> = Table::new(b'%');
+/// Twice: by 0, position and meter, and by 1, month, customer, position and meter.
 const MALFORMED: Table<Malformed> = Table::new(b'7');
 
 /// The usage of one customer, meter and day that has the same dimensions and goes on the same invoice.
@@ -49,6 +51,23 @@ struct Stored {
     invoice_month: Month,
     sum: Quantity,
     events: Frontier,
+    /// The first and the latest cut that added to it.
+    cuts: (u64, u64),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Earlier {
+    count: u64,
+    sum: Quantity,
+    root: Hash,
+}
+
+impl Stored {
+    fn of(self, customer: &str) -> Counter {
+        let Self { meter, dimensions, day, invoice_month, sum, events, .. } = self;
+        let (customer, count, root) = (customer.into(), events.size(), events.root());
+        Counter { customer, meter, dimensions, day, invoice_month, count, sum, root }
+    }
 }
 
 /// One meter's usage by one customer in one month.
@@ -69,6 +88,8 @@ pub struct Malformed {
     pub tenant: TenantId,
     pub key: EventKey,
     pub customer: Option<String>,
+    /// The month of its time or, if it has none, of its cut.
+    pub month: Month,
     pub why: String,
 }
 
@@ -98,6 +119,7 @@ pub struct Closed {
 }
 
 impl Record for Stored {}
+impl Record for Earlier {}
 impl Record for Total {}
 impl Record for Month {}
 impl Record for Malformed {}
@@ -107,10 +129,11 @@ pub(super) fn add(
     records: &mut dyn RecordsMut,
     (position, meter): (u64, &str),
     usage: Usage,
-    open: Month,
+    at: &At,
 ) -> Result<Result<Hash, String>, Broken> {
     let Usage { customer, day, dimensions, quantity } = usage;
-    let (month, invoice_month) = (day.month(), day.month().max(open));
+    let (month, invoice_month) =
+        (day.month(), if mutant!(LateUsageInClosedMonth) { day.month() } else { day.month().max(at.open) });
     let total_key = total_key(month, &customer, meter);
     let texts = dimensions.iter().flat_map(|(name, value)| [name, value]);
     let digest = texts.fold(Writer::new("tercet/v1/dimensions"), |out, text| out.lp(text.as_bytes())).hash();
@@ -122,11 +145,17 @@ pub(super) fn add(
             format!("the customer has {MAX_COUNTERS} counters for {month}; count by dimensions with fewer values");
         return Ok(Err(why));
     }
-    let (sum, events) = known.map(|known| (known.sum, known.events)).unwrap_or_default();
-    let Some((sum, total_sum)) = sum.checked_add(quantity).zip(total.sum.checked_add(quantity)) else {
+    let (first, latest) = known.as_ref().map_or((at.cut, at.cut), |known| known.cuts);
+    let (before, events) = known.map(|known| (known.sum, known.events)).unwrap_or_default();
+    let Some((sum, total_sum)) = before.checked_add(quantity).zip(total.sum.checked_add(quantity)) else {
         return Ok(Err("the month's total would overflow".into()));
     };
-    let mut counter = Stored { meter: meter.into(), dimensions, day, invoice_month, sum, events };
+    if latest < at.cut {
+        let earlier = Earlier { count: events.size(), sum: before, root: events.root() };
+        EARLIER.put(records, &[&key[..], &at.cut.to_be_bytes()].concat(), &earlier);
+    }
+    let mut counter =
+        Stored { meter: meter.into(), dimensions, day, invoice_month, sum, events, cuts: (first, at.cut) };
     let event = leaf_hash(&[&position.to_be_bytes()[..], &quantity.0.to_be_bytes()].concat());
     counter.events.append(event);
     total = Total { count: total.count + 1, sum: total_sum, counters: total.counters + u32::from(is_new) };
@@ -143,6 +172,9 @@ pub(super) fn add(
 pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
     let key = malformed_key(event.position, &event.meter);
     MALFORMED.put(records, &key, event);
+    if let Some(customer) = &event.customer {
+        MALFORMED.put(records, &[&[1], &prefix(event.month, customer)[..], &key].concat(), event);
+    }
     leaf_hash(&Writer::new("tercet/v1/malformed").lp(&key).finish())
 }
 
@@ -150,6 +182,7 @@ pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
 pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     let deleted = [
         COUNTERS.remove_range(records, &[], &[u8::MAX], limit)?,
+        EARLIER.remove_range(records, &[], &[u8::MAX], limit)?,
         TOTALS.remove_range(records, &[], &[u8::MAX], limit)?,
         INVOICED.remove_range(records, &[], &[u8::MAX], limit)?,
         MALFORMED.remove_range(records, &[], &[u8::MAX], limit)?,
@@ -165,15 +198,36 @@ pub fn counters(records: &dyn Records, by: By, month: Month, customer: &str) -> 
     };
     let mut found = Vec::new();
     for (_, own) in months {
-        for (_, stored) in COUNTERS.starting(records, &prefix(own, customer), None, usize::MAX)? {
-            let Stored { meter, dimensions, day, invoice_month, sum, events } = stored;
-            if by == By::EventMonth || invoice_month == month {
-                let (customer, count, root) = (customer.into(), events.size(), events.root());
-                found.push(Counter { customer, meter, dimensions, day, invoice_month, count, sum, root });
-            }
-        }
+        let all = COUNTERS.starting(records, &prefix(own, customer), None, usize::MAX)?.into_iter();
+        let wanted = all.filter(|(_, stored)| by == By::EventMonth || stored.invoice_month == month);
+        found.extend(wanted.map(|(_, stored)| stored.of(customer)));
     }
     Ok(found)
+}
+
+/// A customer's counters by the event's month, as they were after a cut that is counted.
+pub fn counters_at(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Vec<Counter>, Broken> {
+    let mut found = Vec::new();
+    let all = COUNTERS.starting(records, &prefix(month, customer), None, usize::MAX)?;
+    for (key, stored) in all.into_iter().filter(|(_, stored)| stored.cuts.0 <= cut) {
+        let after = [&key[..], &cut.to_be_bytes()].concat();
+        let earlier = if stored.cuts.1 > cut { EARLIER.starting(records, &key, Some(&after), 1)?.pop() } else { None };
+        found.push(match earlier {
+            Some((_, Earlier { count, sum, root })) => Counter { count, sum, root, ..stored.of(customer) },
+            None => stored.of(customer),
+        });
+    }
+    Ok(found)
+}
+
+/// The months in which events happened, in order.
+pub fn months_with_usage(records: &dyn Records) -> Result<Vec<Month>, Broken> {
+    let (mut months, mut from) = (Vec::new(), Month(0));
+    while let Some((_, first)) = COUNTERS.range(records, &from.0.to_be_bytes(), &[u8::MAX], 1)?.pop() {
+        months.push(first.day.month());
+        from = first.day.month().next();
+    }
+    Ok(months)
 }
 
 /// The first `limit` customers after `after` that have usage in a month, whether or not they are declared.
@@ -206,7 +260,18 @@ pub fn total(records: &dyn Records, month: Month, customer: &str, meter: &str) -
 /// The first `limit` malformed events after this position and meter.
 pub fn malformed(records: &dyn Records, after: Option<(u64, &str)>, limit: usize) -> Result<Vec<Malformed>, Broken> {
     let after = after.map(|(position, meter)| malformed_key(position, meter));
-    Ok(MALFORMED.starting(records, &[], after.as_deref(), limit)?.into_iter().map(|(_, event)| event).collect())
+    Ok(MALFORMED.starting(records, &[0], after.as_deref(), limit)?.into_iter().map(|(_, event)| event).collect())
+}
+
+/// The first `limit` malformed events that name a customer in a month.
+pub fn malformed_of(
+    records: &dyn Records,
+    month: Month,
+    customer: &str,
+    limit: usize,
+) -> Result<Vec<Malformed>, Broken> {
+    let found = MALFORMED.starting(records, &[&[1], &prefix(month, customer)[..]].concat(), None, limit)?;
+    Ok(found.into_iter().map(|(_, event)| event).collect())
 }
 
 fn prefix(month: Month, customer: &str) -> Vec<u8> {
@@ -218,5 +283,5 @@ fn total_key(month: Month, customer: &str, meter: &str) -> Vec<u8> {
 }
 
 fn malformed_key(position: u64, meter: &str) -> Vec<u8> {
-    [&position.to_be_bytes(), meter.as_bytes()].concat()
+    [&[0][..], &position.to_be_bytes(), meter.as_bytes()].concat()
 }

@@ -222,6 +222,18 @@ impl Declared for CustomerSpec {
         objects.extend(Standard::named(&self.tier).is_none().then(|| ObjectId::new("tier", &self.tier)));
         Ok(Needs { objects, ..Needs::default() })
     }
+
+    /// Two customers of one tenant would both pay for its services, and read each other's invoices.
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        for Edit { id, after, .. } in edits {
+            let Some(tenant) = after.as_ref().and_then(|spec| spec.tenant.as_ref()) else { continue };
+            let needing = objects.needing(&ObjectId::new("tenant", tenant.as_str()))?;
+            if let Some(other) = needing.iter().filter(|other| other.kind == CUSTOMER && other != id).min() {
+                return invalid(format!("{id} and {other} both name tenant {tenant}; give each its own tenant"));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The settings of billing.

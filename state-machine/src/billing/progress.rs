@@ -1,11 +1,13 @@
 //! How far this cloud has counted, and the roots that a snapshot takes from billing.
 
 use super::calendar::Month;
+use super::meter::METER;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
 use crate::base::table::{Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Frontier, empty_root};
+use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,6 +24,8 @@ pub struct Progress {
     pub time: WallMillis,
     pub height: u64,
     pub size: u64,
+    /// The link time of the last counted cut that left no backlog.
+    pub complete_at: WallMillis,
     /// The earliest month that is not closed, once billing has started.
     pub open: Option<Month>,
     /// Every meter that has ever counted.
@@ -66,6 +70,28 @@ pub fn progress(records: &dyn Records) -> Result<Progress, Broken> {
 
 /// The roots after a cut; `None` until this cloud has counted it.
 pub fn roots(records: &dyn Records, cut: u64) -> Result<Option<Roots>, Broken> {
-    let _ = (records, cut);
-    Ok(Some(Roots::default()))
+    if cut <= progress(records)?.cut {
+        return stored_roots(records, cut).map(Some);
+    }
+    let Some(first) = first_height(records)? else { return Ok(Some(Roots::default())) };
+    Ok(audit::cut(records, cut)?.filter(|cut| cut.height < first).map(|_| Roots::default()))
+}
+
+pub(super) fn stored_roots(records: &dyn Records, cut: u64) -> Result<Roots, Broken> {
+    let latest = ROOTS.range(records, &(!cut).to_be_bytes(), &[u8::MAX; 9], 1)?.pop();
+    Ok(latest.map(|(_, roots)| roots).unwrap_or_default())
+}
+
+/// Whether a meter was ever declared.
+pub fn is_used(records: &dyn Records) -> Result<bool, Broken> {
+    Ok(!register::objects(records, Some(METER), None, 1)?.is_empty())
+}
+
+/// The height at which the first meter was declared. Billing starts there.
+pub(super) fn first_height(records: &dyn Records) -> Result<Option<u64>, Broken> {
+    let mut heights = Vec::new();
+    for (id, _) in register::objects(records, Some(METER), None, usize::MAX)? {
+        heights.extend(register::version(records, &id, 1)?.map(|first| first.height));
+    }
+    Ok(heights.into_iter().min())
 }

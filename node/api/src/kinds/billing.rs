@@ -52,7 +52,8 @@ const PRICE: Kind =
         .on_change(price_effects);
 
 const OVERAGE: &[Field] = &[
-    Field::new("price", Amount, "The price of usage beyond the included quantity.").required(),
+    Field::new("price", Amount, "The price beyond the included quantity. The tier's multiplier does not apply.")
+        .required(),
     Field::new("per", Amount, "The quantity that the price is for.").implied("1"),
 ];
 

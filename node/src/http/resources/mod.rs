@@ -20,6 +20,7 @@ pub mod health;
 pub mod leases;
 pub mod listing;
 pub mod logs;
+pub mod metering;
 pub mod metrics;
 pub mod objects;
 pub mod openapi;
@@ -58,6 +59,7 @@ pub fn routes() -> Routes {
         .and(leases::routes())
         .and(listing::routes())
         .and(logs::routes())
+        .and(metering::routes())
         .and(metrics::routes())
         .and(objects::routes())
         .and(openapi::routes())

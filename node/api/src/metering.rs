@@ -1,0 +1,138 @@
+//! How far usage is counted, the events that could not be counted, and whether a customer is within its limits.
+
+use serde::{Deserialize, Serialize};
+use tercet_core::billing::{Malformed, Money, Month, Quantity};
+use tercet_core::time::WallMillis;
+
+/// The longest page of malformed events.
+pub const MAX_PAGE: usize = 1_000;
+
+/// One cloud's progress in counting usage.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Metering {
+    /// The last cut that is fully counted; 0 if there is none.
+    pub cut: u64,
+    /// The last cut of the audit log that this cloud holds.
+    pub listed_cut: u64,
+    /// The counted cut was full, so events from before it wait for the next one.
+    pub is_backlogged: bool,
+    /// The position in the audit log of an event that this cloud lacks. Counting waits for it.
+    pub paused_at: Option<u64>,
+    /// The earliest month that is not closed.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
+    pub open_month: Option<Month>,
+    pub lag: UsageLag,
+    pub meters: Vec<MeterStatus>,
+}
+
+/// How far counters can be behind the events.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct UsageLag {
+    /// Usage that was confirmed before this time is counted. Null until the first cut is counted.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<u64>))]
+    pub counted_until: Option<WallMillis>,
+    /// The time since then. It also grows while no events arrive.
+    pub max_ms: Option<u64>,
+    /// The length of the longest vote log beyond the counted cut. It includes other tenants' events and the cluster's own.
+    pub events: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MeterStatus {
+    pub name: String,
+    pub tenant: String,
+    #[serde(rename = "type")]
+    pub event_type: String,
+    /// The events that it has counted.
+    pub events: u64,
+    pub malformed: u64,
+}
+
+/// An event that a meter could not count.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MalformedEvent {
+    /// In the audit log.
+    pub position: u64,
+    pub meter: String,
+    pub tenant: String,
+    pub source: String,
+    pub id: String,
+    pub customer: Option<String>,
+    pub why: String,
+}
+
+impl From<Malformed> for MalformedEvent {
+    fn from(Malformed { position, meter, tenant, key, customer, why, .. }: Malformed) -> Self {
+        let (source, id) = (key.source().into(), key.id().into());
+        Self { position, meter, tenant: tenant.to_string(), source, id, customer, why }
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MalformedEvents {
+    pub events: Vec<MalformedEvent>,
+    /// The `after` of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+/// Whether a customer may go on. It holds no cost.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Allowance {
+    pub customer: String,
+    /// The current month in UTC.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub month: Month,
+    pub allowed: bool,
+    /// Why it may not go on.
+    pub reasons: Vec<String>,
+    pub budget: Option<BudgetUse>,
+    pub caps: Vec<CapUse>,
+    /// The most jobs that it may run at once. It is checked only if the request says how many are running.
+    pub concurrency: Option<u32>,
+    pub lag: UsageLag,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BudgetUse {
+    pub currency: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub limit: Money,
+    /// The charge for the month's usage so far.
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub used: Money,
+    /// Some usage has no price, so `used` is too low.
+    pub has_unpriced: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CapUse {
+    pub meter: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub limit: Quantity,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub used: Quantity,
+}

@@ -1,0 +1,55 @@
+//! The leader's task for metering: it proposes one page after another while a listed cut is not counted. Nothing runs until a meter is
+//! declared, which takes a cloud whose nodes all know the command.
+
+use crate::federation::Shared;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tercet_core::billing::{self, MAX_PAGE, Work};
+use tercet_core::command::Command;
+use tercet_core::records::Broken;
+use tokio::time::sleep;
+
+/// The least time between two checks for work, and before a failed proposal is repeated.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Bodies usually follow their votes within moments.
+const PAUSED_AFTER: Duration = Duration::from_secs(30);
+
+pub(crate) async fn lead(shared: Arc<Shared>) {
+    // It ends only with the replica, which reports why.
+    let _ = count(&shared).await;
+}
+
+async fn count(shared: &Shared) -> Result<(), Broken> {
+    let replica = &shared.replica;
+    let (mut agreed, mut applied) = (replica.agreed(), replica.applied());
+    while !replica.read(|view| billing::is_used(view.records))? {
+        if agreed.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+    let alerts = replica.local_alerts().while_leading().after(PAUSED_AFTER);
+    loop {
+        applied.mark_unchanged();
+        let work = replica.read(|view| billing::work(view.state, view.records))?;
+        let failure = match work {
+            Work::Idle => None,
+            Work::Paused { position } => Some(format!(
+                "this cloud lacks the event at position {position} of the audit log; connect it to the other clouds, \
+                 and declare every tenant with `tercet adopt`"
+            )),
+            Work::Due => {
+                let command = Command::Billing(billing::Command::Count { limit: MAX_PAGE });
+                replica.propose(None, command).await.err().map(|error| error.to_string())
+            }
+        };
+        let message = failure.as_ref().map(|why| format!("usage is not being counted: {why}"));
+        alerts.set("metering", "paused", Severity::High, message);
+        if work != Work::Due && applied.changed().await.is_err() {
+            return Ok(());
+        }
+        if work != Work::Due || failure.is_some() {
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Metering as a layer of the state machine. It follows the audit log cut by cut: first every meter that exists at the cut's height
+//! reads up to the cut's size, then months close. The leader only chooses when a page is counted and how long it is, and neither
+//! changes a counter or a root.
+
+use super::calendar::{Day, Month};
+use super::counters::{self, At, Malformed};
+use super::invoices;
+use super::meter::{MAX_METERS, METER, MeterSpec, attribute, customer_name};
+use super::objects::specs_at;
+use super::progress::{PROGRESS, Progress, ROOTS, Roots, first_height, progress, stored_roots};
+use crate::audit::{self, Found, StoredCut};
+use crate::base::content::Content;
+use crate::base::declared::ObjectId;
+use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::rejection::Answer;
+use crate::base::time::WallMillis;
+use crate::domains::scope::Facts;
+use crate::finality::ledger::{Ledger, Tx};
+use crate::register::Stateful;
+use serde::{Deserialize, Serialize};
+
+/// The most entries of the audit log that one command counts.
+pub const MAX_PAGE: u32 = 1_024;
+/// A page ends early once meters have read this much event data, so that large events do not hold up the Raft log.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+
+/// It keeps nothing in memory.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Metering;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    /// Does the next step of metering, on at most this many entries or rows.
+    Count { limit: u32 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "fact", rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Fact {
+    /// All usage up to this cut is counted here.
+    UsageCounted { cut: u64 },
+}
+
+impl Fact {
+    /// It belongs to no tenant.
+    pub fn tenant(&self) -> Option<&TenantId> {
+        None
+    }
+}
+
+/// What the next [`Command::Count`] would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    /// Every listed cut is counted.
+    Idle,
+    Due,
+    /// This cloud lacks the body of the event at this position, and cannot tell whether it is usage.
+    Paused {
+        position: u64,
+    },
+}
+
+pub fn work(ledger: &Ledger, records: &dyn Records) -> Result<Work, Broken> {
+    let progress = progress(records)?;
+    if progress.is_clearing {
+        return Ok(Work::Due);
+    }
+    let Some(cut) = next_cut(records, &progress)? else { return Ok(Work::Idle) };
+    let meters = Meters::at(records, &progress, &cut)?;
+    let position = meters.position;
+    Ok(match audit::entries(records, position, usize::from(position < cut.cut.size))?.first() {
+        Some(entry) if meters.body(ledger, records, entry)? == Found::Missing => Work::Paused { position },
+        _ => Work::Due,
+    })
+}
+
+impl Stateful for Metering {
+    type Command = Command;
+    type Fact = Fact;
+    type Reply = ();
+
+    fn load(_: &dyn Records) -> Result<Self, Broken> {
+        Ok(Self)
+    }
+
+    fn apply(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, Command::Count { limit }: &Command) -> Answer {
+        let (mut progress, limit) = (progress(tx.records)?, (*limit).clamp(1, MAX_PAGE) as usize);
+        if progress.is_clearing {
+            return Ok(clear(tx.records, limit)?);
+        }
+        let Some(cut) = next_cut(tx.records, &progress)? else { return Ok(()) };
+        progress.started = Some((cut.cut.number, cut.link));
+        let open = *progress.open.get_or_insert(Month::open_at(cut.time));
+        let at = At { cut: cut.cut.number, height: cut.height, time: cut.time, open };
+        if count_page(tx, &mut progress, &cut, &at, limit)? && finish(tx, &mut progress, &cut, &at)? {
+            facts.tell(Fact::UsageCounted { cut: at.cut });
+        }
+        PROGRESS.put(tx.records, &[], &progress);
+        Ok(())
+    }
+
+    /// Only a lying cloud can make the register roll a cut back. That is rare enough to count everything again.
+    fn object_changed(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
+        if id.kind == audit::CUT
+            && let Some((number, link)) = progress(tx.records)?.started
+            && audit::cut(tx.records, number)?.is_none_or(|cut| cut.link != link)
+            && !mutant!(RollbackKeepsCounters)
+        {
+            PROGRESS.put(tx.records, &[], &Progress { is_clearing: true, ..Progress::default() });
+        }
+        Ok(())
+    }
+}
+
+/// The listed cut to count next. Counting starts at the first cut that follows a meter.
+fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<StoredCut>, Broken> {
+    if progress.cut > 0 {
+        return audit::cut(records, progress.cut + 1);
+    }
+    let Some(height) = first_height(records)? else { return Ok(None) };
+    audit::first_cut_where(records, |cut| cut.height >= height)
+}
+
+/// The meters of one cut.
+struct Meters {
+    /// By name, each with the next position that it reads. A new meter starts at 0.
+    all: Vec<(String, MeterSpec, u64)>,
+    /// The least of those positions, or the cut's size.
+    position: u64,
+}
+
+impl Meters {
+    fn at(records: &dyn Records, progress: &Progress, cut: &StoredCut) -> Result<Self, Broken> {
+        let height = if mutant!(MetersReadAsOfNow) { u64::MAX } else { cut.height };
+        let start = if mutant!(EarlierUsageSkipped) { cut.first } else { 0 };
+        let with_position = |(name, spec)| {
+            let position = progress.meters.get(&name).map_or(start, |meter| meter.position);
+            (name, spec, position)
+        };
+        let all: Vec<_> = specs_at(records, METER, None, MAX_METERS, height)?.into_iter().map(with_position).collect();
+        Ok(Self { position: all.iter().map(|meter| meter.2).min().unwrap_or(cut.cut.size), all })
+    }
+
+    fn body(&self, ledger: &Ledger, records: &dyn Records, entry: &audit::Entry) -> Result<Found, Broken> {
+        audit::body_if(ledger, records, entry, |tenant| self.all.iter().any(|(_, spec, _)| spec.tenant == *tenant))
+    }
+}
+
+/// Counts up to `limit` entries. Returns whether every meter has reached the end of the cut.
+fn count_page(
+    tx: &mut Tx<'_>,
+    progress: &mut Progress,
+    cut: &StoredCut,
+    at: &At,
+    limit: usize,
+) -> Result<bool, Broken> {
+    let meters = Meters::at(tx.records, progress, cut)?;
+    let (mut position, mut bytes) = (meters.position, 0);
+    let limit = cut.cut.size.saturating_sub(position).min(limit as u64) as usize;
+    for (name, ..) in &meters.all {
+        progress.meters.entry(name.clone()).or_default();
+    }
+    for entry in audit::entries(tx.records, position, limit)? {
+        match meters.body(tx.ledger, tx.records, &entry)? {
+            Found::Missing if !mutant!(MissingBodySkipped) => break,
+            Found::Missing | Found::Unwanted => {}
+            Found::Body(body) => {
+                let reading = meters.all.iter().filter(|meter| meter.2 <= position || mutant!(NewMeterRecountsOthers));
+                for (name, spec, _) in reading {
+                    count_event(tx.records, progress, (name, spec), (position, &body.content), at)?;
+                    bytes += body.content.payload.len();
+                }
+            }
+        }
+        position += 1;
+        if bytes >= MAX_PAGE_BYTES {
+            break;
+        }
+    }
+    for (name, _, before) in meters.all {
+        progress.meters.entry(name).or_default().position = before.max(position);
+    }
+    Ok(position >= cut.cut.size)
+}
+
+fn count_event(
+    records: &mut dyn RecordsMut,
+    progress: &mut Progress,
+    (name, spec): (&str, &MeterSpec),
+    (position, event): (u64, &Content),
+    at: &At,
+) -> Result<(), Broken> {
+    let counted = match spec.read(event) {
+        Ok(None) => return Ok(()),
+        Ok(Some(usage)) => counters::add(records, (position, name), usage, at)?,
+        Err(why) => Err(why),
+    };
+    let meter = progress.meters.get_mut(name).expect("the page added its meters");
+    match counted {
+        Ok(leaf) => {
+            meter.events += 1;
+            progress.usage.append(leaf);
+        }
+        Err(_) if mutant!(MalformedUsageDropped) => {}
+        Err(why) => {
+            (meter.malformed, meter.malformed_in) = (meter.malformed + 1, Some(at.open));
+            let customer = attribute(event, "subject").and_then(|subject| customer_name(subject).ok());
+            let day = attribute(event, "time").and_then(WallMillis::from_rfc3339).map(Day::of);
+            let (meter, tenant, key) = (name.into(), event.tenant.clone(), event.key.clone());
+            let month = day.map_or(Month::of(at.time), Day::month);
+            let malformed = Malformed { position, meter, tenant, key, customer, month, why };
+            progress.usage.append(counters::reject(records, &malformed));
+        }
+    }
+    Ok(())
+}
+
+/// Closes the months that are due, one page at a time. Returns whether the cut is done.
+fn finish(tx: &mut Tx<'_>, progress: &mut Progress, cut: &StoredCut, at: &At) -> Result<bool, Broken> {
+    let Some(closed) = invoices::on_cut(tx, at)? else { return Ok(false) };
+    let roots = Roots { usage: progress.usage.root(), ledger: closed.ledger };
+    if roots != stored_roots(tx.records, at.cut)? {
+        ROOTS.put(tx.records, &(!at.cut).to_be_bytes(), &roots);
+    }
+    let before = audit::cut(tx.records, at.cut - 1)?.map(|before| before.cut).unwrap_or_default();
+    if tx.ledger.genesis.clouds().all(|cloud| cut.cut.advance(&before, cloud) < audit::MAX_ADVANCE) {
+        progress.complete_at = cut.time;
+    }
+    (progress.cut, progress.size, progress.open) = (at.cut, cut.cut.size, Some(closed.open));
+    (progress.height, progress.time) = (cut.height, cut.time);
+    Ok(true)
+}
+
+fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<(), Broken> {
+    if invoices::clear(records, limit)?
+        && counters::clear(records, limit)?
+        && ROOTS.remove_range(records, &[], &[u8::MAX; 9], limit)? < limit
+    {
+        PROGRESS.remove(records, &[]);
+    }
+    Ok(())
+}
