@@ -13,6 +13,7 @@ macro_rules! tell {
 
 pub mod agent;
 mod anchors;
+mod audit_log;
 mod batcher;
 pub mod certificates;
 pub mod cgroup;

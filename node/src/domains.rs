@@ -1,5 +1,6 @@
 //! The domains that talk to other clouds or run tasks on the leader. `federation/` calls them only through this file.
 
+use crate::audit;
 use crate::federation::Shared;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::{Topic, topic};
@@ -15,11 +16,16 @@ use tokio::task::JoinSet;
 pub(crate) struct Domains {
     pub anchors: crate::anchors::Folder,
     pub queues: queues::WhileLeading,
+    pub cuts: audit::Cuts,
 }
 
 /// The requests that this cloud's leader answers for other clouds.
-pub(crate) const TOPICS: &[Topic] =
-    &[topic::<queues::ForwardedRequest>(), topic::<queues::Copies>(), topic::<queues::ReadClock>()];
+pub(crate) const TOPICS: &[Topic] = &[
+    topic::<queues::ForwardedRequest>(),
+    topic::<queues::Copies>(),
+    topic::<queues::ReadClock>(),
+    topic::<audit::FetchPage>(),
+];
 
 /// The requests that this cloud's leader answers for its followers.
 pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
@@ -30,6 +36,7 @@ pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
 pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
     tasks.spawn(crate::metering::lead(shared.clone()));
     tasks.spawn(queues::lead(shared.clone()));
+    tasks.spawn(audit::lead(shared.clone()));
 }
 
 /// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.

@@ -3,6 +3,7 @@
 
 mod anchors;
 mod assignments;
+mod audit;
 mod batcher;
 pub mod config;
 mod controllers;

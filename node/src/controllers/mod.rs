@@ -4,6 +4,7 @@
 
 mod alerts;
 mod compliance;
+mod cuts;
 mod lies;
 mod malformed_usage;
 mod motions;
@@ -110,6 +111,7 @@ impl Controllers {
             Box::new(weights::Weights::default()),
             Box::new(compliance::Compliance::default()),
             Box::new(queues::QueueHomes),
+            Box::new(cuts::Cuts),
             Box::new(lies::Lies),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(alerts::Alerts),

@@ -197,7 +197,11 @@ impl Walks {
     }
 
     /// Reads when it is this walk's turn: whoever waits for one gets it before the walk that had it last.
-    async fn take_turn<R>(&self, replica: &Replica, read: impl FnOnce() -> Result<R, Broken>) -> Result<R, Broken> {
+    pub(super) async fn take_turn<R>(
+        &self,
+        replica: &Replica,
+        read: impl FnOnce() -> Result<R, Broken>,
+    ) -> Result<R, Broken> {
         let mut effort = self.turn.lock().await;
         let begun = Instant::now();
         let found = read();

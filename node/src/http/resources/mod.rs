@@ -3,6 +3,7 @@
 pub mod agents;
 pub mod alerts;
 pub mod anchors;
+pub mod audit_log;
 pub mod batch;
 pub mod certificates;
 pub mod clouds;
@@ -43,6 +44,7 @@ pub fn routes() -> Routes {
         .and(agents::routes())
         .and(alerts::routes())
         .and(anchors::routes())
+        .and(audit_log::routes())
         .and(batch::routes())
         .and(certificates::routes())
         .and(clouds::routes())

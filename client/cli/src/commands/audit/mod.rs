@@ -2,6 +2,7 @@
 
 mod anchor;
 mod list;
+mod log;
 pub mod snapshot;
 
 use crate::exit::Failure;
@@ -17,12 +18,15 @@ pub enum Command {
     Anchor(anchor::Anchor),
     /// List snapshots and their anchors
     List(list::List),
+    /// List a tenant's events in the order that all clouds agree on
+    Log(log::Log),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Snapshot(command) => snapshot::run(globals, &command).await,
         Command::Anchor(command) => anchor::run(globals, &command).await,
+        Command::Log(command) => log::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
     }
 }

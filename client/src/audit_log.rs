@@ -1,0 +1,44 @@
+//! Reading the audit log, and requesting a cut.
+
+use crate::client::{Client, Route};
+use crate::error::Error;
+use crate::http::Call;
+use reqwest::Method;
+use std::time::Duration;
+use tercet_api::audit_log::{AuditLogPage, CutMade};
+use tercet_core::ids::TenantId;
+
+/// A little more than a node waits for a cut.
+const CUT_TIMEOUT: Duration = Duration::from_secs(35);
+
+impl Client {
+    /// One page of a tenant's part of the audit log, from a position on. If a cloud lacks the event at that position, the others that
+    /// the route allows are asked.
+    pub async fn audit_log(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        from: u64,
+        limit: usize,
+    ) -> Result<AuditLogPage, Error> {
+        let call = Call::get(&["v1", "tenants", tenant.as_str(), "audit", "log"]);
+        let call = call.query("from", from).query("limit", limit);
+        let answer = self.send(route, &call).await?;
+        let page: AuditLogPage = answer.json()?;
+        if page.blocked && page.next == from && !matches!(route, Route::Only(_)) {
+            for cloud in self.clouds().iter().filter(|cloud| cloud.name != *self.cloud_of(&answer)) {
+                let other = self.send(&Route::Only(cloud.name.clone()), &call).await;
+                if let Some(other) = other.and_then(|it| it.json::<AuditLogPage>()).ok().filter(|it| it.next > from) {
+                    return Ok(other);
+                }
+            }
+        }
+        Ok(page)
+    }
+
+    /// Has the clouds cut the audit log now, so that it lists what the answering cloud knows to be confirmed.
+    pub async fn make_cut(&self, route: &Route) -> Result<CutMade, Error> {
+        let call = Call::new(Method::POST, &["v1", "audit", "cuts"]).attempt_timeout(CUT_TIMEOUT);
+        self.send(route, &call).await?.json()
+    }
+}

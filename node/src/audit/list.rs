@@ -1,0 +1,92 @@
+//! Stores the entries of agreed cuts through Raft, page by page. They come from this cloud's own derivation or, if it lacks leaves or
+//! mirrors another fork, from a cloud that has them.
+
+use super::{Round, derive, on};
+use crate::federation::Shared;
+use crate::federation::requests::CloudRequest;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tercet_core::audit::{self, Cut, Derivation, Page, Unlisted};
+use tercet_core::command::Command;
+use tercet_core::ids::CloudId;
+use tercet_core::records::Broken;
+use tokio::time::Instant;
+
+/// How long another cloud may take to send a page.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// A derivation that gave another root is repeated after this long: earlier leaves may have arrived.
+const DERIVE_AGAIN: Duration = Duration::from_secs(30);
+
+/// Asks another cloud for one page of a cut.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FetchPage {
+    cut: u64,
+    first: u64,
+}
+
+impl CloudRequest for FetchPage {
+    const TOPIC: &'static str = "audit-page";
+    type Answer = Option<Page>;
+
+    async fn answer(self, shared: &Shared, _: &CloudId) -> Option<Page> {
+        shared.replica.read(|view| Page::stored(view.records, self.cut, self.first)).ok().flatten()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Lister {
+    /// Of the cut that is being listed.
+    derived: Option<Derivation>,
+    /// A cut whose root this cloud did not derive, and when it tried.
+    differs: Option<(Cut, Instant)>,
+    /// The cloud that sent the last page. It is asked first, so that one that hangs does not delay every page.
+    source: Option<CloudId>,
+}
+
+impl Lister {
+    /// Stores the next page.
+    pub async fn list(&mut self, shared: &Shared, next: Unlisted, ready: Option<Derivation>) -> Result<Round, Broken> {
+        let Unlisted { before, cut, next: first, .. } = next;
+        self.derived = ready.or(self.derived.take()).filter(|derived| *derived.cut() == cut);
+        let was_tried = self.differs.as_ref().is_some_and(|(other, at)| *other == cut && at.elapsed() < DERIVE_AGAIN);
+        if self.derived.is_none() && !was_tried {
+            match derive(shared, &before, &cut).await? {
+                Some(derived) if *derived.cut() != cut => self.differs = Some((cut.clone(), Instant::now())),
+                derived => self.derived = derived,
+            }
+        }
+        let page = match &self.derived {
+            Some(derived) => on(shared, &before, |_, records| derived.page(records, first))?,
+            None => self.fetch(shared, cut.number, first).await?,
+        };
+        let waiting = |why: String| Round::Waiting(format!("this cloud cannot list cut {}: {why}", cut.number));
+        let Some(page) = page else {
+            let why = "its copies of the vote logs do not give the entries, and no other cloud sends them; see `tercet status`";
+            return Ok(waiting(why.into()));
+        };
+        let is_last = first + page.entries.len() as u64 == cut.size;
+        let committed = shared.replica.propose(None, Command::Audit(audit::Command::Append(page))).await;
+        Ok(match committed.map(|it| it.reply) {
+            Ok(Ok(_)) => {
+                self.derived.take_if(|_| is_last);
+                Round::Listed
+            }
+            Ok(Err(refused)) => waiting(refused.to_string()),
+            Err(failed) => waiting(failed.to_string()),
+        })
+    }
+
+    async fn fetch(&mut self, shared: &Shared, cut: u64, first: u64) -> Result<Option<Page>, Broken> {
+        let mut clouds = shared.connected_clouds();
+        clouds.sort_by_key(|cloud| Some(cloud) != self.source.as_ref());
+        for cloud in clouds {
+            if let Some(page) = shared.request(&cloud, FetchPage { cut, first }, FETCH_TIMEOUT).await.flatten()
+                && shared.replica.read(|view| page.fits(view.records))?
+            {
+                self.source = Some(cloud);
+                return Ok(Some(page));
+            }
+        }
+        Ok(None)
+    }
+}

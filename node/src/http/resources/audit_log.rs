@@ -1,0 +1,154 @@
+//! Reading a tenant's part of the audit log, and requesting a cut.
+
+use crate::audit::{REQUEST_LIFE, contains, request_cut};
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::http::{Context, Stopping};
+use crate::raft::View;
+use axum::Json;
+use axum::extract::State;
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_api::audit_log::{AuditLogEntry, AuditLogPage, CutMade, MAX_PAGE};
+use tercet_api::schemas::Name;
+use tercet_core::accounts::Right;
+use tercet_core::audit;
+use tercet_core::ids::TenantId;
+use tercet_core::records::Broken;
+use tercet_core::rejection::Code;
+use tokio::time::{Instant, sleep};
+use utoipa::IntoParams;
+
+const DEFAULT_PAGE: usize = 100;
+/// How many entries are read under one lock of the applied state.
+const READ_RUN: usize = 64;
+/// The most entries of all tenants that one request looks at.
+const MAX_SCANNED: usize = 16_384;
+/// How often a request for a cut looks whether it has come.
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct LogSearch {
+    /// Start at this position: the `next` of the previous page.
+    #[serde(default)]
+    from: u64,
+    /// At most 1000; 100 if absent.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+}
+
+pub fn routes() -> Routes {
+    routes![log(Viewer): [NotFound], cut(Account): [Forbidden, NotFound, NotLeader, NoLeader, OutcomeUnknown]]
+}
+
+fn must_be_on(context: &Context) -> Result<(), Problem> {
+    if context.api.replica.read(|view| audit::is_on(view.records))? {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::NotFound,
+        "auditing has not started; an administrator starts it with `tercet audit snapshot`",
+    ))
+}
+
+/// Lists a tenant's confirmed events in the order of the audit log, which is the same at every cloud.
+#[utoipa::path(
+    get, path = "/v1/tenants/{tenant}/audit/log", tag = "audit",
+    params(("tenant" = Name, Path), LogSearch), responses((status = 200, body = AuditLogPage)),
+)]
+pub async fn log(
+    State(context): State<Arc<Context>>,
+    Params(tenant): Params<TenantId>,
+    Search(search): Search<LogSearch>,
+) -> Result<Json<AuditLogPage>, Problem> {
+    let limit = search.limit.unwrap_or(DEFAULT_PAGE);
+    if limit == 0 || limit > MAX_PAGE {
+        return Err(Problem::invalid(format!("limit must be 1 to {MAX_PAGE}")));
+    }
+    context.tenant(&tenant).await?;
+    must_be_on(&context)?;
+    let replica = &context.api.replica;
+    let settled = replica.read(|view| {
+        let first = audit::first_cut_where(view.records, |cut| audit::is_provisional(view.state, cut))?;
+        Ok(first.map_or(audit::listed(view.records)?.size, |cut| cut.first))
+    })?;
+    let mut page = AuditLogPage { entries: Vec::new(), next: search.from, size: 0, blocked: false };
+    for _ in 0..MAX_SCANNED / READ_RUN {
+        let read = || replica.read(|view| read_run(&view, &tenant, settled, limit, &mut page));
+        context.walks.take_turn(replica, read).await?;
+        if page.blocked || page.next >= page.size || page.entries.len() == limit {
+            break;
+        }
+    }
+    Ok(Json(page))
+}
+
+/// Continues a page. Entries from the position `settled` on are provisional.
+fn read_run(
+    view: &View<'_>,
+    tenant: &TenantId,
+    settled: u64,
+    limit: usize,
+    page: &mut AuditLogPage,
+) -> Result<(), Broken> {
+    page.size = audit::listed(view.records)?.size;
+    for entry in audit::entries(view.records, page.next, READ_RUN)? {
+        let key = audit::key_of(view.state, view.records, &entry)?;
+        page.blocked = key.is_none();
+        if let Some((_, key)) = key.filter(|(of, key)| of == tenant && Context::may_show(of, key).is_ok()) {
+            let content_hash = audit::content_hash(view.state, view.records, &entry)?;
+            page.blocked = content_hash.is_none();
+            page.entries.extend(content_hash.map(|content_hash| AuditLogEntry {
+                position: page.next,
+                id: key.id().to_owned(),
+                source: key.source().to_owned(),
+                content_hash,
+                tag: entry.tag.to_string(),
+                provisional: page.next >= settled,
+            }));
+        }
+        page.next += u64::from(!page.blocked);
+        if page.blocked || page.entries.len() == limit {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Makes a cut that lists what this cloud knows to be confirmed, and waits for it. It needs the operator right on some tenant.
+/// Concurrent requests share a cut, and a cloud makes at most one a second for them.
+#[utoipa::path(post, path = "/v1/audit/cuts", tag = "audit", responses((status = 200, body = CutMade)))]
+pub async fn cut(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    stopping: Stopping,
+) -> Result<Json<CutMade>, Problem> {
+    if let Caller::Account(known) = &caller
+        && !known.1.rights.values().any(|right| *right >= Right::Operator)
+    {
+        let detail = format!("account {} is not an operator of any tenant; `tercet whoami` lists its rights", known.0);
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    context.must_lead()?;
+    must_be_on(&context)?;
+    let shared = &context.api.federation.shared;
+    let (heads, begun) = (request_cut(shared)?, Instant::now());
+    while begun.elapsed() < REQUEST_LIFE {
+        let last = context.api.replica.read(|view| audit::last_cut(view.records))?;
+        if let Some(last) = last.filter(|last| contains(shared, &last.cut, &heads)) {
+            return Ok(Json(CutMade { cut: last.cut.number, size: last.cut.size }));
+        }
+        tokio::select! {
+            biased;
+            () = stopping.wait() => break,
+            () = sleep(POLL) => context.must_lead()?,
+        }
+    }
+    let detail = "no second cloud has agreed on a cut in time; see `tercet status`, and try again";
+    Err(Problem::new(Code::OutcomeUnknown, detail))
+}
