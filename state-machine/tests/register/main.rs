@@ -1,5 +1,6 @@
 //! The register: three clouds execute the same list of changes, whatever the order of delivery.
 
+mod audit;
 mod capacity;
 #[path = "../clouds/mod.rs"]
 mod clouds;
