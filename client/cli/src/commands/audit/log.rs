@@ -91,9 +91,8 @@ fn lines(entries: &[AuditLogEntry]) -> String {
 
 fn rows(table: &mut Growing, entries: &[AuditLogEntry]) -> String {
     let row = |entry: &AuditLogEntry| {
-        let text = |text: &str| output::text(&text.into());
         let state = if entry.provisional { "provisional" } else { "settled" };
-        vec![entry.position.to_string(), text(&entry.id), text(&entry.source), state.to_owned()]
+        vec![entry.position.to_string(), entry.id.clone(), entry.source.clone(), state.to_owned()]
     };
     table.rows(&["position", "id", "source", "state"], entries.iter().map(row))
 }
