@@ -111,7 +111,9 @@ pub fn analyse(
     assumptions: &Assumptions,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Analysis, String> {
-    selectors::check(&books.totals, scenario)?;
+    // Usage that is missing may be the reason why nothing matches.
+    let first_gap = books.gaps.first().map(|gap| format!("\n{gap}")).unwrap_or_default();
+    selectors::check(&books.totals, scenario).map_err(|why| why + &first_gap)?;
     if assumptions.sampling.draws > MAX_DRAWS {
         return Err(format!("at most {MAX_DRAWS} draws are possible"));
     }

@@ -52,15 +52,13 @@ pub(crate) fn units(amount: Money) -> f64 {
 /// Amounts and the margin are decimal strings. Without revenue the margin is null.
 pub(crate) fn outcome<S: Serializer>(outcome: &Outcome, serializer: S) -> Result<S::Ok, S::Error> {
     let margin = outcome.margin_ppm();
-    let decimal = |ppm: i64| {
-        format!("{}{}.{:06}", if ppm < 0 { "-" } else { "" }, (ppm / 1_000_000).abs(), (ppm % 1_000_000).abs())
-    };
+    let decimal = |ppm: i64| Money::ONE.scale(ppm.into(), 1_000_000);
     let mut fields = serializer.serialize_struct("Outcome", 6)?;
     fields.serialize_field("revenue", &outcome.revenue)?;
     fields.serialize_field("cost", &outcome.cost)?;
     fields.serialize_field("penalty", &outcome.penalty)?;
     fields.serialize_field("profit", &outcome.profit())?;
-    fields.serialize_field("margin", &margin.map(decimal))?;
+    fields.serialize_field("margin", &margin.and_then(decimal))?;
     fields.serialize_field("marginPpm", &margin)?;
     fields.end()
 }

@@ -14,6 +14,7 @@ mod delete;
 mod device;
 mod diff;
 mod drill;
+mod economics;
 pub mod event;
 mod evidence;
 pub mod exec;

@@ -15,7 +15,7 @@ pub mod one;
 pub mod plan;
 mod send;
 mod sets;
-mod sources;
+pub mod sources;
 mod split;
 mod yaml;
 

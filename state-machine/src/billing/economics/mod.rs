@@ -8,6 +8,7 @@ pub use latency::{Latency, Source, TAIL_RATIO};
 pub use scenario::{ALL, Change, MAX_SCENARIOS, MAX_SELECTORS, SCENARIO, ScenarioSpec, is_in_region};
 
 use super::money::{Money, mul_div, mul_div_rem};
+use super::rating::{Line, LineKind};
 
 /// A margin below this is too thin.
 pub const MARGIN_FLOOR_PPM: i64 = 350_000;
@@ -86,6 +87,18 @@ impl Totals {
 impl Item {
     pub fn new(cost: Money, revenue: Money) -> Self {
         Self { cost, revenue, ..Self::default() }
+    }
+
+    /// The items of rated usage. SLA credits are left out, because they count as a penalty.
+    pub fn of(lines: &[Line]) -> Vec<Self> {
+        let item = |line: &Line| Self {
+            price: line.price_name.clone().unwrap_or_default(),
+            provider: line.provider.clone(),
+            region: line.region.clone(),
+            cost: line.cost.unwrap_or_default(),
+            revenue: line.amount,
+        };
+        lines.iter().filter(|line| line.kind != LineKind::Credit).map(item).collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! `tercet bench`.
 
+mod economics;
 mod events;
 mod objects;
 mod peers;
@@ -16,6 +17,8 @@ use std::path::Path;
 /// Run benchmarks
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Measure offline how long a what-if simulation takes for many customers and draws
+    Economics(economics::Economics),
     /// Measure event throughput and latency up to FINAL or SEALED
     Events(events::Events),
     /// Measure the throughput and latency of changes to declared objects
@@ -38,6 +41,7 @@ fn run_name() -> Result<String, Failure> {
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
+        Command::Economics(command) => economics::run(globals, &command),
         Command::Events(command) => events::run(globals, command).await,
         Command::Objects(command) => objects::run(globals, command).await,
         Command::Peers(command) => peers::run(command),

@@ -1,0 +1,24 @@
+//! `tercet economics`. `simulate.rs` has the options, `books.rs` reads a month from a cluster, `offline.rs` reads it from files, and
+//! `picture.rs` draws the result.
+
+mod books;
+mod offline;
+mod picture;
+mod simulate;
+
+pub use simulate::analyse_with_progress;
+
+use crate::exit::Failure;
+use crate::session::Globals;
+use clap::Subcommand;
+
+/// Ask what happens to margins if costs, latency or penalties change
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Compare cost, revenue, penalty and margin under a scenario with the baseline
+    Simulate(simulate::Simulate),
+}
+
+pub async fn run(globals: &Globals, Command::Simulate(command): Command) -> Result<(), Failure> {
+    simulate::run(globals, &command).await
+}
