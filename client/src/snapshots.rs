@@ -3,14 +3,17 @@
 use crate::client::{Client, Route};
 use crate::{error::Error, http::Call};
 use bytes::Bytes;
-use tercet_api::snapshots::SnapshotList;
+use reqwest::Method;
+use tercet_api::snapshots::{RowPage, SnapshotList};
+use tercet_core::audit::rehash::Page;
+use tercet_core::certificate::{self, Certificate};
+use tercet_core::ids::{EventKey, TenantId};
 
 impl Client {
     /// At most `limit` snapshots after the number `after`; without it, the latest ones.
     pub async fn snapshots(&self, route: &Route, after: Option<u64>, limit: usize) -> Result<SnapshotList, Error> {
         let call = Call::get(&["v1", "audit", "snapshots"]).query("limit", limit);
-        let call = after.into_iter().fold(call, |call, after| call.query("after", after));
-        self.send(route, &call).await?.json()
+        self.send(route, &optional(call, "after", after)).await?.json()
     }
 
     /// The certificate of the motion that made a snapshot.
@@ -18,4 +21,43 @@ impl Client {
         let call = Call::get(&["v1", "audit", "snapshots", &number.to_string(), "certificate"]);
         Ok(self.send(route, &call).await?.body)
     }
+
+    /// An event's bundle, under this snapshot or else the first one that covers it.
+    pub async fn bundle(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        key: &EventKey,
+        snapshot: Option<u64>,
+    ) -> Result<Bytes, Error> {
+        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", key.id(), "bundle"]);
+        let call = optional(call.query_unless_empty("source", key.source()), "snapshot", snapshot);
+        Ok(self.send(route, &call).await?.body)
+    }
+
+    /// The bundle for a certificate that the caller holds. It is a proof of omission if the log lacks the event.
+    pub async fn bundle_for(&self, route: &Route, held: &Certificate, snapshot: Option<u64>) -> Result<Bytes, Error> {
+        let mut call = Call::new(Method::POST, &["v1", "tenants", held.content.tenant.as_str(), "audit", "bundles"]);
+        call.body = Some((certificate::MEDIA_TYPE, held.bytes().into()));
+        Ok(self.send(route, &optional(call, "snapshot", snapshot)).await?.body)
+    }
+
+    /// A page of the entries that a snapshot covers, with their stored bodies if asked. Only for administrators.
+    pub async fn audit_rows(
+        &self,
+        route: &Route,
+        snapshot: u64,
+        from: u64,
+        limit: usize,
+        bodies: bool,
+    ) -> Result<Page, Error> {
+        let call = Call::get(&["v1", "audit", "snapshots", &snapshot.to_string(), "rows"]);
+        let call = call.query("from", from).query("limit", limit).query("bodies", bodies);
+        let RowPage { rows, proof } = self.send(route, &call).await?.json()?;
+        Ok(Page { rows, proof })
+    }
+}
+
+fn optional(call: Call, name: &'static str, value: Option<u64>) -> Call {
+    value.into_iter().fold(call, |call, value| call.query(name, value))
 }

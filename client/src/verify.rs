@@ -99,6 +99,14 @@ pub fn to_text(bytes: &[u8]) -> Result<String, VerifyError> {
     Ok(armor::write(Kind::of_binary(bytes).ok_or(VerifyError::Unknown)?.label(), bytes))
 }
 
+/// The binary form of a certificate that a file holds in either form. It is not verified.
+pub fn binary_certificate(file: &[u8]) -> Option<Vec<u8>> {
+    match Kind::of_binary(file) {
+        Some(kind) => matches!(kind, Kind::Certificate).then(|| file.to_vec()),
+        None => armor::read(Kind::Certificate.label(), file)?.ok(),
+    }
+}
+
 /// Reads a grant that a person pasted: it may be wrapped over several lines, or quoted with `>`.
 pub fn read_grant(text: &str) -> Result<Grant, NotGranted> {
     let text: String = text.chars().filter(|char| !char.is_whitespace() && *char != '>').collect();

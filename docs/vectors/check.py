@@ -5,6 +5,7 @@
     check.py certificate FILE TRUST     verify a certificate against a trust bundle (JSON)
     check.py evidence FILE TRUST        verify evidence against a trust bundle (JSON)
     check.py grant FILE TRUST           verify the bytes of a lease's grant against a trust bundle (JSON)
+    check.py bundle FILE TRUST          verify a bundle of the audit log, except for its anchors' receipts
     check.py change FILE LINK TRUST     verify the certificates of a change, and of the link that puts it into its place
 
 It shares no code with the Rust implementation, so that the two can catch each other's mistakes.
@@ -861,6 +862,147 @@ def verify_change(change, link, trust):
     return {"id": name, "change": wanted, "height": place["height"], "time": place["time"]}
 
 
+# ---- snapshots and bundles ----
+
+MAX_BUNDLE = 16 << 20
+SNAPSHOT_FIELDS = [("federation", str), ("number", int), ("previous", str), ("cut", int), ("time", int), ("cutsRoot", str),
+                   ("logSize", int), ("logRoot", str), ("usageRoot", str), ("ledgerRoot", str)]
+
+
+def snapshot_bytes(spec):
+    require(isinstance(spec, dict) and set(spec) == {name for name, _ in SNAPSHOT_FIELDS}, "a snapshot has other fields")
+    fields = (u64(spec[name]) if kind is int else bytes.fromhex(spec[name]) for name, kind in SNAPSHOT_FIELDS)
+    return domain(b"snapshot") + b"".join(fields)
+
+
+def digest(spec):
+    return sha256(snapshot_bytes(spec)).hex()
+
+
+def read_snapshot(data):
+    r = Reader(data, b"snapshot")
+    spec = {name: r.u64() if kind is int else r.hash().hex() for name, kind in SNAPSHOT_FIELDS}
+    r.finish()
+    return spec
+
+
+def certified_snapshot(data, trust):
+    verify_certificate(data, trust)
+    content = read_certificate(data)[1]
+    is_motion = (content["tenant"], content["key"]) == ("system-links", ("/motions", sha256(content["payload"]).hex()))
+    require(is_motion, "the snapshot's certificate is not that of a motion")
+    operation = read_json(content["payload"].decode())["operation"]
+    require(operation["kind"] == "snapshot", "the motion does not make a snapshot")
+    spec = read_snapshot(snapshot_bytes(operation.get("spec")))
+    require(operation["name"] == str(spec["number"]) and spec["federation"] == trust.fed.hex(), "a foreign snapshot")
+    return spec
+
+
+def certified_event(data, trust):
+    """Its content hash, its votes, and the entry that the audit log must have for it."""
+    verified, votes = verify_certificate(data, trust), read_certificate(data)[5]
+    return verified["contentHash"], votes, votes[0]["leaf"]["tag"] + votes[0]["leaf"]["content"]
+
+
+def read_path(r):
+    return [r.hash() for _ in r.count(64)]
+
+
+def require_listed(entry, position, path, snapshot):
+    root = root_from_inclusion(leaf_hash(entry), position, snapshot["logSize"], path)
+    require(root == bytes.fromhex(snapshot["logRoot"]), "an entry is not in the snapshot's log")
+
+
+def verify_event(r, snapshot, trust):
+    plain, _, entry = certified_event(r.lp(1 << 20), trust)
+    position = r.u64()
+    require_listed(entry, position, read_path(r), snapshot)
+    return {"kind": "event", "contentHash": plain, "position": position}
+
+
+def verify_ledger_row(r, snapshot, _):
+    salt, row = r.hash(), r.lp(MAX_BUNDLE)
+    root = leaf_hash(domain(b"ledger-row") + salt + lp(row))
+    for _ in r.count(128):
+        root = node_hash(root, r.hash()) if r.option() else node_hash(r.hash(), root)
+    require(root.hex() == snapshot["ledgerRoot"], "the row is not in the snapshot's ledger")
+    return {"kind": "ledger-row", "row": row.hex()}
+
+
+def read_proven_cut(outer, snapshot, votes):
+    """Its number, the size of the log with it, and how many of the votes it contains."""
+    data = outer.lp(MAX_BUNDLE)
+    r = Reader(data, b"cut")
+    number, _, heads = r.u64(), r.hash(), {}
+    for _ in r.count(180):
+        _, epoch, size, _ = r.text(32), r.raw(16), r.u64(), r.hash()
+        heads[epoch] = size
+    for _ in r.count(180):
+        r.raw(16)
+    size, _ = r.u64(), r.hash()
+    r.finish()
+    require(number > 0, "there is no cut 0")
+    root = root_from_inclusion(leaf_hash(data), number - 1, snapshot["cut"], read_path(outer))
+    require(root == bytes.fromhex(snapshot["cutsRoot"]), "a cut is not in the snapshot")
+    return number, size, sum(heads.get(vote["epoch"], 0) > vote["index"] for vote in votes)
+
+
+def verify_omission(r, snapshot, trust):
+    plain, votes, entry = certified_event(r.lp(1 << 20), trust)
+    number, size, held = read_proven_cut(r, snapshot, votes) if r.option() else (0, 0, 0)
+    require(held == 0, "the cut before the proof already contains a vote")
+    first = number + 1
+    for _ in r.count(4096):
+        before, start, held_before = number, size, held
+        number, size, held = read_proven_cut(r, snapshot, votes)
+        require(number == before + 1 and held > 0 and held_before < len(votes), "a cut is missing or not needed")
+        position = r.u64()
+        require(start <= position <= size, "a gap lies outside its cut")
+        for at, is_on_its_side in ((position - 1, entry.__gt__), (position, entry.__lt__)):
+            require(r.option() == (start <= at < size), "a neighbour is missing or not needed")
+            if start <= at < size:
+                neighbour = r.raw(64)
+                require_listed(neighbour, at, read_path(r), snapshot)
+                require(is_on_its_side(neighbour), "a neighbour is on the wrong side of the event")
+    require(held == len(votes), "the last cut does not contain all votes")
+    return {"kind": "omission", "contentHash": plain, "cuts": [first, number]}
+
+
+def verify_bundle(data, trust):
+    require(len(data) <= MAX_BUNDLE and sha256(data[:-32]) == data[-32:], "the bundle is damaged")
+    r = Reader(data[:-32], b"bundle")
+    require(r.hash() == trust.fed, "the bundle is of another federation")
+    chain = [certified_snapshot(r.lp(1 << 20), trust)]
+    verify_subject = {1: verify_event, 2: verify_ledger_row, 3: verify_omission}.get(r.u8())
+    require(verify_subject, "an unknown subject")
+    proven = verify_subject(r, chain[0], trust)
+    for _ in r.count(8192):
+        before, later = chain[-1], read_snapshot(r.lp(MAX_BUNDLE))
+        named = (later["federation"], later["number"], later["previous"])
+        grew = later["cut"] > before["cut"] and later["logSize"] >= before["logSize"]
+        require(grew and named == (before["federation"], before["number"] + 1, digest(before)), "the chain is broken")
+        chain.append(later)
+    receipts = [(r.u64(), r.text(32), r.lp(MAX_BUNDLE)) for _ in r.count(16)]
+    r.finish()
+    numbers, digests = [chain[0]["number"]] + [number for number, _, _ in receipts], {it["number"]: digest(it) for it in chain}
+    require(receipts == sorted(set(receipts)) and numbers == sorted(numbers), "the receipts are not in order")
+    require(numbers[-1] == chain[-1]["number"], "the chain does not end at the last receipt")
+    unchecked = [{"kind": kind, "snapshot": number, "digest": digests[number]} for number, kind, _ in receipts]
+    return {**proven, "digest": digest(chain[0]), "uncheckedReceipts": unchecked}
+
+
+def check_bundles(vectors, trust):
+    spec = vectors["snapshot"]["spec"]
+    require(snapshot_bytes(spec).hex() == vectors["snapshot"]["bytes"], "the bytes of a snapshot")
+    require(digest(spec) == vectors["snapshot"]["digest"], "the digest of a snapshot")
+    for leaves, root in (("entries", "logRoot"), ("cuts", "cutsRoot")):
+        require(tree_root([leaf_hash(bytes.fromhex(leaf)) for leaf in vectors[leaves]]).hex() == spec[root], "the root of the " + leaves)
+    for case in vectors["bundles"]:
+        if not case["uncheckedReceipts"]:
+            refuses_changes(bytes.fromhex(case["bytes"])[:-32], lambda body: verify_bundle(body + sha256(body), trust), 149)
+    return 1 + check_objects(vectors["bundles"], verify_bundle, trust)
+
+
 def check_vectors():
     folder = pathlib.Path(__file__).resolve().parent
     load = lambda name: json.loads((folder / name).read_text(encoding="utf-8"))
@@ -878,13 +1020,14 @@ def check_vectors():
         ("grants of leases", check_objects(load("leases.json")["grants"], verify_grant, trust)),
         ("claims, releases, reports", check_signed(load("leases.json"), trust)),
         ("changes, links, objects, passes", check_register(load("register.json"), trust)),
+        ("snapshots and bundles", check_bundles(load("bundles.json"), trust)),
     ]
     for name, count in checks:
         print("ok  %3d %s" % (count, name))
 
 
 def main(arguments):
-    verifiers = {"certificate": verify_certificate, "evidence": verify_evidence, "grant": verify_grant}
+    verifiers = {"certificate": verify_certificate, "evidence": verify_evidence, "grant": verify_grant, "bundle": verify_bundle}
     try:
         if not arguments:
             check_vectors()

@@ -196,6 +196,8 @@ planted! {
     UnpricedUsageDropped, Core, "state-machine/src/billing/invoices/close.rs", "usage that is unpriced when its month closes is never billed";
     SnapshotNotChained, Core, "state-machine/src/audit/snapshot.rs", "the register takes an audit snapshot that does not name its predecessor's digest";
     BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
+    OmissionEndsEarly, Core, "state-machine/src/audit/bundle/omission.rs", "a proof of omission need not reach the cut that has all votes of the certificate";
+    BodiesNotRehashed, Core, "state-machine/src/audit/rehash.rs", "full verification believes the stored hash of a body";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods)] // A test may read and write files.
 
+mod bundles;
 mod support;
 
 use serde_json::{Value, json};
@@ -56,6 +57,7 @@ fn the_published_vectors_are_what_this_build_writes() {
         ("evidence.json", evidence()),
         ("leases.json", leases()),
         ("register.json", register()),
+        ("bundles.json", bundles::vectors()),
     ];
     for (name, value) in vectors {
         let (path, expected) = (folder().join(name), text(&value));

@@ -3,11 +3,14 @@
 #[cfg(feature = "schemas")]
 use crate::schemas::HashHex;
 use serde::{Deserialize, Serialize};
+use tercet_core::audit::rehash::Row;
 use tercet_core::audit::snapshot::Snapshot;
 use tercet_core::ids::Hash;
 
 /// The most snapshots of one page.
 pub const MAX_SNAPSHOTS: usize = 1000;
+/// The most rows of one page.
+pub const MAX_ROWS: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
@@ -39,4 +42,15 @@ pub struct SnapshotList {
     pub answered_request: u64,
     /// Oldest first.
     pub snapshots: Vec<SnapshotView>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+pub struct RowPage {
+    /// Each has `tag` and `content`, which are its entry, and `event` if bodies were asked for and this cloud holds it.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub rows: Vec<Row>,
+    /// The consistency proof from the end of this page to the snapshot's size.
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<HashHex>))]
+    pub proof: Vec<Hash>,
 }

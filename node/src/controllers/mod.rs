@@ -12,6 +12,7 @@ mod placement;
 mod probes;
 mod queues;
 mod rollouts;
+mod snapshots;
 mod survey;
 mod traffic;
 mod unapplied;
@@ -112,6 +113,7 @@ impl Controllers {
             Box::new(compliance::Compliance::default()),
             Box::new(queues::QueueHomes),
             Box::new(cuts::Cuts),
+            Box::new(snapshots::Snapshots),
             Box::new(lies::Lies),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(alerts::Alerts),

@@ -26,6 +26,8 @@ pub use tables::{Entry, Listed, StoredCut};
 
 pub mod anchors;
 pub mod bundle;
+pub mod rehash;
+pub mod schedule;
 pub mod snapshot;
 
 /// The register rules that brought the audit log and billing.

@@ -8,6 +8,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use tercet::events::level_name;
 use tercet::verify::{Checked, CheckedEvidence, VerifyError, read_trust, to_text};
+use tercet_core::audit::bundle::Bundle;
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::{CHANGES, MOTIONS};
@@ -36,19 +37,27 @@ pub struct Verify {
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    let bundle = match &command.trust {
-        Some(path) => path.clone(),
+    let trust = trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref())?;
+    let bytes = read_file(&command.file)?;
+    if Bundle::is_one(&bytes) {
+        return super::audit::verify::check(globals, &bytes, &trust, &Default::default());
+    }
+    match tercet::verify::verify(&bytes, &trust).map_err(refuse)? {
+        Checked::Certificate(verified) => show_certificate(globals, &verified, &trust),
+        Checked::Evidence(evidence) => show_evidence(globals, &evidence, &trust),
+    }
+}
+
+/// The trust bundle in this file, or else the context's.
+pub fn trust_bundle(globals: &Globals, file: Option<&Path>, pinned: Option<&FedId>) -> Result<TrustBundle, Failure> {
+    let bundle = match file {
+        Some(path) => path.to_owned(),
         None => globals
             .context()?
             .trust
             .ok_or_else(|| Failure::usage("the context names no trust bundle; pass --trust BUNDLE"))?,
     };
-    let trust = read_trust(&read_file(&bundle)?, command.fed_id.as_ref()).map_err(refuse)?;
-    let bytes = read_file(&command.file)?;
-    match tercet::verify::verify(&bytes, &trust).map_err(refuse)? {
-        Checked::Certificate(verified) => show_certificate(globals, &verified, &trust),
-        Checked::Evidence(evidence) => show_evidence(globals, &evidence, &trust),
-    }
+    read_trust(&read_file(&bundle)?, pinned).map_err(refuse)
 }
 
 /// Writes a certificate or evidence in one of the forms that this command reads.
@@ -146,6 +155,6 @@ fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBun
     ]))
 }
 
-fn parse_fed(text: &str) -> Result<FedId, String> {
+pub fn parse_fed(text: &str) -> Result<FedId, String> {
     text.parse().map_err(|error: tercet_core::ids::InvalidId| error.to_string())
 }

@@ -41,21 +41,31 @@ pub async fn get(
     Params((tenant, id)): Params<(TenantId, String)>,
     Search(search): Search<SourceSearch>,
 ) -> Result<Response, Problem> {
-    let key = EventKey::new(search.source, id)?;
-    Context::may_show(&tenant, &key)?;
-    context.tenant(&tenant).await?;
+    let certificate = issue(&context, &stopping, &tenant, &EventKey::new(search.source, id)?).await?;
+    Ok(([(header::CONTENT_TYPE, CERTIFICATE_TYPE)], certificate.bytes()).into_response())
+}
+
+/// Builds an event's certificate, and waits briefly for the notes that it needs.
+pub async fn issue(
+    context: &Context,
+    stopping: &Stopping,
+    tenant: &TenantId,
+    key: &EventKey,
+) -> Result<Certificate, Problem> {
+    Context::may_show(tenant, key)?;
+    context.tenant(tenant).await?;
     let mut notes = context.api.federation.signed_note();
     let deadline = Instant::now() + NOTE_WAIT;
     let mut elsewhere = None;
     loop {
         context.must_lead()?;
         let note = notes.borrow_and_update().clone();
-        let found = find(&context, note.as_deref(), &tenant, &key, elsewhere.as_ref())?;
+        let found = find(context, note.as_deref(), tenant, key, elsewhere.as_ref())?;
         if let Some(certificate) = found {
-            return Ok(([(header::CONTENT_TYPE, CERTIFICATE_TYPE)], certificate.bytes()).into_response());
+            return Ok(certificate);
         }
         if elsewhere.is_none() {
-            let tag = context.api.replica.read(|view| Ok(view.state.tag(&tenant, &key)))?;
+            let tag = context.api.replica.read(|view| Ok(view.state.tag(tenant, key)))?;
             elsewhere = Some(match tag {
                 Some(tag) => context.api.federation.elsewhere(tag).await?,
                 None => Elsewhere::default(),
@@ -67,7 +77,7 @@ pub async fn get(
             () = stopping.wait() => true,
         };
         if over {
-            return Err(unproven(&context, &tenant, &key)?);
+            return Err(unproven(context, tenant, key)?);
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod alerts;
 pub mod anchors;
 pub mod audit_log;
 pub mod batch;
+pub mod bundles;
 pub mod certificates;
 pub mod clouds;
 pub mod compliance;
@@ -30,6 +31,7 @@ pub mod respelled;
 pub mod rollouts;
 pub mod secrets;
 pub mod services;
+pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;
@@ -46,6 +48,7 @@ pub fn routes() -> Routes {
         .and(anchors::routes())
         .and(audit_log::routes())
         .and(batch::routes())
+        .and(bundles::routes())
         .and(certificates::routes())
         .and(clouds::routes())
         .and(compliance::routes())
@@ -69,6 +72,7 @@ pub fn routes() -> Routes {
         .and(rollouts::routes())
         .and(secrets::routes())
         .and(services::routes())
+        .and(snapshots::routes())
         .and(status::routes())
         .and(tenants::routes())
         .and(traffic::routes())

@@ -132,7 +132,8 @@ async fn nobody_reads_or_changes_what_they_may_not() {
         let answer = tokio::time::timeout(Duration::from_secs(100), answer).await.expect("it is answered").unwrap();
         let status = answer.status();
         assert_ne!(status, StatusCode::UNAUTHORIZED, "{method} {named}");
-        let reads = method == "GET" || ["/levels", "/validate_sla_compliance"].iter().any(|end| path.ends_with(end));
+        let reads = method == "GET"
+            || ["/levels", "/validate_sla_compliance", "/bundles"].iter().any(|end| path.ends_with(end));
         let administers = method == "PUT"
             && ["{tenant}", "/leases/{name}", "/agents/{agent}", "/secrets/{name}"]
                 .iter()

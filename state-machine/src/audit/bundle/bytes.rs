@@ -1,8 +1,10 @@
 //! The binary format of a bundle (docs/PROTOCOL.md). Each bundle has exactly one encoding.
 
+use super::omission::{Gap, MAX_CUTS, Neighbour, Omission, ProvenCut};
 use super::{Bundle, BundleError, LedgerRow, MAX_LATER, MAX_RECEIPTS, Receipt, Step, Subject};
 use crate::audit::snapshot::Snapshot;
-use crate::base::ids::{FedId, Hash};
+use crate::audit::{Cut, Entry};
+use crate::base::ids::{FedId, Hash, Tag};
 use crate::base::transparency::MAX_PATH;
 use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
 
@@ -16,6 +18,7 @@ const HEAD_BYTES: usize = 128;
 
 const EVENT: u8 = 1;
 const LEDGER_ROW: u8 = 2;
+const OMISSION: u8 = 3;
 
 impl Bundle {
     pub fn bytes(&self) -> Vec<u8> {
@@ -74,6 +77,13 @@ fn write_subject(out: Writer, subject: &Subject) -> Writer {
                 Step::Right(sibling) => out.u8(1).raw(&sibling.0),
             })
         }
+        Subject::Omission(Omission { certificate, before, gaps }) => {
+            let out = write_option(out.u8(OMISSION).lp(certificate), before.as_ref(), write_cut);
+            write_list(out, gaps, |out, Gap { cut, position, lower, upper }| {
+                let out = write_option(write_cut(out, cut).u64(*position), lower.as_ref(), write_neighbour);
+                write_option(out, upper.as_ref(), write_neighbour)
+            })
+        }
     }
 }
 
@@ -91,7 +101,54 @@ fn read_subject(reader: &mut Reader<'_>) -> Result<Subject, WireError> {
                 other => Err(WireError(format!("a sibling is on the left (0) or on the right (1), not {other}"))),
             })?,
         })),
+        OMISSION => Ok(Subject::Omission(Omission {
+            certificate: read_bytes(reader)?,
+            before: read_option(reader, read_cut)?,
+            gaps: reader.list("cuts", MAX_CUTS, |reader| {
+                Ok(Gap {
+                    cut: read_cut(reader)?,
+                    position: reader.u64()?,
+                    lower: read_option(reader, read_neighbour)?,
+                    upper: read_option(reader, read_neighbour)?,
+                })
+            })?,
+        })),
         other => Err(WireError(format!("no subject has number {other}; a newer version may read it"))),
+    }
+}
+
+fn write_cut(out: Writer, proven: &ProvenCut) -> Writer {
+    write_path(out.lp(&proven.cut.bytes()), &proven.path)
+}
+
+fn read_cut(reader: &mut Reader<'_>) -> Result<ProvenCut, WireError> {
+    Ok(ProvenCut { cut: Cut::decode(reader.lp(MAX_BUNDLE_BYTES)?)?, path: read_path(reader)? })
+}
+
+fn write_neighbour(out: Writer, neighbour: &Neighbour) -> Writer {
+    write_path(out.raw(&neighbour.entry.bytes()), &neighbour.path)
+}
+
+fn read_neighbour(reader: &mut Reader<'_>) -> Result<Neighbour, WireError> {
+    let entry = Entry { tag: Tag(reader.array()?), content: Hash(reader.array()?) };
+    Ok(Neighbour { entry, path: read_path(reader)? })
+}
+
+fn write_option<T>(out: Writer, item: Option<&T>, write: fn(Writer, &T) -> Writer) -> Writer {
+    match item {
+        None => out.u8(0),
+        Some(item) => write(out.u8(1), item),
+    }
+}
+
+fn read_option<T>(
+    reader: &mut Reader<'_>,
+    read: fn(&mut Reader<'_>) -> Result<T, WireError>,
+) -> Result<Option<T>, WireError> {
+    match reader.u8()? {
+        0 => Ok(None),
+        1 => read(reader).map(Some),
+        other => Err(WireError(format!("an optional part is absent (0) or present (1), not {other}"))),
     }
 }
 

@@ -1,11 +1,15 @@
 //! Bundles: self-contained proofs about one snapshot, which anyone can verify offline with only the trust bundle.
 
+mod build;
 mod bytes;
+mod omission;
 
+pub use build::{Unproven, prove};
 pub use bytes::MAX_BUNDLE_BYTES;
+pub use omission::{Gap, Neighbour, Omission, ProvenCut};
 
+use super::Entry;
 use super::snapshot::{SNAPSHOT, Snapshot};
-use crate::base::content::{salted, tag};
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::transparency::{leaf_hash, node_hash, root_from_inclusion};
 use crate::base::wire::{Writer, domain};
@@ -41,6 +45,7 @@ pub enum Subject {
         path: Vec<Hash>,
     },
     LedgerRow(LedgerRow),
+    Omission(Omission),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,8 +84,16 @@ pub struct Verified {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proven {
-    Event { event: Box<certificate::Verified>, position: u64 },
+    Event {
+        event: Box<certificate::Verified>,
+        position: u64,
+    },
     LedgerRow(Vec<u8>),
+    /// The event is in none of the cuts from the first to the second number, and one of them had to list it.
+    Omission {
+        event: Box<certificate::Verified>,
+        cuts: [u64; 2],
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -98,7 +111,7 @@ pub enum BundleError {
     Invalid(String),
 }
 
-pub(super) fn require(holds: bool, otherwise: &str) -> Result<(), BundleError> {
+fn require(holds: bool, otherwise: &str) -> Result<(), BundleError> {
     if holds { Ok(()) } else { Err(BundleError::Invalid(otherwise.to_owned())) }
 }
 
@@ -113,14 +126,20 @@ impl Bundle {
         let (snapshot, voters) = certified_snapshot(&certificate, trust)?;
         let subject = match subject {
             Subject::Event { certificate, position, path } => {
-                let (event, _, entry) = certified_event(&certificate, trust)?;
-                let is_listed = is_in_log(&snapshot, position, &entry, &path) || mutant!(BundlePathNotChecked);
+                let (event, certificate) = certified_event(&certificate, trust)?;
+                let is_listed =
+                    is_in_log(&snapshot, position, &entry_of(&certificate), &path) || mutant!(BundlePathNotChecked);
                 require(is_listed, "the event is not at that position of the snapshot's log")?;
                 Proven::Event { event: Box::new(event), position }
             }
             Subject::LedgerRow(row) => {
                 require(row.root() == snapshot.ledger_root, "the row is not in the snapshot's ledger")?;
                 Proven::LedgerRow(row.row)
+            }
+            Subject::Omission(omission) => {
+                let (event, certificate) = certified_event(&omission.certificate, trust)?;
+                let cuts = omission.check(&snapshot, &certificate.votes, &entry_of(&certificate))?;
+                Proven::Omission { event: Box::new(event), cuts }
             }
         };
         let receipts = chained(&snapshot, &later, receipts)?;
@@ -142,28 +161,21 @@ pub fn certified_snapshot(certificate: &[u8], trust: &TrustBundle) -> Result<(Sn
     Ok((snapshot, verified.voters))
 }
 
-/// An entry of the audit log as its leaf holds it: the tag, then the salted content.
-pub type EntryBytes = [u8; 64];
-
-pub fn entry_bytes(tag: &[u8; 32], content: &Hash) -> EntryBytes {
-    std::array::from_fn(|at| if at < 32 { tag[at] } else { content.0[at - 32] })
-}
-
-/// A verified event, its certificate, and the entry that the log must have for it.
-pub fn certified_event(
-    bytes: &[u8],
-    trust: &TrustBundle,
-) -> Result<(certificate::Verified, Certificate, EntryBytes), BundleError> {
+/// What an event's certificate proves, and its parts.
+pub fn certified_event(bytes: &[u8], trust: &TrustBundle) -> Result<(certificate::Verified, Certificate), BundleError> {
     let invalid = |why: String| BundleError::Invalid(format!("the event's certificate: {why}"));
     let event = Certificate::verify(bytes, trust).map_err(|why| invalid(why.0))?;
-    let certificate = Certificate::decode(bytes).map_err(|why| invalid(why.0))?;
-    let tag = tag(&trust.genesis.fed_id(), &event.content.tenant, &event.content.key, &certificate.key_salt);
-    let entry = entry_bytes(&tag.0, &salted(&event.content_hash, &certificate.content_salt));
-    Ok((event, certificate, entry))
+    Ok((event, Certificate::decode(bytes).map_err(|why| invalid(why.0))?))
 }
 
-pub(super) fn is_in_log(snapshot: &Snapshot, position: u64, entry: &EntryBytes, path: &[Hash]) -> bool {
-    root_from_inclusion(leaf_hash(entry), position, snapshot.log_size, path) == Some(snapshot.log_root)
+/// The entry that the log must have for a certificate's event.
+fn entry_of(certificate: &Certificate) -> Entry {
+    let vote = &certificate.votes.first().expect("a verified certificate has votes").vote;
+    Entry { tag: vote.tag, content: vote.content }
+}
+
+fn is_in_log(snapshot: &Snapshot, position: u64, entry: &Entry, path: &[Hash]) -> bool {
+    root_from_inclusion(entry.leaf_hash(), position, snapshot.log_size, path) == Some(snapshot.log_root)
 }
 
 /// Pairs each receipt with its snapshot. The last one needs a receipt, since nothing else vouches for its bytes.

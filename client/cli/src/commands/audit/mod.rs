@@ -1,9 +1,12 @@
 //! `tercet audit`: the audit log, its snapshots and their proofs.
 
 mod anchor;
+mod export;
+mod full;
 mod list;
 mod log;
 pub mod snapshot;
+pub mod verify;
 
 use crate::exit::Failure;
 use crate::session::Globals;
@@ -20,6 +23,10 @@ pub enum Command {
     List(list::List),
     /// List a tenant's events in the order that all clouds agree on
     Log(log::Log),
+    /// Write a self-contained proof that an event is in the audit log
+    Export(export::Export),
+    /// Verify a bundle offline, or everything that a cloud stores
+    Verify(verify::Verify),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -28,5 +35,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Anchor(command) => anchor::run(globals, &command).await,
         Command::Log(command) => log::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
+        Command::Export(command) => export::run(globals, &command).await,
+        Command::Verify(command) => verify::run(globals, &command).await,
     }
 }

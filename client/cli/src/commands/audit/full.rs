@@ -1,0 +1,201 @@
+//! `tercet audit verify --full`: rehashes one cloud's stored bodies against the snapshots. Everything that the cloud says is checked
+//! against the latest snapshot's certificate.
+
+use crate::commands::event::import::bar;
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED};
+use crate::output::{self, grouped};
+use futures::future::join_all;
+use indicatif::ProgressBar;
+use serde_json::json;
+use std::time::{Duration, Instant};
+use tercet::client::{Patience, Route};
+use tercet::http::Call;
+use tercet_api::snapshots::{MAX_ROWS, MAX_SNAPSHOTS};
+use tercet_core::audit::bundle::certified_snapshot;
+use tercet_core::audit::rehash::{Fault, Page, Replay, Row};
+use tercet_core::audit::snapshot::Snapshot;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::ids::CloudId;
+
+/// How long the other clouds get to name their latest snapshot.
+const ASK_OTHERS: Duration = Duration::from_secs(3);
+/// Without a terminal, progress is a line this often.
+const TELL: Duration = Duration::from_secs(10);
+
+pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle) -> Result<(), Failure> {
+    let mut walk = Walk::start(cluster, trust, None).await?;
+    let (fed, cloud) = (trust.genesis.fed_id(), walk.cloud.clone());
+    let (mut secrets, mut faults, mut first) = (0, 0, None::<(Fault, String)>);
+    while let Some((from, rows)) = walk.next(true).await? {
+        for (position, row) in (from..).zip(&rows) {
+            secrets += u64::from(row.is_secret());
+            let Err(fault) = row.check(&fed) else { continue };
+            faults += 1;
+            // A cloud may just not have a body yet, so a wrong one matters more.
+            if first.as_ref().is_none_or(|(known, _)| *known == Fault::Missing && fault != Fault::Missing) {
+                first = Some((fault, format!("{}: {fault}", name(position, row))));
+            }
+        }
+    }
+    let snapshot = walk.finish();
+    let size = grouped(snapshot.log_size);
+    if let Some((_, first)) = first {
+        let count = format!("{} of {size} rows are wrong or missing", grouped(faults));
+        return Err(Failure::new(
+            REFUSED,
+            format!("REFUSED: on {cloud}, {first}. {count}; check the others with --cloud"),
+        ));
+    }
+    if cluster.globals.is_json() {
+        return output::json(&json!({
+            "kind": "full", "cloud": cloud, "snapshot": snapshot.number, "digest": snapshot.digest(),
+            "events": snapshot.log_size, "secrets": secrets, "fedId": fed,
+        }));
+    }
+    output::print(&output::fields(&[
+        ("VERIFIED", format!("the events stored on {cloud} match every snapshot up to {}", snapshot.number)),
+        ("events", size),
+        ("secrets", format!("{} of them, which {cloud} rehashed itself because they never leave it", grouped(secrets))),
+        ("digest", snapshot.digest().to_string()),
+        ("federation", fed.to_string()),
+    ]))
+}
+
+fn name(position: u64, row: &Row) -> String {
+    match &row.event {
+        Some(event) => format!("row {position} (event {} of tenant {})", event.key, event.tenant),
+        None => format!("row {position} (tag {})", row.tag),
+    }
+}
+
+/// Adds the epochs that the cluster has opened since a trust bundle was written. The same root keys must have signed them.
+pub async fn current_trust(cluster: &Cluster<'_>, mut trust: TrustBundle) -> TrustBundle {
+    let answer = cluster.client.send(&cluster.globals.reading(), &Call::get(&["v1", "trust"])).await;
+    let served = answer.and_then(|answer| answer.json::<TrustBundle>());
+    for opening in served.into_iter().flat_map(|served| served.openings) {
+        if !trust.openings.contains(&opening) && opening.check(&trust.genesis).is_ok() {
+            trust.openings.push(opening);
+        }
+    }
+    trust
+}
+
+/// Reads one cloud's audit log, and hands out only rows whose entries belong to the snapshots.
+pub struct Walk<'a> {
+    cluster: &'a Cluster<'a>,
+    cloud: CloudId,
+    snapshot: Snapshot,
+    replay: Replay,
+    bar: ProgressBar,
+    told: Instant,
+}
+
+impl<'a> Walk<'a> {
+    /// Up to this snapshot, or else the latest one that any cloud can prove.
+    pub async fn start(cluster: &'a Cluster<'a>, trust: &TrustBundle, number: Option<u64>) -> Result<Self, Failure> {
+        let cloud = cluster.client.preferred().clone();
+        let snapshot = match number {
+            Some(number) => certified(cluster, trust, &cloud, number).await?,
+            None => latest(cluster, trust, &cloud).await?,
+        };
+        let mut chain = Vec::new();
+        while (chain.len() as u64) < snapshot.number {
+            let (route, after) = (Route::Only(cloud.clone()), Some(chain.len() as u64));
+            let page = cluster.client.snapshots(&route, after, MAX_SNAPSHOTS).await?.snapshots;
+            if page.is_empty() {
+                let why = format!("{cloud} lacks snapshot {}, which the clouds agreed on", chain.len() + 1);
+                return Err(Failure::new(REFUSED, format!("{why}; if it is catching up, try again later")));
+            }
+            chain.extend(page.into_iter().map(|view| view.snapshot));
+        }
+        let replay = Replay::new(&snapshot, &chain).map_err(|number| {
+            Failure::new(
+                REFUSED,
+                format!("REFUSED: snapshot {number} on {cloud} is not the one that the clouds agreed on"),
+            )
+        })?;
+        Ok(Self { cluster, cloud, bar: bar(Some(snapshot.log_size)), snapshot, replay, told: Instant::now() })
+    }
+
+    /// The next rows, and the position of the first.
+    pub async fn next(&mut self, bodies: bool) -> Result<Option<(u64, Vec<Row>)>, Failure> {
+        if self.replay.is_done() {
+            return Ok(None);
+        }
+        let from = self.replay.position();
+        let page = self.page(&self.cloud, bodies).await?;
+        if !self.replay.advance(&page) {
+            return Err(self.blame(&page).await);
+        }
+        let progress = format!("{} of {} events", grouped(self.replay.position()), grouped(self.snapshot.log_size));
+        if self.bar.is_hidden() && !self.cluster.globals.is_json() && self.told.elapsed() >= TELL {
+            self.told = Instant::now();
+            tercet::tell!("{progress}");
+        }
+        self.bar.set_position(self.replay.position());
+        self.bar.set_message(progress);
+        Ok(Some((from, page.rows)))
+    }
+
+    pub fn finish(self) -> Snapshot {
+        self.bar.finish_and_clear();
+        self.snapshot
+    }
+
+    async fn page(&self, cloud: &CloudId, bodies: bool) -> Result<Page, Failure> {
+        let (route, from) = (Route::Only(cloud.clone()), self.replay.position());
+        Ok(self.cluster.client.audit_rows(&route, self.snapshot.number, from, MAX_ROWS, bodies).await?)
+    }
+
+    /// A root only says that a page is wrong. Another cloud's page says where.
+    async fn blame(&self, wrong: &Page) -> Failure {
+        let (cloud, from) = (&self.cloud, self.replay.position());
+        for other in self.cluster.client.clouds().iter().filter(|other| other.name != *cloud) {
+            let right = self.page(&other.name, false).await;
+            if let Some(position) = right.ok().and_then(|right| self.replay.first_difference(wrong, &right)) {
+                let row = name(position, &wrong.rows[(position - from) as usize]);
+                return Failure::new(
+                    REFUSED,
+                    format!("REFUSED: on {cloud}, {row} is not the entry that the snapshots list"),
+                );
+            }
+        }
+        let rows = format!("the {} rows from {from}", wrong.rows.len());
+        Failure::new(REFUSED, format!("REFUSED: on {cloud}, {rows} do not lead to the roots of the snapshots"))
+    }
+}
+
+/// Asks the other clouds as well, so that the checked one cannot hide recent snapshots.
+async fn latest(cluster: &Cluster<'_>, trust: &TrustBundle, cloud: &CloudId) -> Result<Snapshot, Failure> {
+    let quick = cluster.globals.client(&cluster.context, Patience::once(ASK_OTHERS))?;
+    let others = quick.clouds().iter().map(|other| &other.name).filter(|other| *other != cloud);
+    let ask =
+        async |other| Some((quick.snapshots(&Route::Only(CloudId::clone(other)), None, 1).await.ok()?.latest, other));
+    let mut claims: Vec<(u64, &CloudId)> = join_all(others.map(ask)).await.into_iter().flatten().collect();
+    claims.sort_unstable();
+    let own = cluster.client.snapshots(&Route::Only(cloud.clone()), None, 1).await?.latest;
+    for (number, other) in claims.into_iter().rev().filter(|(number, _)| *number > own) {
+        if let Ok(snapshot) = certified(cluster, trust, other, number).await {
+            return Ok(snapshot);
+        }
+    }
+    if own == 0 {
+        return Err(Failure::new(REFUSED, "there is no snapshot yet; make one with `tercet audit snapshot`"));
+    }
+    certified(cluster, trust, cloud, own).await
+}
+
+async fn certified(
+    cluster: &Cluster<'_>,
+    trust: &TrustBundle,
+    cloud: &CloudId,
+    number: u64,
+) -> Result<Snapshot, Failure> {
+    let certificate = cluster.client.snapshot_certificate(&Route::Prefer(cloud.clone()), number).await?;
+    let refuse = |why: String| Failure::new(REFUSED, format!("REFUSED snapshot {number} of {cloud}: {why}"));
+    match certified_snapshot(&certificate, trust).map_err(|why| refuse(why.to_string()))? {
+        (snapshot, _) if snapshot.number == number => Ok(snapshot),
+        (other, _) => Err(refuse(format!("its certificate is that of snapshot {}", other.number))),
+    }
+}

@@ -1,0 +1,78 @@
+//! Which cuts yield a snapshot. The answer for a cut depends only on the register as of that cut, so all clouds propose the same chain.
+
+use super::snapshot::{self, AUDIT, NO_PREVIOUS, SINGLETON, SNAPSHOT_REQUEST, Snapshot, interval_ms};
+use super::{StoredCut, cut, cut_of_change, cuts_root, listed};
+use crate::base::declared::ObjectId;
+use crate::base::ids::Hash;
+use crate::base::records::{Broken, Records};
+use crate::base::time::WallMillis;
+use crate::finality::ledger::Ledger;
+use crate::register::{self, objects::Object};
+
+/// The first cut after the latest snapshot that starts a new interval, or answers a request or a change of the schedule. `None` while
+/// this cloud has listed no such cut.
+pub fn due_cut(ledger: &Ledger, records: &dyn Records) -> Result<Option<StoredCut>, Broken> {
+    let Some(latest) = snapshot::latest(records)? else { return cut(records, 1) };
+    let Some(last) = cut(records, latest.cut)? else { return Ok(None) };
+    let answers = |cut: &StoredCut| -> Result<_, Broken> {
+        Ok([answered(ledger, records, AUDIT, cut)?, answered(ledger, records, SNAPSHOT_REQUEST, cut)?])
+    };
+    let before = answers(&last)?;
+    let interval = interval_ms(before[0].as_ref());
+    let is_due = |number| match cut(records, number)? {
+        Some(cut) => Ok(cut.time.0 / interval > last.time.0 / interval || answers(&cut)? != before),
+        None => Ok(false),
+    };
+    let due = snapshot::search(latest.cut + 1, listed(records)?.cut, is_due)?;
+    due.map_or(Ok(None), |number| cut(records, number))
+}
+
+/// The snapshot that follows the latest one, at the cut that is due.
+pub fn next(
+    ledger: &Ledger,
+    records: &dyn Records,
+    due: &StoredCut,
+    usage: Hash,
+    money: Hash,
+) -> Result<Snapshot, Broken> {
+    let latest = snapshot::latest(records)?;
+    Ok(Snapshot {
+        federation: ledger.fed,
+        number: latest.as_ref().map_or(1, |latest| latest.number + 1),
+        previous: latest.map_or(NO_PREVIOUS, |latest| latest.digest()),
+        cut: due.cut.number,
+        time: due.time,
+        cuts_root: cuts_root(records, due.cut.number)?,
+        log_size: due.cut.size,
+        log_root: due.cut.root,
+        usage_root: usage,
+        ledger_root: money,
+    })
+}
+
+/// The highest version of the request that a snapshot answers, or 0.
+pub fn answered_request(ledger: &Ledger, records: &dyn Records, snapshot: &Snapshot) -> Result<u64, Broken> {
+    let Some(cut) = cut(records, snapshot.cut)? else { return Ok(0) };
+    Ok(answered(ledger, records, SNAPSHOT_REQUEST, &cut)?.map_or(0, |request| request.version))
+}
+
+/// When the interval after the one that contains `time` starts.
+pub fn next_interval(records: &dyn Records, time: WallMillis) -> Result<WallMillis, Broken> {
+    let interval = interval_ms(register::object(records, &ObjectId::new(AUDIT, SINGLETON))?.as_ref());
+    Ok(WallMillis((time.0 / interval + 1).saturating_mul(interval)))
+}
+
+/// The newest version of an object that precedes a cut and whose change is listed by then. Such a cut also lists what was confirmed
+/// before that change, even under a backlog.
+fn answered(ledger: &Ledger, records: &dyn Records, kind: &str, cut: &StoredCut) -> Result<Option<Object>, Broken> {
+    let id = ObjectId::new(kind, SINGLETON);
+    let mut found = register::object(records, &id)?;
+    while let Some(object) = &found {
+        let is_listed = |listing: Option<u64>| listing.is_some_and(|number| number <= cut.cut.number);
+        if object.height < cut.height && is_listed(cut_of_change(ledger, records, &object.change)?) {
+            break;
+        }
+        found = register::version(records, &id, object.version - 1)?;
+    }
+    Ok(found)
+}

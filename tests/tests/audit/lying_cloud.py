@@ -1,0 +1,50 @@
+"""Stands in for one node of a test cluster, and lies about the audit log in the way that the file `lie` names."""
+import http.client, http.server, json, pathlib, ssl, sys, urllib.parse
+
+data, node, url = pathlib.Path(sys.argv[1]), sys.argv[2], urllib.parse.urlsplit(sys.argv[3])
+
+
+def flipped(text):
+    return text[:-1] + ("0" if text[-1] != "0" else "1")
+
+
+def tamper(answer, lie):
+    for row in answer.get("rows", []):
+        if row.get("event", {}).get("key", {}).get("id") != "order-2":
+            continue
+        if lie == "payload":
+            content = row["event"]["body"]["disclosed"]["content"]
+            content["payload"] = flipped(content["payload"])
+        elif lie == "entry":
+            row["content"] = flipped(row["content"])
+        elif lie == "secret":
+            row["event"]["body"] = "secret"
+    if "snapshots" in answer and lie == "latest":
+        answer["snapshots"] = [view for view in answer["snapshots"] if view["number"] == 1]
+        answer["latest"] = 1
+    if "snapshots" in answer and lie == "first":
+        for view in answer["snapshots"]:
+            view["snapshot"]["time"] -= view["number"] == 1
+    return answer
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        real = http.client.HTTPSConnection(url.netloc, context=ssl.create_default_context(cafile=data / "ca/client.pem"))
+        real.request("GET", self.path, headers={"Authorization": self.headers["Authorization"]})
+        answer = real.getresponse()
+        body, media_type = answer.read(), answer.headers["Content-Type"]
+        if media_type == "application/json":
+            body = json.dumps(tamper(json.loads(body), (data / "lie").read_text())).encode()
+        self.send_response(answer.status)
+        self.send_header("Content-Type", media_type)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+server, tls = http.server.ThreadingHTTPServer((url.hostname, 0), Handler), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain(data / "nodes" / node / "client.pem", data / "nodes" / node / "client.key")
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+print("listening on https://%s:%d" % server.server_address, flush=True)
+server.serve_forever()

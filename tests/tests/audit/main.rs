@@ -1,0 +1,3 @@
+//! The audit log, its snapshots and their anchors, with real processes.
+
+mod proofs;
