@@ -43,7 +43,7 @@ pub struct UsageReport {
     pub lines: Vec<Line>,
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub unpriced: Vec<Unpriced>,
-    /// Events of any month that name this customer or none, and could not be counted. For administrators.
+    /// This customer's events of the month that could not be counted. For administrators.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub malformed: Vec<Malformed>,
     /// There may be more malformed events than are listed.
@@ -95,7 +95,7 @@ pub struct UsageReports {
     pub currency: String,
     /// Their own lists of malformed events are empty.
     pub reports: Vec<UsageReport>,
-    /// Events of any customer and month that could not be counted. For administrators, on the first page.
+    /// The month's events that could not be counted, whether or not they name a customer. For administrators, on the first page.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
     pub malformed: Vec<Malformed>,
     pub more_malformed: bool,

@@ -9,8 +9,8 @@
 pub mod agents;
 pub mod alerts;
 pub mod anchors;
-pub mod billing;
 pub mod audit_log;
+pub mod billing;
 pub mod clouds;
 pub mod compliance;
 pub mod deployments;

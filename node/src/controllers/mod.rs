@@ -16,6 +16,7 @@ mod snapshots;
 mod survey;
 mod traffic;
 mod unapplied;
+mod unpriced;
 mod weights;
 
 use crate::dns::Published;
@@ -115,6 +116,7 @@ impl Controllers {
             Box::new(cuts::Cuts),
             Box::new(snapshots::Snapshots),
             Box::new(lies::Lies),
+            Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(alerts::Alerts),
         ]

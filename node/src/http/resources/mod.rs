@@ -19,6 +19,7 @@ pub mod events;
 pub mod evidence;
 pub mod forms;
 pub mod health;
+pub mod invoices;
 pub mod leases;
 pub mod listing;
 pub mod logs;
@@ -61,6 +62,7 @@ pub fn routes() -> Routes {
         .and(events::routes())
         .and(evidence::routes())
         .and(health::routes())
+        .and(invoices::routes())
         .and(leases::routes())
         .and(listing::routes())
         .and(logs::routes())

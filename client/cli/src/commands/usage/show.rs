@@ -105,7 +105,7 @@ fn malformed(events: &[Malformed], has_more: bool) -> Option<String> {
         let customer = event.customer.clone().unwrap_or_else(|| "-".into());
         vec![event.key.to_string(), customer, event.meter.clone(), event.why.clone()]
     };
-    let title = paint(Colour::Yellow, "Malformed, and not counted (of any month):");
+    let title = paint(Colour::Yellow, "Malformed, and not counted:");
     let table = output::table(&["event", "customer", "meter", "why"], events.iter().map(row));
     let more = if has_more { "\nthere may be more; see `tercet usage status`" } else { "" };
     (has_more || !events.is_empty()).then(|| format!("{title}\n{table}{more}"))

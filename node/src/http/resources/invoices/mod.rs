@@ -1,0 +1,164 @@
+//! Invoices: closed ones from the ledger, drafts of the open months, and bundles that prove an invoice offline.
+
+mod customers;
+mod usage;
+
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{Params, Search};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::raft::View;
+use axum::Json;
+use axum::extract::State;
+use customers::{PAGE, is_administrator};
+use serde::Deserialize;
+use std::sync::Arc;
+use tercet_api::billing::{InvoiceStatus, InvoiceView, Invoices};
+use tercet_core::audit;
+use tercet_core::billing::rating::{Line, PriceBook};
+use tercet_core::billing::{self, Month, NOW, invoices};
+use tercet_core::records::{Broken, Records};
+use tercet_core::rejection::Code;
+use utoipa::IntoParams;
+
+/// In a path, the earliest month that is open.
+const CURRENT: &str = "current";
+/// The most open months that a list drafts. There are more than two only while metering is behind.
+const MAX_DRAFTS: usize = 12;
+
+pub fn routes() -> Routes {
+    routes![list(Account): [NotFound], get(Account): [NotFound]].and(usage::routes())
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct InvoiceSearch {
+    /// Only this customer's.
+    customer: Option<String>,
+    /// Only those of this month, such as `2026-11`.
+    #[param(value_type = Option<String>)]
+    month: Option<Month>,
+    /// The `next` of the page before.
+    after: Option<String>,
+}
+
+/// Lists the closed invoices that the caller may read, and the drafts that are not empty.
+#[utoipa::path(
+    get, path = "/v1/invoices", tag = "invoices",
+    params(InvoiceSearch),
+    responses((status = 200, body = Invoices)),
+)]
+pub async fn list(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Search(search): Search<InvoiceSearch>,
+) -> Result<Json<Invoices>, Problem> {
+    let (replica, open, now) = (&context.api.replica, open_month(&context)?, Month::of(context.api.env.wall.now()));
+    let drafts = search.month.map_or(open.0..=now.max(open).0, |month| month.0..=month.0);
+    let drafts = Vec::from_iter(drafts.map(Month).filter(|month| *month >= open).take(MAX_DRAFTS));
+    let all = |records: &dyn Records, after: Option<&str>| invoices::billable(records, &drafts, after, PAGE);
+    let names = match &search.customer {
+        Some(name) => vec![customers::name(name)?],
+        None => customers::page(&context, &caller, search.after, all).await?,
+    };
+    let (book, mut page) = (replica.read(|view| PriceBook::read(view.records, NOW))?, Invoices::default());
+    for name in &names {
+        let mut months = replica.read(|view| invoices::invoiced_months(view.records, name))?;
+        months.retain(|month| *month < open && search.month.is_none_or(|wanted| wanted == *month));
+        for month in months.into_iter().chain(drafts.iter().copied()) {
+            let found = replica.read(|view| find(&view, &caller, &book, name, month, open))?;
+            page.invoices.extend(found.filter(|found| !is_empty(found)).map(Into::into));
+            tokio::task::yield_now().await;
+        }
+        if search.customer.is_some() && page.invoices.is_empty() {
+            must_know(&context, &caller, name, now)?;
+        }
+    }
+    page.next = names.get(PAGE - 1).cloned();
+    Ok(Json(page))
+}
+
+/// Returns an invoice, or the draft of an open month. Only administrators get the costs of its lines.
+#[utoipa::path(
+    get, path = "/v1/customers/{name}/invoices/{month}", tag = "invoices",
+    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`, or `current` for the earliest open month")),
+    responses((status = 200, body = InvoiceView)),
+)]
+pub async fn get(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    Params((name, month)): Params<(String, String)>,
+) -> Result<Json<InvoiceView>, Problem> {
+    one(&context, &caller, &name, &month).map(Json)
+}
+
+fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<InvoiceView, Problem> {
+    let (name, open) = (customers::name(name)?, open_month(context)?);
+    let month = if month == CURRENT { open } else { month.parse().map_err(Problem::invalid)? };
+    let replica = &context.api.replica;
+    let found = replica.read(|view| find(&view, caller, &PriceBook::read(view.records, NOW)?, &name, month, open))?;
+    if found.as_ref().is_none_or(is_empty) {
+        must_know(context, caller, &name, month)?;
+    }
+    found.ok_or_else(|| {
+        let detail = format!(
+            "{name} has no invoice for {month}: nothing was charged when that month closed, and usage that comes later goes on \
+             the next invoice; `tercet usage show {name} --month {month}` shows that month's usage"
+        );
+        Problem::new(Code::NotFound, detail)
+    })
+}
+
+/// `None` if the caller may not read it, or if the month closed without an invoice.
+fn find(
+    view: &View<'_>,
+    caller: &Caller,
+    book: &PriceBook,
+    name: &str,
+    month: Month,
+    open: Month,
+) -> Result<Option<InvoiceView>, Broken> {
+    if !customers::may_read(view.records, caller, name, month)? {
+        return Ok(None);
+    }
+    let mut invoice = match invoices::closed(view.records, name, month)? {
+        Some(closed) => closed,
+        None if month >= open => invoices::draft(view.records, book, name, month)?,
+        None => return Ok(None),
+    };
+    if !is_administrator(caller) {
+        invoice.lines.iter_mut().for_each(Line::hide_cost);
+    }
+    let status = match invoice.cut {
+        None => InvoiceStatus::Draft,
+        Some(cut) if is_provisional(view, cut)? => InvoiceStatus::Provisional,
+        Some(_) => InvoiceStatus::Final,
+    };
+    Ok(Some(InvoiceView::new(invoice, status)))
+}
+
+fn is_empty(found: &InvoiceView) -> bool {
+    found.invoice.lines.is_empty() && found.invoice.unpriced.is_empty()
+}
+
+/// Refuses a name that was never declared, or that the caller may not read.
+fn must_know(context: &Context, caller: &Caller, name: &str, month: Month) -> Result<(), Problem> {
+    let is_known = context.api.replica.read(|view| {
+        Ok(invoices::spec_in(view.records, name, month)?.is_some()
+            && customers::may_read(view.records, caller, name, month)?)
+    })?;
+    if is_known { Ok(()) } else { Err(customers::unknown(name)) }
+}
+
+fn open_month(context: &Context) -> Result<Month, Problem> {
+    let open = context.api.replica.read(|view| billing::progress(view.records))?.open;
+    Ok(open.unwrap_or_else(|| Month::open_at(context.api.env.wall.now())))
+}
+
+/// Also true for a cut that a rollback has removed, and for everything while the counters are being rebuilt after one.
+fn is_provisional(view: &View<'_>, cut: u64) -> Result<bool, Broken> {
+    let is_sealed = audit::cut(view.records, cut)?.is_some_and(|cut| !audit::is_provisional(view.state, &cut));
+    Ok(!is_sealed || billing::progress(view.records)?.is_clearing)
+}
