@@ -36,6 +36,7 @@ mod invoices;
 pub mod kept;
 pub mod leases;
 pub mod logs;
+mod metering;
 pub mod objects;
 pub mod picker;
 pub mod program;

@@ -10,6 +10,7 @@ mod device_status;
 mod dry_runs;
 mod fixture;
 mod leases;
+mod metering;
 mod observing;
 mod older;
 mod overload;

@@ -1,6 +1,7 @@
 //! The register: three clouds execute the same list of changes, whatever the order of delivery.
 
 mod audit;
+mod billing;
 mod capacity;
 #[path = "../clouds/mod.rs"]
 mod clouds;

@@ -82,7 +82,7 @@ fn append(register: &mut Register, label: &str, page: Page) -> Result<Reply, Rej
 }
 
 /// Lists every agreed cut at a cloud. Returns how many pages it had to fetch from `peers`.
-fn list(register: &mut Register, label: &str, peers: &[&str]) -> usize {
+pub fn list(register: &mut Register, label: &str, peers: &[&str]) -> usize {
     let mut fetched = 0;
     while let Some(next) = audit::unlisted(at(register, label).1).unwrap() {
         let page = match derive(register, label, &next.cut).filter(|derived| *derived.cut() == next.cut) {

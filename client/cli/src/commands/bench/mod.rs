@@ -7,6 +7,7 @@ mod peers;
 mod placement;
 mod routing;
 mod traffic;
+mod usage;
 
 use crate::exit::{Failure, OTHER};
 use crate::output;
@@ -29,6 +30,8 @@ pub enum Command {
     Placement(placement::Placement),
     /// Simulate offline how each routing policy spreads requests, including when an endpoint slows down
     Routing(routing::Routing),
+    /// Measure how fast usage is metered, beside the rate of plain events
+    Usage(usage::Args),
 }
 
 /// Makes the names of one run new.
@@ -47,6 +50,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Peers(command) => peers::run(command),
         Command::Placement(command) => placement::run(globals, &command),
         Command::Routing(command) => routing::run(globals, &command),
+        Command::Usage(args) => usage::run(globals, args).await,
     }
 }
 

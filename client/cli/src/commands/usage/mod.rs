@@ -1,6 +1,8 @@
 //! `tercet usage`: what customers used.
 
+mod check;
 mod show;
+mod status;
 
 use crate::exit::Failure;
 use crate::session::Globals;
@@ -11,10 +13,16 @@ use clap::Subcommand;
 pub enum Command {
     /// Show a month's usage with its revenue, cost and margin
     Show(show::Show),
+    /// Tell whether a customer is within its budget, caps and concurrency limit
+    Check(check::Args),
+    /// Show how far usage is counted, and list malformed events
+    Status(status::Args),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Show(command) => show::run(globals, command).await,
+        Command::Check(args) => check::run(globals, args).await,
+        Command::Status(args) => status::run(globals, args).await,
     }
 }

@@ -1,0 +1,57 @@
+//! `tercet usage check`: whether a customer is within its budget, caps and concurrency limit.
+
+use crate::exit::{Failure, REFUSED};
+use crate::output;
+use crate::session::Globals;
+use tercet_api::metering::Allowance;
+use tercet_core::billing::customer_name;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tercet usage check acme
+  tercet usage check acme --running 3 -o json
+
+The exit code is 3 if a limit is reached. Usage is counted about once a minute, so a customer can exceed a limit by \
+what it uses in that time.")]
+pub struct Args {
+    /// The customer's name
+    #[arg(value_parser = customer_name)]
+    customer: String,
+    /// How many of its jobs are running; without this, the concurrency limit is not checked
+    #[arg(long, value_name = "N")]
+    running: Option<u32>,
+}
+
+pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let allowance = client.allowance(&globals.reading(), &args.customer, args.running).await?;
+    match globals.is_json() {
+        true => output::json(&allowance)?,
+        false => output::print(&text(&allowance, args.running))?,
+    }
+    match allowance.allowed {
+        true => Ok(()),
+        false => {
+            Err(Failure::new(REFUSED, format!("{} may not go on: {}", args.customer, allowance.reasons.join("; "))))
+        }
+    }
+}
+
+fn text(allowance: &Allowance, running: Option<u32>) -> String {
+    let verdict = if allowance.allowed { "may go on" } else { "may not go on" };
+    let mut rows = vec![(allowance.customer.as_str(), verdict.into()), ("month", allowance.month.to_string())];
+    if let Some(budget) = &allowance.budget {
+        let note = if budget.has_unpriced { ", without usage that has no price" } else { "" };
+        rows.push((
+            "budget",
+            format!("{} of {} {}{note}", budget.used.fixed(2), budget.limit.fixed(2), budget.currency),
+        ));
+    }
+    rows.extend(allowance.caps.iter().map(|cap| (cap.meter.as_str(), format!("{} of {}", cap.used, cap.limit))));
+    rows.extend(allowance.concurrency.map(|limit| match running {
+        Some(running) => ("concurrency", format!("{running} of {limit}")),
+        None => ("concurrency", format!("at most {limit}; give --running to check it")),
+    }));
+    rows.push(("lag", super::status::lag(&allowance.lag)));
+    output::fields(&rows)
+}

@@ -1,0 +1,80 @@
+//! Follows the counting of usage, and asks whether a customer may go on.
+
+use crate::client::{Client, Patience, Route};
+use crate::error::Error;
+use crate::http::Call;
+use std::time::Duration;
+use tercet_api::metering::{Allowance, MalformedEvents, Metering};
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long counting may stand still before a wait fails.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// How long the other clouds get to count the same cut.
+const GRACE: Duration = Duration::from_secs(3);
+
+impl Client {
+    pub async fn metering(&self, route: &Route) -> Result<Metering, Error> {
+        self.send(route, &Call::get(&["v1", "metering"])).await?.json()
+    }
+
+    /// One page of the events that could not be counted. `after` is the `next` of the previous page.
+    pub async fn malformed_usage(&self, route: &Route, after: Option<&str>) -> Result<MalformedEvents, Error> {
+        let call = Call::get(&["v1", "metering", "malformed"]).query_unless_empty("after", after.unwrap_or_default());
+        self.send(route, &call).await?.json()
+    }
+
+    /// Whether a customer may start another job. The concurrency limit is checked only if `running` is given.
+    pub async fn allowance(&self, route: &Route, customer: &str, running: Option<u32>) -> Result<Allowance, Error> {
+        let running = running.map(|running| running.to_string()).unwrap_or_default();
+        let call = Call::get(&["v1", "customers", customer, "allowance"]).query_unless_empty("running", &running);
+        self.send(route, &call).await?.json()
+    }
+
+    /// Makes a cut, and returns once the usage that was confirmed before the call is counted.
+    pub async fn wait_until_metered(&self, route: &Route) -> Result<Metering, Error> {
+        if self.metering(route).await?.meters.is_empty() {
+            return Err(Error::Invalid("there is no meter to count usage; declare one with `tercet apply`".into()));
+        }
+        loop {
+            let cut = self.make_cut(route).await?.cut;
+            let metering = self.counted(route, cut).await?;
+            if !metering.is_backlogged {
+                self.give_clouds_time(cut).await;
+                return Ok(metering);
+            }
+        }
+    }
+
+    async fn counted(&self, route: &Route, cut: u64) -> Result<Metering, Error> {
+        let (mut best, mut since) = ((0, 0), Instant::now());
+        loop {
+            let metering = self.metering(route).await?;
+            if metering.cut >= cut {
+                return Ok(metering);
+            }
+            let reached = (metering.cut, metering.meters.iter().map(|it| it.events + it.malformed).sum::<u64>());
+            if reached > best {
+                (best, since) = (reached, Instant::now());
+            } else if since.elapsed() > STALLED_AFTER {
+                let why = format!("the events are stored, but cut {cut} is not counted yet; see `tercet usage status`");
+                return Err(Error::OutcomeUnknown(why));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// The caller's next read may go to any cloud. One that is down or far behind is not waited for.
+    async fn give_clouds_time(&self, cut: u64) {
+        let wait = |route: Route| async move {
+            let call = Call::get(&["v1", "metering"]);
+            while let Ok(answer) = self.send_for(&route, &call, Patience::once(GRACE)).await
+                && answer.json::<Metering>().is_ok_and(|metering| metering.cut < cut)
+            {
+                sleep(POLL).await;
+            }
+        };
+        let routes: Vec<_> = self.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
+        let _ = tokio::time::timeout(GRACE, futures::future::join_all(routes.into_iter().map(wait))).await;
+    }
+}

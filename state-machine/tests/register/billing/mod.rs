@@ -1,0 +1,3 @@
+//! Usage, invoices and prices.
+
+mod metering;
