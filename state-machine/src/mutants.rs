@@ -194,6 +194,7 @@ planted! {
     MonthClosesWithoutGrace, Core, "state-machine/src/billing/invoices/close.rs", "a month closes at its end, not four days later";
     ClosingReadsNewestObjects, Core, "state-machine/src/billing/invoices/close.rs", "a cloud that closes a month late uses prices that came after the cut";
     UnpricedUsageDropped, Core, "state-machine/src/billing/invoices/close.rs", "usage that is unpriced when its month closes is never billed";
+    PriceLoopUndamped, Core, "state-machine/src/billing/pricing/automatic.rs", "a price changes direction at full step as often as its margin does";
     SnapshotNotChained, Core, "state-machine/src/audit/snapshot.rs", "the register takes an audit snapshot that does not name its predecessor's digest";
     BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
     OmissionEndsEarly, Core, "state-machine/src/audit/bundle/omission.rs", "a proof of omission need not reach the cut that has all votes of the certificate";

@@ -13,6 +13,7 @@ mod isolation;
 mod limits;
 mod measured;
 mod motions;
+mod pricing;
 mod queues;
 mod replay;
 mod rights;

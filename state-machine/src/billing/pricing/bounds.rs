@@ -69,8 +69,13 @@ pub(super) fn around(factor_ppm: u32, share_ppm: u32) -> RangeInclusive<u32> {
     factor_ppm - reach..=factor_ppm.saturating_add(reach)
 }
 
-/// `bounds` is `None` for an administrator, who is bound only by the history.
-fn check(before: &AdjustmentSpec, after: &AdjustmentSpec, today: Day, bounds: Option<Bounds>) -> Result<(), String> {
+/// The register's check of one change. `bounds` is `None` for an administrator, who is bound only by the history.
+pub fn check(
+    before: &AdjustmentSpec,
+    after: &AdjustmentSpec,
+    today: Day,
+    bounds: Option<Bounds>,
+) -> Result<(), String> {
     let step = *after.steps.last().ok_or("it has no step")?;
     if *after != before.with(step) && !mutant!(PriceHistoryRewritten) {
         return Err("a change adds one step and keeps the history; take one back with `tercet pricing rollback`".into());

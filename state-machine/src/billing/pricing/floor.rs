@@ -33,8 +33,9 @@ impl Floor {
             let current = self.costs(meter).filter(|it| self.wins(it, &it.matches, it.from, |it| it.cost));
             current.map(|bought| ratio_ppm(bought, overage.price, overage.per))
         });
-        let factor = rounded_up(overage.fold(self.ratio_ppm, i128::max), 1_000, multiplier_milli.into());
-        factor.map_or(MAX_FACTOR, |factor| factor.min(MAX_FACTOR.into()) as u32)
+        // The tier's multiplier does not apply to overage prices.
+        let listed = rounded_up(self.ratio_ppm, 1_000, multiplier_milli.into()).unwrap_or(i128::MAX);
+        overage.fold(listed, i128::max).min(MAX_FACTOR.into()) as u32
     }
 
     fn costs<'a>(&'a self, meter: &'a str) -> impl Iterator<Item = &'a PriceSpec> {

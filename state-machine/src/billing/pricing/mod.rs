@@ -5,13 +5,25 @@
 //! the bounds. All of these objects belong to no tenant.
 
 mod adjustment;
+mod assess;
+mod automatic;
 mod bounds;
 mod decision;
+mod figures;
 mod floor;
+mod history;
+mod optimizer;
 mod policy;
+mod proposal;
 
 pub use adjustment::{ADJUSTMENT, AdjustmentSpec, Factors, ONE, Step};
-pub use bounds::Bounds;
+pub use assess::{Assessment, Basis, Unavailable};
+pub use automatic::step as automatic_step;
+pub use bounds::{Bounds, check};
 pub use decision::{DECISION, DecisionSpec, Verdict, topic};
+pub use figures::Figures;
 pub use floor::Floor;
+pub use history::{Entry, MAX_HISTORY, history};
+pub use optimizer::propose;
 pub use policy::{POLICY_NAME, PRICING, PolicySpec};
+pub use proposal::{Action, Proposal, decimal};

@@ -3,6 +3,8 @@
 use super::adjustment::{ONE, WINDOW_DAYS};
 use crate::audit;
 use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::records::{Broken, Records};
+use crate::billing::{NOW, spec_at};
 use serde::{Deserialize, Serialize};
 
 pub const PRICING: &str = "pricing";
@@ -50,6 +52,11 @@ impl Default for PolicySpec {
 impl PolicySpec {
     pub fn id() -> ObjectId {
         ObjectId::new(PRICING, POLICY_NAME)
+    }
+
+    /// The defaults if none is declared.
+    pub fn read(records: &dyn Records) -> Result<Self, Broken> {
+        Ok(spec_at(records, PRICING, POLICY_NAME, NOW)?.unwrap_or_default())
     }
 }
 

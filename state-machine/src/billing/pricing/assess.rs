@@ -1,0 +1,214 @@
+//! Assesses customers: reads their usage as of the latest snapshot and their terms as they are now, and runs the optimizer.
+
+use super::adjustment::{AdjustmentSpec, Factors, WINDOW_DAYS, days};
+use super::automatic;
+use super::bounds::Bounds;
+use super::decision::{DECISION, DecisionSpec, Verdict, topic};
+use super::figures::Figures;
+use super::floor::Floor;
+use super::optimizer::propose;
+use super::policy::PolicySpec;
+use super::proposal::{Action, Proposal, decimal};
+use crate::audit::snapshot::{self, Snapshot};
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::billing::economics::{MAX_SCENARIOS, SCENARIO, ScenarioSpec};
+use crate::billing::rating::{LineKind, PriceBook, Used};
+use crate::billing::{CUSTOMER, CustomerSpec, Day, Month, NOW, PRICE};
+use crate::billing::{counters_at, invoices, months_with_usage, progress, spec_at, specs_at};
+use crate::domains::services::{Standard, TierDefinition, kind::TIER};
+use crate::register;
+
+/// An included quantity makes fewer days of usage look like a loss.
+const MIN_DAYS_WITH_INCLUDED: i64 = 28;
+
+/// What all customers' assessments share.
+pub struct Basis {
+    snapshot: Snapshot,
+    policy: PolicySpec,
+    scenarios: Vec<(String, ScenarioSpec)>,
+    book: PriceBook,
+    floor: Floor,
+    months: Vec<Month>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unavailable {
+    #[error("there is no snapshot yet; take one with `tercet audit snapshot`")]
+    NoSnapshot,
+    #[error("this cloud has not yet counted the usage of the latest snapshot; see `tercet usage status`")]
+    NotCounted,
+}
+
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Assessment {
+    pub figures: Figures,
+    /// The first and the last day of the usage; `None` if there is none.
+    pub days: Option<(Day, Day)>,
+    pub proposals: Vec<Proposal>,
+    /// The adjustment that the clouds want.
+    pub automatic: Option<AdjustmentSpec>,
+    /// Why there is no proposal, or no automatic step.
+    pub notes: Vec<String>,
+}
+
+impl Basis {
+    pub fn read(records: &dyn Records) -> Result<Result<Self, Unavailable>, Broken> {
+        let Some(snapshot) = snapshot::latest(records)? else { return Ok(Err(Unavailable::NoSnapshot)) };
+        if crate::billing::roots(records, snapshot.cut)?.is_none() || progress(records)?.is_clearing {
+            return Ok(Err(Unavailable::NotCounted));
+        }
+        let prices = specs_at(records, PRICE, None, usize::MAX, NOW)?.into_iter().map(|(_, spec)| spec);
+        let last = Month::of(snapshot.time);
+        Ok(Ok(Self {
+            policy: PolicySpec::read(records)?,
+            scenarios: specs_at(records, SCENARIO, None, MAX_SCENARIOS, NOW)?,
+            book: PriceBook::read(records, NOW)?,
+            floor: Floor::new(prices.collect(), Day::of(snapshot.time).next()),
+            months: months_with_usage(records)?.into_iter().filter(|month| *month <= last).collect(),
+            snapshot,
+        }))
+    }
+
+    pub fn snapshot(&self) -> u64 {
+        self.snapshot.number
+    }
+
+    /// `None` if there is no such customer. `today` can only hold an automatic step back; it changes none of its bytes.
+    pub fn assess(&self, records: &dyn Records, name: &str, today: Day) -> Result<Option<Assessment>, Broken> {
+        let Some(customer) = spec_at(records, CUSTOMER, name, NOW)? else { return Ok(None) };
+        let (factors, usage) = (Factors::read(records, name, NOW)?, self.usage(records, name)?);
+        let days = usage.iter().map(|used| used.day).min().zip(usage.iter().map(|used| used.day).max());
+        let figures = self.figures(records, name, customer, factors.on(Day(u32::MAX)), &usage)?;
+        let mut it = Assessment { figures, days, proposals: Vec::new(), automatic: None, notes: Vec::new() };
+        if days.is_none() {
+            let number = self.snapshot.number;
+            it.notes
+                .push(format!("snapshot {number} has no usage of it; after an import, run `tercet audit snapshot`"));
+            return Ok(Some(it));
+        }
+        if !it.figures.is_complete() {
+            it.notes.push(format!("some usage has no price or no cost on {}, so the margin is unreliable", self.day()));
+        }
+        match propose(&it.figures, &self.policy, &self.scenarios) {
+            Some(proposals) if !proposals.is_empty() => self.keep_open(records, name, proposals, &mut it)?,
+            _ => it.notes.push(format!("no proposal: {}", self.why_none(&it.figures))),
+        }
+        let price = it.proposals.iter().find(|proposal| [topic::PRICE, topic::CONTRACT].contains(&proposal.topic));
+        if let Some(&Proposal { action: Action::Factor { factor_ppm, .. }, .. }) = price
+            && self.policy.auto_pricing
+        {
+            match self.step(&it, &factors, factor_ppm, today) {
+                Ok(adjustment) => it.automatic = Some(adjustment),
+                Err(why) => it.notes.push(format!("no automatic step: {why}")),
+            }
+        }
+        Ok(Some(it))
+    }
+
+    /// The day whose terms are assessed, and on which an automatic step starts.
+    fn day(&self) -> Day {
+        Day::of(self.snapshot.time).next()
+    }
+
+    /// The 30 days up to the customer's last day with usage, however long ago that was.
+    fn usage(&self, records: &dyn Records, name: &str) -> Result<Vec<Used>, Broken> {
+        let (mut usage, mut last) = (Vec::<Used>::new(), None);
+        for month in self.months.iter().rev() {
+            if last.is_some_and(|last| days(month.next().first_day(), last) >= WINDOW_DAYS - 1) {
+                break;
+            }
+            let counters = counters_at(records, *month, name, self.snapshot.cut)?;
+            usage.extend(counters.into_iter().filter(|counter| counter.day < self.day()).map(Used::from));
+            last = usage.iter().map(|used| used.day).max();
+        }
+        usage.retain(|used| last.is_some_and(|last| days(used.day, last) < WINDOW_DAYS));
+        Ok(usage)
+    }
+
+    fn figures(
+        &self,
+        records: &dyn Records,
+        name: &str,
+        customer: CustomerSpec,
+        factor_ppm: u32,
+        usage: &[Used],
+    ) -> Result<Figures, Broken> {
+        let custom = spec_at::<TierDefinition>(records, TIER, &customer.tier, NOW)?;
+        let custom = custom.map(|tier| tier.p95_ms.unwrap_or(tier.like.tier().p95_ms));
+        let mut figures = Figures::new(&self.book, name, customer, factor_ppm, usage, self.day());
+        figures.target_ms = Standard::named(&figures.customer.tier).map(|tier| tier.tier().p95_ms).or(custom);
+        figures.floor_ppm = self.floor.factor_ppm(&figures.customer, figures.multiplier_milli);
+        // SLA credits are decided after a month, so service hours and credits are those of the last whole month.
+        let month = Month::of(self.snapshot.time).previous();
+        if figures.customer.tenant.is_some() && usage.iter().any(|used| used.day.month() >= month) {
+            let lines = invoices::usage(records, &self.book, name, month)?.lines;
+            figures.lines.extend(lines.into_iter().filter(|line| line.kind != LineKind::Usage));
+        }
+        Ok(figures)
+    }
+
+    /// Leaves out the topics on which an administrator said no within the last 30 days.
+    fn keep_open(
+        &self,
+        records: &dyn Records,
+        name: &str,
+        all: Vec<Proposal>,
+        it: &mut Assessment,
+    ) -> Result<(), Broken> {
+        for proposal in all {
+            let id = ObjectId::new(DECISION, format!("{name}.{}", proposal.topic));
+            let decided = register::object(records, &id)?.and_then(|object| {
+                Some((serde_json::from_slice::<DecisionSpec>(&object.spec?).ok()?.verdict, Day::of(object.time)))
+            });
+            match decided
+                .filter(|(verdict, day)| *verdict != Verdict::Approved && days(*day, self.day()) <= WINDOW_DAYS)
+            {
+                Some((verdict, day)) => {
+                    let (topic, verdict) = (proposal.topic, verdict.as_str());
+                    it.notes
+                        .push(format!("{topic}: {verdict} on {day}, and not proposed again for {WINDOW_DAYS} days"));
+                }
+                None => it.proposals.push(proposal),
+            }
+        }
+        Ok(())
+    }
+
+    fn why_none(&self, figures: &Figures) -> String {
+        let [low, high] = [self.policy.low_margin_ppm, self.policy.high_margin_ppm].map(i64::from);
+        let Some(outcome) = figures.outcome() else { return "the amounts are too large".into() };
+        match outcome.margin_ppm() {
+            None => "there is no revenue that a price or a tier could raise".into(),
+            Some(margin) if margin < low => "no price up to 100 times the list price restores the margin".into(),
+            Some(margin) if margin <= high => {
+                format!("the margin is between {} and {}", decimal(low, 6), decimal(high, 6))
+            }
+            _ if !figures.is_complete() => "a price is lowered only if all prices and costs are known".into(),
+            _ if figures.is_negotiated() => "negotiated prices are not lowered".into(),
+            _ if figures.floor_ppm >= figures.factor_ppm => "a lower price would be below a unit cost".into(),
+            _ => "the margin may not stay high, or does not depend on the price of usage".into(),
+        }
+    }
+
+    fn step(&self, it: &Assessment, factors: &Factors, target_ppm: u32, today: Day) -> Result<AdjustmentSpec, String> {
+        let (figures, (first, last)) = (&it.figures, it.days.unwrap_or((Day(0), Day(0))));
+        let why = if figures.is_negotiated() {
+            "its prices are negotiated"
+        } else if !figures.is_complete() {
+            "the margin is unreliable"
+        } else if days(last, self.day()) > WINDOW_DAYS {
+            "its usage is more than 30 days old"
+        } else if !figures.customer.included.is_empty() && days(first, last) + 1 < MIN_DAYS_WITH_INCLUDED {
+            "it has included quantities, and less than 28 days of usage"
+        } else if today >= self.day() {
+            "there is no snapshot of today yet"
+        } else {
+            let bounds = Bounds::new(self.policy, figures.customer.contract, figures.floor_ppm);
+            return Ok(factors.adjustment().with(automatic::step(&bounds, factors, target_ppm, self.day())?));
+        };
+        Err(why.into())
+    }
+}

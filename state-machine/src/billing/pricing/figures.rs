@@ -1,0 +1,166 @@
+//! What the optimizer knows of one customer, and the outcome under other prices.
+
+use super::adjustment::{Factors, ONE};
+use crate::billing::economics::{Item, Outcome, ScenarioSpec, Totals};
+use crate::billing::rating::{Line, LineKind, PriceBook, Used, rate};
+use crate::billing::{CustomerSpec, Day, Money, Quantity, mul_div};
+use std::collections::BTreeMap;
+
+pub(super) const MILLION: i128 = ONE as i128;
+/// The value of a customer's `market` whose prices are negotiated.
+const ENTERPRISE: &str = "enterprise";
+/// Costs are compared on every tenth day, from 90 days back to 30 days ahead.
+const VOLATILITY_DAYS: [i32; 13] = [-90, -80, -70, -60, -50, -40, -30, -20, -10, -1, 10, 20, 30];
+/// A larger move counts as this much, so that one outlier does not double a price.
+const MAX_VOLATILITY_PPM: i128 = 500_000;
+
+/// One customer's recent usage, rated as one month under the terms that apply next. Past prices play no part, so the optimizer never
+/// answers a margin that an earlier change has already corrected.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Figures {
+    pub customer: CustomerSpec,
+    pub factor_ppm: u32,
+    /// The least factor at which every price covers its unit cost.
+    pub floor_ppm: u32,
+    /// Usage, service hours and SLA credits.
+    pub lines: Vec<Line>,
+    pub has_unpriced_usage: bool,
+    /// The p95 latency that the customer's tier promises.
+    pub target_ms: Option<u32>,
+    /// Usage events.
+    pub jobs: u64,
+    pub jobs_of_busiest_day: u64,
+    /// How far providers' prices for this usage move, as a share of its cost.
+    pub volatility_ppm: u32,
+    pub multiplier_milli: u32,
+    /// The built-in tiers with a higher multiplier, the lowest first.
+    pub higher_tiers: Vec<(String, u32)>,
+    pub(super) name: String,
+    pub(super) decimals: u32,
+}
+
+/// The sum of one meter's lines.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct MeterSum {
+    pub quantity: Quantity,
+    pub cost: Money,
+    pub revenue: Money,
+}
+
+/// A change of prices by `to` ÷ `from`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Repricing {
+    pub from: u32,
+    pub to: u32,
+    /// A tier does not change overage prices; a factor does.
+    pub is_tier: bool,
+    pub elasticity_milli: u32,
+}
+
+impl Figures {
+    /// Rates the usage as if all of it happened on `day`. It counts the jobs of the meter with the most events.
+    pub fn new(
+        book: &PriceBook,
+        name: &str,
+        customer: CustomerSpec,
+        factor_ppm: u32,
+        usage: &[Used],
+        day: Day,
+    ) -> Self {
+        let moved = Vec::from_iter(usage.iter().map(|used| Used { day, ..used.clone() }));
+        let rated = rate(book, &customer, &Factors::flat(factor_ppm), &moved);
+        let mut jobs = BTreeMap::<&str, BTreeMap<Day, u64>>::new();
+        for used in usage {
+            *jobs.entry(&used.meter).or_default().entry(used.day).or_default() += used.events;
+        }
+        let multiplier_milli = book.multiplier(&customer.tier, day).unwrap_or_default();
+        let tiers = ["bronze", "silver", "gold"].map(|tier| Some((tier.to_owned(), book.multiplier(tier, day)?)));
+        let mut higher_tiers = Vec::from_iter(tiers.into_iter().flatten().filter(|(_, it)| *it > multiplier_milli));
+        higher_tiers.sort_by_key(|(_, multiplier)| *multiplier);
+        Self {
+            name: name.into(),
+            customer,
+            factor_ppm,
+            has_unpriced_usage: !rated.unpriced.is_empty(),
+            jobs: jobs.values().map(|days| days.values().sum()).max().unwrap_or(0),
+            jobs_of_busiest_day: jobs.values().flat_map(BTreeMap::values).copied().max().unwrap_or(0),
+            volatility_ppm: volatility_ppm(book, &rated.lines, day).unwrap_or(MAX_VOLATILITY_PPM as u32),
+            lines: rated.lines,
+            multiplier_milli,
+            higher_tiers,
+            decimals: book.settings().decimals(),
+            ..Self::default()
+        }
+    }
+
+    /// Lines are not rounded here, because a small customer's margin would be mostly rounding. `None` on overflow.
+    pub fn outcome(&self) -> Option<Outcome> {
+        self.simulate(&ScenarioSpec::default(), None)
+    }
+
+    pub fn cost_per_job(&self) -> Option<Money> {
+        self.outcome()?.cost.scale(1, self.jobs.into())
+    }
+
+    pub(super) fn is_negotiated(&self) -> bool {
+        self.customer.contract || self.customer.market.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(ENTERPRISE))
+    }
+
+    /// Without all prices and costs, the margin is unreliable.
+    pub(super) fn is_complete(&self) -> bool {
+        !self.has_unpriced_usage && !self.usage().any(|line| line.is_cost_missing)
+    }
+
+    pub(super) fn meters(&self) -> BTreeMap<&str, MeterSum> {
+        let mut meters = BTreeMap::<&str, MeterSum>::new();
+        for line in self.usage() {
+            let sum = meters.entry(&line.meter).or_default();
+            sum.quantity.0 = sum.quantity.0.saturating_add(line.quantity.0);
+            sum.cost.0 += line.cost.unwrap_or_default().0;
+            sum.revenue.0 += line.exact.0;
+        }
+        meters
+    }
+
+    /// Service hours and their credits keep their prices.
+    pub(super) fn simulate(&self, scenario: &ScenarioSpec, repricing: Option<Repricing>) -> Option<Outcome> {
+        let (region, target_ms, decimals) = (self.customer.region.clone(), self.target_ms, self.decimals);
+        let mut totals = Totals { region, target_ms, decimals, ..Totals::new(&self.name) };
+        for line in &self.lines {
+            let (mut cost, mut revenue) = (line.cost.unwrap_or_default(), line.exact);
+            if line.kind == LineKind::Credit {
+                totals.credit = totals.credit.checked_sub(line.amount)?;
+                continue;
+            }
+            let applies = |it: &Repricing| line.kind == LineKind::Usage && !(it.is_tier && line.price_name.is_none());
+            if let Some(Repricing { from, to, elasticity_milli, .. }) = repricing.filter(applies) {
+                let (from, to) = (i128::from(from), i128::from(to));
+                let sold = (MILLION - mul_div(to - from, i128::from(elasticity_milli) * 1_000, from)?).max(0);
+                (cost, revenue) = (cost.scale(sold, MILLION)?, revenue.scale(sold * to, MILLION * from)?);
+            }
+            let (provider, region) = (line.provider.clone(), line.region.clone());
+            totals.items.push(Item { provider, region, ..Item::new(cost, revenue) });
+        }
+        totals.under(scenario)
+    }
+
+    fn usage(&self) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(|line| line.kind == LineKind::Usage)
+    }
+}
+
+/// The distance between the highest and the lowest cost of each line, as a share of the total cost. `None` on overflow.
+fn volatility_ppm(book: &PriceBook, lines: &[Line], day: Day) -> Option<u32> {
+    let (mut spread, mut total) = (Money::ZERO, Money::ZERO);
+    for (line, now) in lines.iter().filter_map(|line| Some((line, line.cost.filter(|cost| cost.0 > 0)?))) {
+        let (mut least, mut most) = (now, now);
+        for day in VOLATILITY_DAYS.map(|days| Day(day.0.saturating_add_signed(days))) {
+            let Some((_, entry)) = book.cost(&line.meter, &line.dimensions, day) else { continue };
+            let cost = entry.cost?.scale(line.quantity.0, entry.per.0)?;
+            (least, most) = (least.min(cost), most.max(cost));
+        }
+        (spread, total) = (spread.checked_add(most.checked_sub(least)?)?, total.checked_add(now)?);
+    }
+    Some(mul_div(spread.0, MILLION, total.0.max(1))?.min(MAX_VOLATILITY_PPM) as u32)
+}

@@ -1,0 +1,59 @@
+//! One customer's price changes and decisions, from the versions of its objects.
+
+use super::adjustment::{ADJUSTMENT, AdjustmentSpec};
+use super::decision::{DECISION, DecisionSpec, Verdict, topic};
+use super::proposal::Action;
+use crate::base::declared::ObjectId;
+use crate::base::records::{Broken, Records};
+use crate::billing::Day;
+use crate::register::{self, objects::Object};
+use serde::de::DeserializeOwned;
+use std::cmp::Reverse;
+
+/// The most entries of one customer's history.
+pub const MAX_HISTORY: usize = 100;
+
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The version that the change wrote.
+    pub object: Object,
+    pub topic: &'static str,
+    /// `None` for a step without a decision.
+    pub verdict: Option<Verdict>,
+    pub change: String,
+    pub reason: String,
+    /// For a new price factor, its first day and the factor that it replaced.
+    pub step: Option<(Day, u32)>,
+}
+
+/// The latest entries, newest first.
+pub fn history(records: &dyn Records, customer: &str) -> Result<Vec<Entry>, Broken> {
+    let mut entries = Vec::new();
+    for topic in topic::ALL {
+        for (object, spec) in versions::<DecisionSpec>(records, DECISION, &format!("{customer}.{topic}"))? {
+            let DecisionSpec { verdict, change, reason, .. } = spec;
+            entries.push(Entry { object, topic, verdict: Some(verdict), change, reason, step: None });
+        }
+    }
+    for (object, spec) in versions::<AdjustmentSpec>(records, ADJUSTMENT, customer)? {
+        let Some((last, earlier)) = spec.steps.split_last() else { continue };
+        let previous_ppm = earlier.last().map_or(spec.base_ppm, |step| step.factor_ppm);
+        let step = Some((last.from, previous_ppm));
+        match entries.iter_mut().find(|entry| entry.object.change == object.change) {
+            Some(decided) => decided.step = step,
+            None => {
+                let change = Action::Factor { previous_ppm, factor_ppm: last.factor_ppm }.to_string();
+                entries.push(Entry { object, topic: topic::PRICE, verdict: None, change, reason: String::new(), step });
+            }
+        }
+    }
+    entries.sort_by_key(|entry| Reverse(entry.object.height));
+    entries.truncate(MAX_HISTORY);
+    Ok(entries)
+}
+
+fn versions<T: DeserializeOwned>(records: &dyn Records, kind: &str, name: &str) -> Result<Vec<(Object, T)>, Broken> {
+    let parse = |object: Object| serde_json::from_slice(object.spec.as_deref()?).ok().map(|spec| (object, spec));
+    Ok(register::history(records, &ObjectId::new(kind, name), MAX_HISTORY)?.into_iter().filter_map(parse).collect())
+}

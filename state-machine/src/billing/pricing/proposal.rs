@@ -1,0 +1,80 @@
+//! What the optimizer proposes: a change, its reason and its simulated effect.
+
+use super::adjustment::ONE;
+use crate::base::wire::sha256;
+use crate::billing::economics::Outcome;
+use crate::billing::{CustomerSpec, Money, Overage, Quantity};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proposal {
+    pub topic: &'static str,
+    pub action: Action,
+    pub reason: String,
+    /// What `before` and `after` take for granted.
+    pub assuming: String,
+    pub before: Outcome,
+    pub after: Outcome,
+}
+
+/// The change that an approval makes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "set", rename_all = "kebab-case", rename_all_fields = "camelCase")]
+#[non_exhaustive]
+pub enum Action {
+    Factor { previous_ppm: u32, factor_ppm: u32 },
+    Tier { previous: String, tier: String },
+    Overage { meter: String, price: Money, per: Quantity },
+    Cap { meter: String, quantity: Quantity },
+    Concurrency { limit: u32 },
+}
+
+impl Proposal {
+    /// `CUSTOMER.TOPIC.HASH`. The hash covers the action, so an approval by id cannot make another change than the one that was read.
+    pub fn id(&self, customer: &str) -> String {
+        let hash = sha256(&serde_json::to_vec(&self.action).expect("actions are plain JSON"));
+        format!("{customer}.{}.{}", self.topic, hex::encode(&hash.0[..3]))
+    }
+}
+
+impl Action {
+    /// Changes the customer's terms. A factor is not among them: it is a step of the customer's `adjustment`.
+    pub fn apply(&self, customer: &mut CustomerSpec) {
+        match self.clone() {
+            Self::Factor { .. } => {}
+            Self::Tier { tier, .. } => customer.tier = tier,
+            Self::Overage { meter, price, per } => customer.overage.extend([(meter, Overage { price, per })]),
+            Self::Cap { meter, quantity } => customer.caps.extend([(meter, quantity)]),
+            Self::Concurrency { limit } => customer.concurrency = Some(limit),
+        }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Factor { previous_ppm, factor_ppm } => {
+                let (previous, factor) = (i64::from(*previous_ppm), i64::from(*factor_ppm));
+                let (sign, share) = (if factor < previous { '-' } else { '+' }, (factor - previous).abs());
+                let change = percent(share * i64::from(ONE) / previous.max(1));
+                write!(f, "price {sign}{change} (factor {} -> {})", decimal(previous, 6), decimal(factor, 6))
+            }
+            Self::Tier { previous, tier } => write!(f, "tier {previous} -> {tier}"),
+            Self::Overage { meter, price, per } => write!(f, "overage price of {price} per {per} {meter}"),
+            Self::Cap { meter, quantity } => write!(f, "cap of {quantity} {meter} a month"),
+            Self::Concurrency { limit } => write!(f, "concurrency limit of {limit}"),
+        }
+    }
+}
+
+/// Millionths with at most this many decimals, rounded half to even.
+pub fn decimal(ppm: i64, decimals: u32) -> String {
+    let number = Money(i128::from(ppm) * i128::from(ONE));
+    number.round(decimals).unwrap_or(number).to_string()
+}
+
+pub(super) fn percent(ppm: i64) -> String {
+    format!("{}%", decimal(ppm.saturating_mul(100), 1))
+}
