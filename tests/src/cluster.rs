@@ -35,6 +35,8 @@ pub struct Cluster {
     options: Vec<String>,
     /// How many files each process may have open, if not as many as this one.
     pub files: Option<u32>,
+    /// Variables for the nodes that are started from now on.
+    pub env: Vec<(&'static str, String)>,
     up: Option<Process>,
     /// Nodes that were brought back by hand.
     runs: BTreeMap<String, Process>,
@@ -87,6 +89,7 @@ impl Cluster {
             folder,
             options,
             files: None,
+            env: Vec::new(),
             up: None,
             runs: BTreeMap::new(),
             api: None,
@@ -132,10 +135,13 @@ impl Cluster {
 
     fn tercetd(&self) -> Command {
         let program = crate::programs::tercetd();
-        let Some(files) = self.files else { return Command::new(program) };
-        let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("ulimit -n {files} && exec \"$0\" \"$@\"")).arg(program);
-        shell
+        let mut command = Command::new(&program);
+        if let Some(files) = self.files {
+            command = Command::new("sh");
+            command.arg("-c").arg(format!("ulimit -n {files} && exec \"$0\" \"$@\"")).arg(program);
+        }
+        command.envs(self.env.iter().cloned());
+        command
     }
 
     /// SIGTERM to everything, and an orderly end.

@@ -1,3 +1,4 @@
 //! Usage, invoices and prices.
 
+mod invoices;
 mod metering;

@@ -3,21 +3,24 @@
 mod customers;
 mod usage;
 
-use crate::http::Context;
+use super::bundles;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::http::{Context, Stopping};
 use crate::raft::View;
 use axum::Json;
 use axum::extract::State;
+use axum::response::Response;
 use customers::{PAGE, is_administrator};
 use serde::Deserialize;
 use std::sync::Arc;
 use tercet_api::billing::{InvoiceStatus, InvoiceView, Invoices};
-use tercet_core::audit;
+use tercet_api::schemas::Bytes;
+use tercet_core::audit::{self, bundle::Subject, snapshot};
 use tercet_core::billing::rating::{Line, PriceBook};
-use tercet_core::billing::{self, Month, NOW, invoices};
+use tercet_core::billing::{self, Month, NOW, invoices, ledger};
 use tercet_core::records::{Broken, Records};
 use tercet_core::rejection::Code;
 use utoipa::IntoParams;
@@ -28,7 +31,8 @@ const CURRENT: &str = "current";
 const MAX_DRAFTS: usize = 12;
 
 pub fn routes() -> Routes {
-    routes![list(Account): [NotFound], get(Account): [NotFound]].and(usage::routes())
+    routes![list(Account): [NotFound], get(Account): [NotFound], bundle(Account): [NotFinal, NotFound, NotLeader]]
+        .and(usage::routes())
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -92,6 +96,38 @@ pub async fn get(
     Params((name, month)): Params<(String, String)>,
 ) -> Result<Json<InvoiceView>, Problem> {
     one(&context, &caller, &name, &month).map(Json)
+}
+
+/// Returns a bundle that proves a closed invoice offline. It contains no cost. Only the leader answers.
+#[utoipa::path(
+    get, path = "/v1/customers/{name}/invoices/{month}/bundle", tag = "invoices",
+    params(("name" = String, Path), ("month" = String, Path, description = "such as `2026-11`")),
+    responses((status = 200, content_type = "application/vnd.tercet.bundle", body = Bytes)),
+)]
+pub async fn bundle(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    stopping: Stopping,
+    Params((name, month)): Params<(String, String)>,
+) -> Result<Response, Problem> {
+    let InvoiceView { number, invoice, .. } = one(&context, &caller, &name, &month)?;
+    let Some(cut) = invoice.cut else {
+        let day = billing::Day::of(invoice.month.closes_at());
+        let detail = format!("invoice {number} is a draft; it has a bundle once its month closes on {day}");
+        return Err(Problem::new(Code::NotFinal, detail));
+    };
+    let proven = context.api.replica.read(|view| {
+        let Some(snapshot) = snapshot::first(view.records, |snapshot| snapshot.cut >= cut)? else { return Ok(None) };
+        let row = ledger::proof(view.records, invoice.month, &invoice.customer, snapshot.cut)?;
+        Ok(row.filter(|row| row.root() == snapshot.ledger_root).map(|row| (row, snapshot)))
+    })?;
+    let (row, snapshot) = proven.ok_or_else(|| {
+        let detail = format!(
+            "no snapshot covers invoice {number} yet; wait for the next one, or have an administrator run `tercet audit snapshot`"
+        );
+        Problem::new(Code::NotFinal, detail)
+    })?;
+    bundles::assemble(&context, &stopping, Subject::LedgerRow(row), &snapshot).await
 }
 
 fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<InvoiceView, Problem> {
