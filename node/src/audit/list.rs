@@ -20,8 +20,8 @@ const DERIVE_AGAIN: Duration = Duration::from_secs(30);
 /// Asks another cloud for one page of a cut.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FetchPage {
-    cut: u64,
-    first: u64,
+    pub cut: u64,
+    pub first: u64,
 }
 
 impl CloudRequest for FetchPage {

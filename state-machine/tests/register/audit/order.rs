@@ -257,12 +257,13 @@ fn rule_4_one_of_two_competing_cuts_comes_into_force_and_one_cloud_alone_makes_n
 #[test]
 fn rule_5_the_late_votes_of_an_absent_cloud_list_nothing_twice() {
     let mut register = three();
-    let before = cut_by(&mut register, &NAMES, MAX_ADVANCE);
+    cut(&mut register);
+    let absent = at(&register, "aws").0.head(&id("gcp")).unwrap();
     for event in ["a", "b", "c"] {
         register.clouds.submit("aws", "shop", event, "1").unwrap();
         register.settle(&TWO);
         let cut = cut_by(&mut register, &TWO, MAX_ADVANCE);
-        assert!(cut.advance(&before, &id("gcp")) <= 2, "only its votes on the first cut");
+        assert_eq!(cut.size_of(&absent.epoch), absent.size);
     }
     let is_provisional = |register: &Register| {
         audit::is_provisional(at(register, "aws").0, &audit::cut(at(register, "aws").1, 4).unwrap().unwrap())

@@ -101,7 +101,7 @@ enum Made {
     Batch(Vec<BatchItem>),
 }
 
-pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
+async fn connect(globals: &Globals, command: &Events) -> Result<Arc<Shared>, Failure> {
     let most = MAX_BATCH_BYTES as u64 / (u64::from(command.payload_bytes) + MEMBERS_BYTES);
     if u64::from(command.batch) > most {
         let (batch, bytes) = (command.batch, command.payload_bytes);
@@ -123,7 +123,7 @@ pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
     connections[0]
         .send_for(&Route::Any, &tercet::http::Call::get(&["v1", "status"]), Patience::interactive(limit))
         .await?;
-    let shared = Arc::new(Shared {
+    Ok(Arc::new(Shared {
         connections,
         signer,
         run: super::run_name()?,
@@ -133,7 +133,39 @@ pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
         payload_bytes: command.payload_bytes as usize,
         cloud: globals.cloud.clone(),
         made: (0..command.clients).map(|_| Mutex::default()).collect(),
-    });
+    }))
+}
+
+/// Sends at least `count` events with this command's default load, for other benchmarks. `progress` counts those that are FINAL.
+pub(super) async fn send_count(
+    globals: &Globals,
+    sign: &SignArgs,
+    count: u64,
+    progress: &Arc<Progress>,
+) -> Result<Measured, Failure> {
+    let (clients, batch, duration, sign) = (16, 32, Duration::from_secs(3_600), sign.clone());
+    let command = Events { duration, clients, batch, payload_bytes: 256, wait: WaitArg::Final, rate: None, sign };
+    let (shared, counted) = (connect(globals, &command).await?, progress.clone());
+    let request = move |client, round| {
+        let (shared, progress) = (shared.clone(), counted.clone());
+        async move {
+            let answered = shared.one_request(client, round).await;
+            let is_last = answered == Ok(Answered::Done) && progress.done.load(Relaxed) + u64::from(batch) >= count;
+            if is_last || answered.is_err() {
+                progress.stop();
+            }
+            answered
+        }
+    };
+    let measured = load::run_refusable(Load { clients, weight: batch, duration, rate: None }, progress, request).await;
+    match &measured.last_error {
+        Some(why) => Err(Failure::new(NO_QUORUM, format!("an event did not become FINAL: {why}"))),
+        None => Ok(measured),
+    }
+}
+
+pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
+    let shared = connect(globals, &command).await?;
     let load = Load {
         clients: command.clients,
         weight: command.batch,

@@ -1,6 +1,7 @@
 //! `tercet bench`.
 
 mod economics;
+mod audit;
 mod events;
 mod objects;
 mod peers;
@@ -20,6 +21,8 @@ use std::path::Path;
 pub enum Command {
     /// Measure offline how long a what-if simulation takes for many customers and draws
     Economics(economics::Economics),
+    /// Measure what auditing costs in event throughput, and how snapshots scale with the audit log
+    Audit(audit::Audit),
     /// Measure event throughput and latency up to FINAL or SEALED
     Events(events::Events),
     /// Measure the throughput and latency of changes to declared objects
@@ -45,6 +48,7 @@ fn run_name() -> Result<String, Failure> {
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Economics(command) => economics::run(globals, &command),
+        Command::Audit(command) => audit::run(globals, &command).await,
         Command::Events(command) => events::run(globals, command).await,
         Command::Objects(command) => objects::run(globals, command).await,
         Command::Peers(command) => peers::run(command),
