@@ -55,6 +55,15 @@ pub fn seeded<T: Send>(seed: u64, work: impl FnOnce() -> T + Send) -> std::threa
     })
 }
 
+/// Runs a future on such a thread, with a paused clock. A panic is passed on.
+pub(super) fn simulated<T: Send, F: Future<Output = T>>(seed: u64, work: impl FnOnce() -> F + Send) -> T {
+    let run = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.expect("a runtime without I/O needs nothing").block_on(work())
+    };
+    seeded(seed, run).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 const STACK_BYTES: usize = 16 << 20;
 
 #[cfg(test)]

@@ -44,15 +44,7 @@ pub struct Told {
 
 /// Runs a seed on a thread of its own.
 pub fn run(seed: u64) -> Told {
-    let work = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .expect("a runtime without I/O needs nothing");
-        runtime.block_on(overload(seed))
-    };
-    entropy::seeded(seed, work).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    entropy::simulated(seed, move || overload(seed))
 }
 
 async fn overload(seed: u64) -> Told {

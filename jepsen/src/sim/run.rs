@@ -65,15 +65,7 @@ pub struct Report {
 /// Runs a seed on a thread of its own. A panic of the harness itself is passed on.
 pub fn run(options: Options) -> Report {
     let seed = options.seed;
-    let work = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .expect("a runtime without I/O needs nothing");
-        runtime.block_on(simulate(options))
-    };
-    entropy::seeded(seed, work).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    entropy::simulated(seed, move || simulate(options))
 }
 
 async fn simulate(options: Options) -> Report {

@@ -15,12 +15,10 @@ use tercet_core::records::Broken;
 use tercet_core::secrets::SECRET;
 use tercet_core::services::kind::{PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{Agent, Dns, Inputs, Observation, RolloutSpec, Stage, Timers};
-use tercet_core::services::{DeviceId, Observed, Planner, Revision};
+use tercet_core::services::{DeviceId, Observed, Planner, ROLLOUTS_SINCE, Revision};
 use tercet_core::traffic::{Health, Subject};
 use tokio::time::Instant;
 
-/// The register rules that brought the `rollout` kind.
-const ROLLOUTS_SINCE: u32 = 6;
 /// A connected cloud that has not confirmed the removal of an endpoint after this long counts as cut off.
 const CLOUD_LAG: Duration = Duration::from_secs(10);
 

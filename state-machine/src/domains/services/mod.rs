@@ -54,7 +54,7 @@ mod survey;
 mod tier;
 
 /// The register rules that brought rollouts, ports, resource limits and secrets.
-const ROLLOUTS_SINCE: u32 = 6;
+pub const ROLLOUTS_SINCE: u32 = 6;
 
 /// The kinds of objects that this domain brings.
 pub mod kind {
