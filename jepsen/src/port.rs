@@ -49,6 +49,11 @@ pub fn is_contested(id: &str) -> bool {
     id.starts_with('x')
 }
 
+/// Whether one client alone uses this id, and every cloud confirms it by itself.
+pub(crate) fn is_plain(id: &str) -> bool {
+    id.starts_with('c')
+}
+
 /// Whether operators decide about it.
 pub fn is_manual(id: &str) -> bool {
     id.starts_with('m')

@@ -5,6 +5,8 @@ use super::*;
 use crate::history::{Decided, LOST_STATE, Seen, What};
 use proptest::prelude::*;
 
+mod audit;
+mod billing;
 mod clouds;
 mod domains;
 mod events;

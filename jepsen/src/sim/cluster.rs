@@ -6,6 +6,7 @@ use super::lane::Seat;
 use super::narrow::Narrow;
 use super::network::Network;
 use super::trace::Trace;
+use crate::workload::billing;
 use axum::Router;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -34,6 +35,8 @@ pub const NODES_PER_CLOUD: usize = 3;
 pub const TOKEN: &str = "simulated";
 /// Simulated clocks begin here (November 2023).
 const WALL_START_MS: u64 = 1_700_000_000_000;
+/// In runs with billing they begin 25 s before 5 December 2023, when November's invoices close.
+const BILLING_START_MS: u64 = 1_701_734_400_000 - 25_000;
 
 /// Timers of a run; seeds draw them, since bugs hide at their edges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +57,11 @@ pub struct Wall {
 }
 
 impl Wall {
+    fn of_seed(seed: u64) -> Self {
+        let later_ms = if billing::has_billing(seed) { BILLING_START_MS - WALL_START_MS } else { 0 };
+        Self { off_by_ms: AtomicI64::new(later_ms as i64), ..Self::default() }
+    }
+
     pub fn step(&self, by_ms: i64) {
         self.off_by_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
@@ -166,7 +174,7 @@ impl Cluster {
             for NodeEntry { node, .. } in &entry.nodes {
                 let seat = node.to_string();
                 let disk = Disk::new(&seat, seed, timers.sync, trace.clone());
-                places.insert(seat, place(node, &entry.cloud, disk, &directory, 0));
+                places.insert(seat, place(node, &entry.cloud, disk, &directory, seed));
             }
         }
         Self {
@@ -378,7 +386,7 @@ impl Cluster {
             let twin = self.with(&seat, |place| {
                 let disk = Disk::new(&name, self.seed, self.timers.sync, self.trace.clone());
                 disk.restore(&place.disk.backup());
-                let mut twin = self::place(&place.node, &place.cloud, disk, &place.directory, 0);
+                let mut twin = self::place(&place.node, &place.cloud, disk, &place.directory, self.seed);
                 twin.key = place.key.clone();
                 twin
             });
@@ -394,16 +402,16 @@ impl Cluster {
     }
 }
 
-fn place(node: &NodeId, cloud: &CloudId, disk: Disk, directory: &Arc<Directory>, epoch: u32) -> Place {
+fn place(node: &NodeId, cloud: &CloudId, disk: Disk, directory: &Arc<Directory>, seed: u64) -> Place {
     Place {
         node: node.clone(),
         cloud: cloud.clone(),
         disk,
-        wall: Arc::default(),
+        wall: Arc::new(Wall::of_seed(seed)),
         running: None,
         failures: 0,
         directory: directory.clone(),
-        key: node_key(node, epoch),
+        key: node_key(node, 0),
         starts: 0,
         starting: Arc::default(),
     }

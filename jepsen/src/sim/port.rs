@@ -36,6 +36,7 @@ pub const CALL_LIMIT: Duration = Duration::from_millis(2_100);
 const PAUSE: Duration = Duration::from_millis(200);
 /// One way between a client and a node.
 const WAY: Duration = Duration::from_micros(500);
+const JSON: &str = "application/json";
 const PAGE: usize = 1000;
 /// The most bytes of an answer.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
@@ -140,7 +141,8 @@ impl SimPort {
         workload::prepare(self, at).await
     }
 
-    async fn call(&self, seat: &Seat, method: &Method, path: &str, body: Option<&[u8]>) -> Reply {
+    /// The body comes with its media type.
+    async fn call(&self, seat: &Seat, method: &Method, path: &str, body: Option<(&str, &[u8])>) -> Reply {
         let Some(running) = self.cluster.running(seat) else { return Reply::Unreachable };
         if self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).contains_key(seat) {
             *self.refused.lock().unwrap_or_else(PoisonError::into_inner).entry(seat.clone()).or_default() += 1;
@@ -150,8 +152,8 @@ impl SimPort {
             .method(method.clone())
             .uri(path)
             .header(header::AUTHORIZATION, format!("Bearer {TOKEN}"))
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(body.map_or_else(Body::empty, |body| Body::from(body.to_vec())))
+            .header(header::CONTENT_TYPE, body.map_or(JSON, |(media_type, _)| media_type))
+            .body(body.map_or_else(Body::empty, |(_, body)| Body::from(body.to_vec())))
             .expect("a sound request");
         let exchange = async {
             tokio::time::sleep(WAY).await;
@@ -192,7 +194,7 @@ impl SimPort {
         while begun.elapsed() < PATIENCE {
             for step in 0..seats.len() {
                 let seat = &seats[(first + step) % seats.len()];
-                match self.call(seat, &method, path, body.as_deref()).await {
+                match self.call(seat, &method, path, body.as_deref().map(|body| (JSON, body))).await {
                     Reply::Said(200..=299, value, bytes) => return (Tried::Ok(value, bytes), unknown),
                     Reply::Said(status, problem, _) => {
                         unknown |= problem["outcome"] == "unknown";
@@ -352,7 +354,7 @@ impl Port for SimPort {
             // Names of objects have slashes; nothing else in a segment needs an escape here.
             let segments: Vec<String> = call.path.iter().map(|segment| segment.replace('/', "%2F")).collect();
             let path = format!("/{}{query}", segments.join("/"));
-            let body = call.body.as_ref().map(|(_, body)| body.as_ref());
+            let body = call.body.as_ref().map(|(media_type, body)| (*media_type, body.as_ref()));
             let seats = self.cluster.seats_of(at);
             let first = self.random.lock().unwrap_or_else(PoisonError::into_inner).below(seats.len());
             let mut last = "unreachable".to_owned();

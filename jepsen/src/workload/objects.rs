@@ -194,13 +194,22 @@ pub(super) async fn until<F: Future<Output = bool>>(
     otherwise: &str,
     holds: impl Fn() -> F,
 ) -> Result<(), String> {
-    while !holds().await {
-        if Instant::now() > end.deadline() {
-            return Err(otherwise.into());
+    retry(end, otherwise, || holds().map(|holds| holds.then_some(()))).await
+}
+
+/// Tries until there is a result, or time is over.
+pub(super) async fn retry<T, F: Future<Output = Option<T>>>(
+    end: &End<'_>,
+    otherwise: &str,
+    attempt: impl Fn() -> F,
+) -> Result<T, String> {
+    loop {
+        match attempt().await {
+            Some(result) => return Ok(result),
+            None if Instant::now() > end.deadline() => return Err(otherwise.into()),
+            None => tokio::time::sleep(POLL).await,
         }
-        tokio::time::sleep(POLL).await;
     }
-    Ok(())
 }
 
 async fn objects(world: &World, cloud: &str) -> Result<Value, String> {

@@ -60,7 +60,7 @@ struct Book {
     owed: BTreeSet<(usize, Option<String>)>,
 }
 
-/// Of six seeds, two have queues, one has traffic and one has both. Two have neither, since some bugs need an idle cluster.
+/// Of six seeds, two have queues, one has traffic and one has both. One has neither nor an audit log, since some bugs need an idle cluster.
 pub(super) fn has_queues(world: &World) -> bool {
     matches!(world.seed % 6, 1 | 3 | 4)
 }
