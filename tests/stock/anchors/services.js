@@ -19,7 +19,8 @@ const path = require('path');
 const folder = process.argv[2];
 // `down` lists services that answer 503. With `hold`, a broadcast gets no reply; with "after", the chain has received it.
 const faults = { down: [], hold: null };
-const seen = { signed: [], broadcast: [] };
+// `held` counts the broadcasts that have got no reply since `hold` was last set.
+const seen = { signed: [], broadcast: [], held: 0 };
 const never = () => new Promise(() => {});
 const sha256 = (bytes) => crypto.createHash('sha256').update(bytes).digest();
 const failure = (code, message) => Object.assign(new Error(message), { code });
@@ -47,9 +48,10 @@ async function bitcoin() {
   const node = new bcoin.FullNode({ network: 'regtest', memory: true, workers: false, prefix: folder, walletWitness: true });
   const plugin = node.use(bcoin.wallet.plugin);
   // Its own servers stay closed, and it never connects to a peer.
-  node.http.open = plugin.http.open = async () => {};
+  node.http.open = plugin.http.open = node.pool.forceSync = async () => {};
   // SegWit is active from the start, as it is in Bitcoin Core's regtest.
-  node.chain.isActive = async (_, deployment) => deployment.name === 'segwit';
+  const { ACTIVE, DEFINED } = require('bcoin/lib/blockchain/common').thresholdStates;
+  node.chain.getState = async (_, deployment) => (deployment.name === 'segwit' ? ACTIVE : DEFINED);
   node.on('error', (error) => console.error(error));
   await node.open();
   const wallet = plugin.wdb.primary;
@@ -62,6 +64,14 @@ async function bitcoin() {
   const own = {
     async generate(count) {
       for (let mined = 0; mined < count; mined++) await node.chain.add(await node.miner.mineBlock(null, address));
+    },
+    // bcoin cannot encode a transaction without inputs, so these two pass the data alone.
+    createrawtransaction: (_, outputs) => outputs.data,
+    async fundrawtransaction(data) {
+      const transaction = new bcoin.MTX();
+      transaction.addOutput(bcoin.Script.fromNulldata(Buffer.from(data, 'hex')), 0);
+      await wallet.fund(transaction, { rate: 10_000 });
+      return { hex: transaction.toRaw().toString('hex'), fee: transaction.getFee() / 1e8 };
     },
     async signrawtransactionwithwallet(hex) {
       const transaction = bcoin.MTX.fromRaw(hex, 'hex');
@@ -91,8 +101,7 @@ async function bitcoin() {
   };
   const call = async (method, params) => {
     await settle();
-    if (own[method]) return own[method](...params);
-    return (method === 'fundrawtransaction' ? plugin.rpc : node.rpc).execute({ method, params });
+    return own[method] ? own[method](...params) : node.rpc.execute({ method, params });
   };
   await call('generate', [4]);
   const publish = async (data) => {
@@ -171,7 +180,15 @@ async function broadcast(transaction, send) {
   const hold = faults.hold;
   const result = hold === 'before' ? null : await send();
   if (!seen.broadcast.includes(transaction)) seen.broadcast.push(transaction);
-  return hold ? never() : result;
+  if (!hold) return result;
+  seen.held++;
+  return never();
+}
+
+function control(changes) {
+  if ('hold' in changes) seen.held = 0;
+  Object.assign(faults, changes);
+  return JSON.stringify(seen);
 }
 
 async function rpc(call, body) {
@@ -193,7 +210,7 @@ async function main() {
     if (service === 'tsa') return stamp(body);
     if (service === 'bitcoin') return rpc(btc.call, body);
     if (service === 'ethereum') return rpc(eth, body);
-    if (service === 'control') return Object.assign(faults, JSON.parse(body)) && JSON.stringify(seen);
+    if (service === 'control') return control(JSON.parse(body));
     if (action === 'digest') return stamps.submit(body);
     if (action === 'publish') return stamps.publish().then(() => '{}');
     return stamps.upgrade(argument);
