@@ -79,7 +79,10 @@ fn all_four_methods_survive_a_reorganisation_and_stock_tools_accept_their_proofs
     outside.rpc("ethereum", "anvil_reorg", json!([3, []]));
     for chain in CHAINS {
         let attempt = &until(&cluster, "aws", chain, is("reorganised"))["attempt"];
-        assert_eq!((&attempt["reorganisations"], &attempt["block"], &attempt["problem"]), (&json!(1), &json!(null), &json!(null)));
+        assert_eq!(
+            (&attempt["reorganisations"], &attempt["block"], &attempt["problem"]),
+            (&json!(1), &json!(null), &json!(null))
+        );
     }
     cli.run(&["audit", "anchor"]).ok();
     outside.publish_calendar();
@@ -181,13 +184,15 @@ fn an_authority_that_is_down_raises_alerts_and_blocks_nothing_and_the_next_cloud
     cli.json(&["audit", "snapshot"]);
     let failed = cli.run(&["audit", "anchor", "--to", "rfc3161"]).expect(1);
     assert!(failed.text().contains("the time-stamping authority answered with the HTTP status 503"), "{failed:?}");
-    let alerts = until_alerts(&cluster, &["anchor.rfc3161.failing", "anchor.rfc3161.overdue", "anchors.toml.invalid"], &[]);
+    let alerts =
+        until_alerts(&cluster, &["anchor.rfc3161.failing", "anchor.rfc3161.overdue", "anchors.toml.invalid"], &[]);
     let second = cli.json(&["audit", "snapshot"]);
     until(&cluster, "aws", "rfc3161", |row| row["snapshot"] == second["number"] && has_problem("503")(row));
     assert!(!is_anchored(&cli, "order-1"));
     let status = cli.json(&["audit", "anchor", "--status"]);
     assert_eq!(status["anchors"].as_array().unwrap().len(), 2, "only the first cloud's turn has come: {status}");
-    let logs = CLOUDS.map(|cloud| fs::read_to_string(cluster.data_dir().join(format!("nodes/{cloud}-1/log.txt"))).unwrap());
+    let logs =
+        CLOUDS.map(|cloud| fs::read_to_string(cluster.data_dir().join(format!("nodes/{cloud}-1/log.txt"))).unwrap());
     assert!(logs[0].contains("503"));
     let shown = format!("{failed:?}{alerts}{status}{}", logs.concat());
     assert!(!shown.contains(API_KEY) && !shown.contains(PASSWORD), "{shown}");

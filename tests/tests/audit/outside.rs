@@ -29,7 +29,9 @@ impl Outside {
     pub fn start() -> Option<Self> {
         let has = |program: &str| Command::new(program).arg("--help").output().is_ok();
         if !(installed("chains/installed.json").exists() && installed("python/bin/ots").exists() && has("openssl")) {
-            eprintln!("skipped: openssl, ots, bcoin or anvil is missing; tests/stock/anchors/setup installs the last three");
+            eprintln!(
+                "skipped: openssl, ots, bcoin or anvil is missing; tests/stock/anchors/setup installs the last three"
+            );
             return None;
         }
         let folder = tempfile::tempdir().unwrap();
@@ -40,7 +42,11 @@ impl Outside {
         let process = Process::start(node);
         let address = eventually("the outside services listen", Duration::from_secs(60), || {
             let output = process.output();
-            output.lines().find_map(|line| line.strip_prefix("listening at http://")).map(Into::into).ok_or(output.clone())
+            output
+                .lines()
+                .find_map(|line| line.strip_prefix("listening at http://"))
+                .map(Into::into)
+                .ok_or(output.clone())
         });
         Some(Self { address, folder, _process: process })
     }
@@ -91,13 +97,24 @@ impl Outside {
     pub fn ots_verify(&self, proof: &str, file: &str) -> (bool, String) {
         let node = format!("http://user:password@{}/bitcoin", self.address);
         let mut ots = Command::new(installed("python/bin/ots"));
-        ots.args(["--no-cache", "--no-default-whitelist", "--btc-regtest", "--bitcoin-node", &node, "verify", "-f", file, proof]);
+        ots.args([
+            "--no-cache",
+            "--no-default-whitelist",
+            "--btc-regtest",
+            "--bitcoin-node",
+            &node,
+            "verify",
+            "-f",
+            file,
+            proof,
+        ]);
         let output = ots.output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     fn post(&self, path: &str, body: &Value) -> Value {
-        let (mut stream, body, mut reply) = (TcpStream::connect(&self.address).unwrap(), body.to_string(), String::new());
+        let (mut stream, body, mut reply) =
+            (TcpStream::connect(&self.address).unwrap(), body.to_string(), String::new());
         write!(stream, "POST /{path} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
         stream.read_to_string(&mut reply).unwrap();
         serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap()

@@ -15,9 +15,13 @@ fn nothing_is_configured_by_default_and_what_costs_money_is_monthly() {
     let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
     for bytes in [text.as_bytes(), &utf16] {
         std::fs::write(folder.path().join("anchors.toml"), bytes).unwrap();
-        let read = Vec::from_iter(Config::read(folder.path()).anchors.iter().map(|it| (it.method, it.schedule, it.sends())));
+        let read =
+            Vec::from_iter(Config::read(folder.path()).anchors.iter().map(|it| (it.method, it.schedule, it.sends())));
         let monthly = |method| (method, Schedule::Month, false);
-        assert_eq!(read, [(Method::OpenTimestamps, Schedule::Day, false), monthly(Method::Bitcoin), monthly(Method::Ethereum)]);
+        assert_eq!(
+            read,
+            [(Method::OpenTimestamps, Schedule::Day, false), monthly(Method::Bitcoin), monthly(Method::Ethereum)]
+        );
     }
 }
 

@@ -27,7 +27,10 @@ fn promise(url: &str) -> Vec<u8> {
 #[tokio::test]
 async fn replies_are_bounded_in_size_and_time_and_nonsense_is_named() {
     let replies = [
-        (response(200, b"<html>Sign in to the hotel's network</html>"), ["not JSON-RPC", "not an OpenTimestamps proof"]),
+        (
+            response(200, b"<html>Sign in to the hotel's network</html>"),
+            ["not JSON-RPC", "not an OpenTimestamps proof"],
+        ),
         (response(200, b""), ["not JSON-RPC", "not an OpenTimestamps proof"]),
         (response(200, br#"{"id":1,"result":[]}"#), ["not a valid result", "not an OpenTimestamps proof"]),
         (response(200, &[0x08; 9_000]), ["not JSON-RPC", "not an OpenTimestamps proof"]),
@@ -75,14 +78,24 @@ async fn a_calendars_proof_counts_only_if_the_own_node_has_its_block_six_deep() 
         calendar(&url, &node).advance(&DIGEST, &promise(&url)).await
     };
     assert_eq!(observe(11, DIGEST).await, Observation::Accepted);
-    assert!(matches!(observe(12, Hash([2; 32])).await, Observation::Failed(why) if why.contains("Merkle root of block 7")));
+    assert!(
+        matches!(observe(12, Hash([2; 32])).await, Observation::Failed(why) if why.contains("Merkle root of block 7"))
+    );
     assert!(matches!(observe(6, DIGEST).await, Observation::Failed(why) if why.contains("no block 7 yet")));
     let Observation::Confirmed { proof, .. } = observe(12, DIGEST).await else { panic!("it is not confirmed") };
     let verify = |method, digest, proof| tercet_anchor::verify(method, digest, proof, &Default::default());
-    assert!(verify("opentimestamps", &DIGEST, &proof).unwrap().unchecked.unwrap().contains("block 7 has the Merkle root abab"));
+    assert!(
+        verify("opentimestamps", &DIGEST, &proof)
+            .unwrap()
+            .unchecked
+            .unwrap()
+            .contains("block 7 has the Merkle root abab")
+    );
     assert_fails(verify("opentimestamps", &Hash([2; 32]), &proof), "another digest");
     assert_fails(verify("bitcoin", &DIGEST, &proof), "does not start with a transaction");
-    for (method, end) in ["rfc3161", "opentimestamps", "ethereum"].into_iter().flat_map(|it| (0..proof.len()).map(move |end| (it, end))) {
+    for (method, end) in
+        ["rfc3161", "opentimestamps", "ethereum"].into_iter().flat_map(|it| (0..proof.len()).map(move |end| (it, end)))
+    {
         assert!(verify(method, &DIGEST, &proof[..end]).is_err());
     }
 }
@@ -97,7 +110,10 @@ async fn an_error_does_not_repeat_the_credentials_that_a_service_quotes() {
         let message = format!("\u{1b}[2J{} with hunter2 {}", head.lines().next().unwrap(), "x".repeat(9_000));
         response(500, json!({ "id": 1, "error": { "code": -1, "message": message } }).to_string().as_bytes())
     });
-    let node = bitcoin(&format!("{url}/v3/SECRET-PATH?key=SECRET-QUERY"), &format!("credentials_file = '{}'", cookie.display()));
+    let node = bitcoin(
+        &format!("{url}/v3/SECRET-PATH?key=SECRET-QUERY"),
+        &format!("credentials_file = '{}'", cookie.display()),
+    );
     let why = node.prepare(&DIGEST, 1).await.unwrap_err();
     assert!(why.contains("POST /v3/[hidden]?key=[hidden] HTTP/1.1 with [hidden]"), "{why}");
     assert!(why.len() < 400 && !why.contains('\u{1b}'), "{why}");
@@ -106,7 +122,8 @@ async fn an_error_does_not_repeat_the_credentials_that_a_service_quotes() {
 #[tokio::test]
 async fn a_signer_that_signs_something_else_is_refused() {
     let prepare = async |chain: &str, max_price: &str, value: &str, data: Hash| {
-        let fields = format!("01 80 01 85{max_price} 8261a8 94{} {value} a0{data} c0 01 01 01", &FROM[2..]).replace(' ', "");
+        let fields =
+            format!("01 80 01 85{max_price} 8261a8 94{} {value} a0{data} c0 01 01 01", &FROM[2..]).replace(' ', "");
         let signed = json!({ "raw": format!("0x02f8{:02x}{fields}", fields.len() / 2) });
         let block = json!({ "number": "0x1", "hash": "0x00", "timestamp": "0x1", "baseFeePerGas": "0x7" });
         let url = serve_rpc(json!({
@@ -124,6 +141,8 @@ async fn a_signer_that_signs_something_else_is_refused() {
     }
     let funded = json!({ "hex": "00", "fee": 0.00002 });
     let signed = json!({ "hex": "0200000000", "complete": true });
-    let url = serve_rpc(json!({ "createrawtransaction": "00", "fundrawtransaction": funded, "signrawtransactionwithwallet": signed }));
+    let url = serve_rpc(
+        json!({ "createrawtransaction": "00", "fundrawtransaction": funded, "signrawtransactionwithwallet": signed }),
+    );
     assert_fails(bitcoin(&url, "").prepare(&DIGEST, 1).await, "answered signrawtransactionwithwallet with something");
 }

@@ -21,17 +21,28 @@ fn authority(key: &str) -> Option<TempDir> {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("tsa.cnf"), include_str!("../../../../tests/stock/anchors/tsa.cnf")).unwrap();
     let by = |name| format!("-CA {name}.pem -CAkey {name}.key");
-    let chain = [("root", EC, "ca", String::new()), ("middle", EC, "ca", by("root")), ("signer", key, "signer", by("middle"))];
+    let chain =
+        [("root", EC, "ca", String::new()), ("middle", EC, "ca", by("root")), ("signer", key, "signer", by("middle"))];
     for (name, key, extensions, by) in chain {
         let files = format!("-keyout {name}.key -out {name}.pem");
-        openssl(folder.path(), &format!("req -x509 -config tsa.cnf -nodes -newkey {key} -subj /CN={name} -extensions {extensions} {files} {by}"));
+        openssl(
+            folder.path(),
+            &format!(
+                "req -x509 -config tsa.cnf -nodes -newkey {key} -subj /CN={name} -extensions {extensions} {files} {by}"
+            ),
+        );
     }
     Some(folder)
 }
 
 fn reply(folder: &Path, query: &[u8], options: &str) -> Vec<u8> {
     fs::write(folder.join("query"), query).unwrap();
-    openssl(folder, &format!("ts -reply -config tsa.cnf -queryfile query -signer signer.pem -inkey signer.key -chain middle.pem {options}"))
+    openssl(
+        folder,
+        &format!(
+            "ts -reply -config tsa.cnf -queryfile query -signer signer.pem -inkey signer.key -chain middle.pem {options}"
+        ),
+    )
 }
 
 /// An anchor that trusts the root in `folder`, and asks a server that answers as told.
@@ -89,8 +100,14 @@ async fn an_authority_that_refuses_replays_or_answers_nonsense_gets_a_clear_erro
         (stamp(&format!("-cert -digest {DIGEST}")), "it answers another request"),
         (stamp("-cert -data tsa.cnf"), "it stamps another digest"),
         (stamp(&format!("-digest {DIGEST}")), "it lacks the certificate of its signer"),
-        (stamp("-sha512 -data tsa.cnf"), "refused the request with status 2: Message digest algorithm is not supported"),
-        (b"<html></html>".to_vec(), "the reply of the time-stamping authority is unusable: it is not an RFC 3161 time-stamp"),
+        (
+            stamp("-sha512 -data tsa.cnf"),
+            "refused the request with status 2: Message digest algorithm is not supported",
+        ),
+        (
+            b"<html></html>".to_vec(),
+            "the reply of the time-stamping authority is unusable: it is not an RFC 3161 time-stamp",
+        ),
         (vec![0x30; 1 << 20], "exceeds the limit of 32768 bytes"),
     ];
     for (reply, words) in replies {

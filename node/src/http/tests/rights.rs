@@ -176,6 +176,21 @@ async fn only_health_metrics_the_api_description_and_signed_reports_need_no_toke
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_administrators_see_and_send_anchors() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    for (method, path, status) in
+        [("GET", "/v1/audit/anchors", 200), ("PUT", "/v1/audit/snapshots/1/anchors/bitcoin", 404)]
+    {
+        let call = || request(method, path).body(Body::empty()).unwrap();
+        clouds.call("gcp-1", call()).await.expect(status);
+        let mut of_tenant_admin = call();
+        of_tenant_admin.headers_mut().insert("authorization", "Bearer a-3-3".parse().unwrap());
+        clouds.call("gcp-1", of_tenant_admin).await.expect(403);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lists_show_each_account_its_own() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;

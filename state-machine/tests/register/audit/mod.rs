@@ -1,5 +1,6 @@
 //! The audit log. These helpers do what each cloud's leader does: derive, verify, vote, and append pages.
 
+mod anchors;
 mod order;
 
 use super::cluster::learn;
