@@ -4,7 +4,7 @@
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, StatusCode, Url, redirect::Policy};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use std::error::Error;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ impl Endpoint {
         #[derive(Deserialize)]
         struct Reply {
             #[allow(dead_code, reason = "a reply without it is not JSON-RPC")]
-            id: u8,
+            id: IgnoredAny,
             #[serde(default)]
             result: Value,
             #[serde(default)]

@@ -19,7 +19,7 @@ fn want(register: &mut Register, clouds: &[&str], id: ObjectId, spec: Option<&im
 
 /// Three clouds with one snapshot at the start of each of these days.
 fn with_snapshots(days: &[&str]) -> Register {
-    let (mut register, none) = (upgraded(Clouds::new([1, 1, 1], 2)), Hash([0; 32]));
+    let (mut register, none) = (upgraded(Clouds::default()), Hash([0; 32]));
     let mut previous = none;
     for (day, number) in days.iter().zip(1..) {
         let (federation, time) = (register.clouds.fed, WallMillis::from_rfc3339(&format!("{day}T00:00:00Z")).unwrap());
