@@ -114,3 +114,12 @@ async fn an_authority_that_refuses_replays_or_answers_nonsense_gets_a_clear_erro
         assert_fails(asking(folder.path(), move |_, _| reply.clone()).prepare(&DIGEST, 1).await, words);
     }
 }
+
+/// For trying another authority: `TSR` names its reply, `DIGEST` the stamped SHA-256 hash, and `CA_FILE` its root certificate.
+#[test]
+#[ignore = "needs a token of another authority"]
+fn a_token_from_elsewhere_verifies() {
+    let [token, roots] = ["TSR", "CA_FILE"].map(|name| fs::read(std::env::var(name).expect(name)).unwrap());
+    let digest = std::env::var("DIGEST").expect("DIGEST").parse().unwrap();
+    assert_eq!(verify("rfc3161", &digest, &token, &Authorities::from_pem(&roots).unwrap()).unwrap().unchecked, None);
+}
