@@ -39,6 +39,7 @@ pub mod logs;
 mod metering;
 pub mod objects;
 pub mod picker;
+mod pricing;
 pub mod program;
 pub mod queues;
 pub mod secrets;

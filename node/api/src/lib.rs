@@ -25,6 +25,7 @@ pub mod leases;
 pub mod logs;
 pub mod metering;
 pub mod objects;
+pub mod pricing;
 pub mod problem;
 pub mod queues;
 pub mod rollouts;

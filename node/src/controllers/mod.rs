@@ -9,6 +9,7 @@ mod lies;
 mod malformed_usage;
 mod motions;
 mod placement;
+mod pricing;
 mod probes;
 mod queues;
 mod rollouts;
@@ -115,6 +116,7 @@ impl Controllers {
             Box::new(queues::QueueHomes),
             Box::new(cuts::Cuts),
             Box::new(snapshots::Snapshots),
+            Box::new(pricing::Pricing::default()),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),

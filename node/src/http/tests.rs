@@ -16,6 +16,7 @@ mod observing;
 mod older;
 mod overload;
 mod placement;
+mod pricing;
 mod queues;
 mod reading;
 mod refusals;

@@ -27,6 +27,7 @@ mod invoice;
 mod keep;
 mod lease;
 mod man;
+mod pricing;
 mod queue;
 mod role;
 mod rollback;

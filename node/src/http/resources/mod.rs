@@ -27,6 +27,7 @@ pub mod metering;
 pub mod metrics;
 pub mod objects;
 pub mod openapi;
+pub mod pricing;
 pub mod queues;
 pub mod respelled;
 pub mod rollouts;
@@ -70,6 +71,7 @@ pub fn routes() -> Routes {
         .and(metrics::routes())
         .and(objects::routes())
         .and(openapi::routes())
+        .and(pricing::routes())
         .and(queues::routes())
         .and(rollouts::routes())
         .and(secrets::routes())

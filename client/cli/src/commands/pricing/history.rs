@@ -1,0 +1,90 @@
+//! `tercet pricing history`.
+
+use crate::exit::{Failure, REFUSED};
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use std::cmp::Reverse;
+use std::path::PathBuf;
+use tercet::Client;
+use tercet_api::pricing::{AUTOMATIC, PricingEntry, PricingHistory};
+use tercet_core::quote::shown;
+use tercet_core::register::{CHANGES, LINKS, MOTIONS, SYSTEM, change};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet pricing history
+  tercet pricing history code --certificate change.cert
+  tercet verify change.cert
+
+A certificate proves which administrator, or which clouds, made a change. That of a decision contains its reason, with costs and
+margins, so do not give it to the customer. That of an automatic step contains only price factors.")]
+pub struct History {
+    /// Only this customer
+    #[arg(value_name = "CUSTOMER")]
+    customer: Option<String>,
+    /// Only the change whose id starts like this
+    #[arg(long, value_name = "ID")]
+    change: Option<String>,
+    /// Write the certificate of the latest listed change to this file
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<PathBuf>,
+}
+
+pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let history = read(globals, &client, command.customer.as_deref(), command.change.as_deref()).await?;
+    if let Some(out) = &command.certificate {
+        let entry = history.entries.first().ok_or_else(|| Failure::new(REFUSED, "there is no change to certify"))?;
+        let (tenant, source) = if entry.verdict == AUTOMATIC { (LINKS, MOTIONS) } else { (SYSTEM, CHANGES) };
+        let key = change::key(source, &entry.id);
+        output::binary(&client.certificate(&globals.reading(), &tenant.parse()?, &key).await?, Some(out))?;
+    }
+    if globals.is_json() {
+        return output::json(&history);
+    }
+    if history.entries.is_empty() {
+        return output::print("no price changes or decisions");
+    }
+    let row = |entry: &PricingEntry| {
+        vec![
+            short_id(entry),
+            entry.time.to_rfc3339(),
+            entry.customer.clone(),
+            entry.verdict.clone(),
+            entry.change.clone() + &entry.from.map(|from| format!(" from {from}")).unwrap_or_default(),
+            entry.by.clone().unwrap_or_else(|| "root keys".into()),
+            entry.why.clone().unwrap_or_default(),
+        ]
+    };
+    let header = ["id", "time", "customer", "verdict", "change", "by", "why"];
+    output::print(&output::table(&header, history.entries.iter().map(row)))
+}
+
+/// All pages, newest first; with `change`, only that one.
+pub async fn read(
+    globals: &Globals,
+    client: &Client,
+    customer: Option<&str>,
+    change: Option<&str>,
+) -> Result<PricingHistory, Failure> {
+    let mut all = client.pricing_history(&globals.reading(), customer, None).await?;
+    while let Some(after) = all.next.take() {
+        let page = client.pricing_history(&globals.reading(), None, Some(&after)).await?;
+        all.entries.extend(page.entries);
+        all.next = page.next;
+    }
+    all.entries.sort_by_key(|entry| Reverse(entry.time));
+    let Some(change) = change else { return Ok(all) };
+    all.entries.retain(|entry| entry.id.to_string().starts_with(&change.to_lowercase()));
+    let count = match all.entries.chunk_by(|a, b| a.id == b.id).count() {
+        1 => return Ok(all),
+        0 => "no",
+        _ => "more than one",
+    };
+    Err(Failure::new(REFUSED, format!("{count} change starts with {}; see `tercet pricing history`", shown(change))))
+}
+
+pub fn short_id(entry: &PricingEntry) -> String {
+    format!("{:.10}", entry.id.to_string())
+}

@@ -1,0 +1,108 @@
+//! `tercet pricing rollback`. It adds a change that restores the earlier terms, so the history and past days' prices stay.
+
+use super::decide::{decision, put, read, reprice};
+use super::history::{self, short_id};
+use crate::declared::plan::{Step, spec_of};
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
+use crate::exit::{Failure, REFUSED};
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use tercet_api::kinds::Spec;
+use tercet_api::objects::MAX_OBJECTS;
+use tercet_api::pricing::PricingEntry;
+use tercet_core::billing::CUSTOMER;
+use tercet_core::billing::pricing::{ADJUSTMENT, Action, AdjustmentSpec, Verdict};
+use tercet_core::declared::ObjectId;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet pricing rollback code --plan
+  tercet pricing rollback code --why 'the customer objected'
+  tercet pricing rollback code --change 3fa9c1
+
+The earlier price returns tomorrow, UTC; a price that has not started never applies. Days that have begun keep their price. For 30 days,
+the change is not made or proposed again.")]
+pub struct Rollback {
+    /// The customer's name
+    #[arg(value_name = "CUSTOMER")]
+    customer: String,
+    /// Return to the terms before this change, as `tercet pricing history` shows its id [default: the latest]
+    #[arg(long = "change", value_name = "ID")]
+    id: Option<String>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let after = cluster.height().await?;
+    let history = history::read(globals, &cluster.client, Some(customer), id.as_deref()).await?;
+    let refuse = |why: &str| Failure::new(REFUSED, format!("{why}; see `tercet pricing history {customer}`"));
+    let entry = history.entries.iter().find(|entry| entry.verdict != Verdict::Rejected.as_str());
+    let entry = entry.ok_or_else(|| refuse("there is no change to take back"))?;
+    // Otherwise a repeated command would restore the change.
+    if id.is_none() && entry.verdict == Verdict::RolledBack.as_str() {
+        return Err(refuse("the latest change was already taken back; name an earlier one with --change"));
+    }
+    let (step, text) = match entry.previous_ppm {
+        Some(factor_ppm) => {
+            let stored = cluster.object(&ObjectId::new(ADJUSTMENT, &entry.customer)).await?;
+            let previous_ppm = read::<AdjustmentSpec>(stored.as_ref())?.factor_ppm();
+            let step = reprice(&entry.customer, stored, factor_ppm, history.tomorrow)?;
+            ((previous_ppm != factor_ppm).then_some(step), Action::Factor { previous_ppm, factor_ppm }.to_string())
+        }
+        None => (earlier_terms(&cluster, entry).await?, format!("undo {}", entry.change)),
+    };
+    let step = step.ok_or_else(|| refuse("the terms are already as they were before that change"))?;
+    let reason = format!("takes back change {}", short_id(entry));
+    let spec = json!({ "verdict": Verdict::RolledBack, "change": text, "reason": reason });
+    let steps = vec![step, decision(&cluster, &entry.customer, &entry.topic, &spec).await?];
+    carry_out(&cluster, change, Plan { steps, after, ..Plan::default() }).await
+}
+
+async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Option<Step>, Failure> {
+    let id = ObjectId::new(CUSTOMER, &entry.customer);
+    let versions = cluster.client.object_history(&cluster.globals.reading(), &id, MAX_OBJECTS).await?;
+    let found = versions
+        .windows(2)
+        .find(|pair| pair[0].change == entry.id)
+        .and_then(|pair| Some((spec_of(versions.first())?, spec_of(Some(&pair[0]))?, spec_of(Some(&pair[1]))?)));
+    let (now, changed, before) =
+        found.ok_or_else(|| Failure::new(REFUSED, format!("that change is not in the history of {id}")))?;
+    let restored = undo(now.clone(), &changed, &before);
+    Ok((restored != now).then(|| put(id, versions.into_iter().next(), &restored)))
+}
+
+/// Restores the members in which `changed` differs from `before`. Later edits of other members stay.
+fn undo(mut now: Spec, changed: &Spec, before: &Spec) -> Spec {
+    let table = |spec: &Spec, name: &str| spec.get(name).and_then(|it| it.as_object().cloned()).unwrap_or_default();
+    for name in changed.keys().chain(before.keys()).filter(|name| changed.get(*name) != before.get(*name)) {
+        let restored = match changed.get(name).or(before.get(name)).is_some_and(|it| it.is_object()) {
+            true => Some(undo(table(&now, name), &table(changed, name), &table(before, name)))
+                .filter(|table| !table.is_empty())
+                .map(Into::into),
+            false => before.get(name).cloned(),
+        };
+        match restored {
+            Some(value) => now.insert(name.clone(), value),
+            None => now.remove(name),
+        };
+    }
+    now
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_members_that_the_change_touched_are_restored() {
+        let spec = |value: serde_json::Value| value.as_object().cloned().unwrap();
+        let (before, changed) = (json!({ "tier": "silver" }), json!({ "tier": "gold", "caps": { "a": "5" } }));
+        assert_eq!(undo(spec(changed.clone()), &spec(changed.clone()), &spec(before.clone())), spec(before.clone()));
+        let now = json!({ "tier": "gold", "caps": { "a": "5", "b": "7" }, "region": "eu" });
+        let restored = json!({ "tier": "silver", "caps": { "b": "7" }, "region": "eu" });
+        assert_eq!(undo(spec(now), &spec(changed), &spec(before)), spec(restored));
+    }
+}

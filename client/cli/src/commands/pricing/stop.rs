@@ -1,0 +1,36 @@
+//! `tercet pricing stop`.
+
+use super::history;
+use crate::declared::{ChangeArgs, Cluster};
+use crate::exit::Failure;
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use std::collections::BTreeSet;
+use tercet_api::pricing::AUTOMATIC;
+use tercet_core::billing::pricing::PolicySpec;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet pricing stop --why 'checking the cost table'
+
+From then on, the register refuses every automatic step. Earlier steps stay; `tercet pricing rollback` takes one back. To start again,
+apply a file with `auto_pricing = true` under `[pricing]`.")]
+pub struct Stop {
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, Stop { change }: &Stop) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    cluster.put(change, [(PolicySpec::id(), json!({ "autoPricing": false }))]).await?;
+    // Pricing has stopped, whether or not this can be read.
+    let Ok(history) = history::read(globals, &cluster.client, None, None).await else { return Ok(()) };
+    let mut seen = BTreeSet::new();
+    let latest = history.entries.iter().filter(|entry| entry.from.is_some() && seen.insert(&entry.customer));
+    for entry in latest.filter(|entry| entry.verdict == AUTOMATIC && entry.from >= Some(history.tomorrow)) {
+        let (customer, change) = (&entry.customer, &entry.change);
+        tercet::tell!("{customer}: {change} is still to start; `tercet pricing rollback {customer}` takes it back");
+    }
+    Ok(())
+}
