@@ -110,6 +110,40 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
     run(&script, &["billing with token", "billing with token", "token 1 is fenced off", "host-c leads with token"]);
 }
 
+#[test]
+fn the_pricing_guide_runs_as_typed_and_an_automatic_step_is_certified_and_taken_back() {
+    let automatic = r#"
+        tercet pricing proposals chat
+        printf '[[customer]]\nname = "new.com"\ntier = "silver"\n' | tercet apply -f - policy.toml
+        printf 'time,tokens\n%s,1000000\n' "$(date -u +%F)" > today.csv
+        tercet usage import today.csv --customer new.com --type llm.answer --time time
+        tercet audit snapshot
+        until [[ $(tercet pricing history new.com) == *automatic* ]]; do sleep 0.2; done
+        tercet pricing history new.com --certificate step.cert
+        tercet verify step.cert
+        tercet pricing approve new.com.price.000000 || echo "exit code $?"
+        tercet pricing approve new.com.price
+        tercet pricing rollback new.com
+        tercet pricing rollback new.com || echo "exit code $?"
+        tercet pricing history new.com
+    "#;
+    let expected = [
+        "margin 0.2 is below 0.35",
+        "undo tier silver -> gold",
+        "VERIFIED",
+        "chat (silver)",
+        "tier: rolled-back on",
+        "price +5% (factor 1 -> 1.05)",
+        "VERIFIED",
+        "the proposal has changed",
+        "exit code 3",
+        "already taken back",
+        "exit code 3",
+        "(factor 1.334 -> 1.05)",
+    ];
+    run(&(script(&["docs/pricing.md"]) + automatic), &expected);
+}
+
 /// All files of the project, by their path in it.
 fn files() -> Vec<String> {
     let listed = Command::new("git").args(["ls-files"]).current_dir(root()).output().unwrap();
