@@ -80,6 +80,11 @@ fn the_examples_of_the_guides_run_as_typed() {
 }
 
 #[test]
+fn the_billing_guide_runs_as_typed() {
+    run(&script(&["docs/billing.md"]), &["7,988", "counted up to cut", "may go on", "3 of 8"]);
+}
+
+#[test]
 fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
     let expected = [
         "All clouds are up",

@@ -77,10 +77,18 @@ impl PriceSpec {
         Some((&self.meter, &self.matches, self.per, price, self.from))
     }
 
-    fn check_dimensions(&self, id: &ObjectId, objects: &dyn Objects) -> Answer {
+    fn check_meter(&self, id: &ObjectId, objects: &dyn Objects) -> Answer {
         let meter = objects.get(&ObjectId::new(METER, &self.meter))?;
         let meter = meter.and_then(|spec| serde_json::from_slice::<MeterSpec>(&spec).ok());
-        let by = meter.map_or_else(|| vec!["service".into(), "tier".into()], |meter| meter.by);
+        let by = match meter {
+            Some(meter) => meter.by,
+            None if self.meter == SERVICE_HOURS => vec!["service".into(), "tier".into()],
+            None => {
+                let (meter, advice) = (shown(&self.meter), "declare it first or in the same file");
+                let detail = format!("{id} names meter {meter}, which does not exist; {advice}");
+                return Err(Rejection::Refused { code: Code::MissingReference, detail }.into());
+            }
+        };
         match self.matches.keys().find(|name| !by.iter().any(|known| known.to_ascii_lowercase() == **name)) {
             Some(name) => {
                 let (name, meter) = (shown(name), &self.meter);
@@ -108,7 +116,8 @@ impl Declared for PriceSpec {
             return Err(format!("match may name at most {MAX_DIMENSIONS} dimensions"));
         }
         check_texts(self.matches.values().chain(&self.provider).chain(&self.region), "match, provider and region")?;
-        Ok(Needs { objects: meters([&self.meter]), ..Needs::default() })
+        // A price that is in force stays for ever, so it must not keep its meter from being deleted.
+        Ok(Needs::default())
     }
 
     /// A day that has begun keeps the price that it has. Costs bill nobody, so they may be corrected.
@@ -123,7 +132,7 @@ impl Declared for PriceSpec {
                 None if is.is_some() => drop(started.insert(&id.name)),
                 _ => {}
             }
-            after.iter().try_for_each(|spec| spec.check_dimensions(id, objects))?;
+            after.iter().try_for_each(|spec| spec.check_meter(id, objects))?;
         }
         let all = objects.all(PRICE)?;
         let all = all.iter().filter_map(|(name, spec)| Some((name, serde_json::from_slice::<Self>(spec).ok()?)));
@@ -217,7 +226,12 @@ impl Declared for CustomerSpec {
             return Err("caps and included quantities cannot be negative".into());
         }
         check_texts(self.region.iter().chain(&self.market), "region and market")?;
-        let mut objects = meters(self.caps.keys().chain(self.included.keys()).chain(self.overage.keys()));
+        if self.caps.contains_key(SERVICE_HOURS) {
+            return Err(format!("caps apply to declared meters, not to {SERVICE_HOURS}; use a budget"));
+        }
+        let meters: BTreeSet<_> = self.caps.keys().chain(self.included.keys()).chain(self.overage.keys()).collect();
+        let declared = meters.into_iter().filter(|name| *name != SERVICE_HOURS);
+        let mut objects: Vec<_> = declared.map(|name| ObjectId::new(METER, name)).collect();
         objects.extend(self.tenant.iter().map(|tenant| ObjectId::new("tenant", tenant.as_str())));
         objects.extend(Standard::named(&self.tier).is_none().then(|| ObjectId::new("tier", &self.tier)));
         Ok(Needs { objects, ..Needs::default() })
@@ -299,11 +313,6 @@ impl Declared for BillingSpec {
         }
         Ok(())
     }
-}
-
-fn meters<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<ObjectId> {
-    let names: BTreeSet<_> = names.into_iter().filter(|name| *name != SERVICE_HOURS).collect();
-    names.into_iter().map(|name| ObjectId::new(METER, name)).collect()
 }
 
 fn check_amounts<'a>(amounts: impl IntoIterator<Item = &'a Money>, per: Quantity) -> Result<(), String> {

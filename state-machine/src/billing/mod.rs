@@ -23,5 +23,5 @@ pub use declared::{BillingSpec, CustomerSpec, Overage, PriceSpec};
 pub use layer::{Command, Fact, MAX_PAGE, Metering, Work, work};
 pub use meter::{Dimensions, MAX_FIELD_BYTES, MAX_METERS, METER, MeterSpec, SERVICE_HOURS, Usage, customer_name};
 pub use money::{Money, Quantity, mul_div, mul_div_rem};
-pub use objects::{NOW, multiplier, settings, spec_at, specs_at};
+pub use objects::{NOW, settings, spec_at, specs_at};
 pub use progress::{MeterProgress, Progress, Roots, is_used, progress, roots};

@@ -3,7 +3,6 @@
 use super::declared::{BILLING, BillingSpec, SETTINGS};
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
-use crate::domains::services::{Standard, TierDefinition};
 use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
 
@@ -51,16 +50,6 @@ pub fn specs_at<T: DeserializeOwned>(
 
 pub fn settings(records: &dyn Records, height: u64) -> Result<BillingSpec, Broken> {
     Ok(spec_at(records, BILLING, SETTINGS, height)?.unwrap_or_default())
-}
-
-/// A tier's price multiplier in thousandths; `None` if there is no such tier.
-pub fn multiplier(records: &dyn Records, tier: &str, height: u64) -> Result<Option<u32>, Broken> {
-    let standard = || Standard::named(tier).map(|tier| tier.tier().price_milli);
-    if let Some(known) = settings(records, height)?.tiers.get(tier).copied().or_else(standard) {
-        return Ok(Some(known));
-    }
-    let custom = spec_at::<TierDefinition>(records, "tier", tier, height)?;
-    Ok(custom.map(|tier| tier.price_milli.unwrap_or(tier.like.tier().price_milli)))
 }
 
 fn parse<T: DeserializeOwned>(id: &ObjectId, object: Option<Object>) -> Result<Option<T>, Broken> {

@@ -322,6 +322,7 @@ fn meters_the_currency_and_a_tenants_customer_are_fixed() {
     for (kind, name, spec, why) in [
         ("meter", "input", meter("out"), "a meter never changes"),
         ("meter", "other", json!({ "type": "llm" }), "names tenant default, which does not exist"),
+        ("price", "other", json!({ "meter": "inptu", "cost": "1", "from": "1970-01-01" }), "names meter \"inptu\""),
         ("billing", "cluster", Value::Null, "price all is in EUR"),
         ("customer", "other", json!({ "tenant": "bank" }), "both name tenant bank"),
         ("customer", "other", json!({ "tier": "platinum" }), "names tier platinum"),
@@ -330,4 +331,6 @@ fn meters_the_currency_and_a_tenants_customer_are_fixed() {
         let code = if why.starts_with("names") { MissingReference } else { InvalidRequest };
         cluster.refuses("ann", &[(kind, name, spec)], code, why);
     }
+    // Its price cannot be deleted, and does not hold it.
+    cluster.must("ann", &[("meter", "input", Value::Null)]);
 }
