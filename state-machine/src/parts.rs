@@ -305,6 +305,7 @@ kinds! {
         billing::MeterSpec;
         billing::PriceSpec;
         billing::CustomerSpec;
+        billing::BillSpec;
         billing::pricing::PolicySpec;
         billing::pricing::AdjustmentSpec;
         billing::pricing::DecisionSpec;
@@ -323,6 +324,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
+    Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },
     Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },
     Limit { kind: billing::PRICE, most: billing::MAX_PRICES, is_per_tenant: false },
     Limit { kind: billing::economics::SCENARIO, most: billing::economics::MAX_SCENARIOS, is_per_tenant: false },

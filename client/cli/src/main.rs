@@ -7,6 +7,7 @@ mod everywhere;
 mod exit;
 mod output;
 mod session;
+mod sheet;
 mod stdin;
 
 use std::process::ExitCode;

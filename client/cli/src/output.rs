@@ -231,6 +231,13 @@ pub fn grouped(number: u64) -> String {
     out
 }
 
+/// `-1234.5` as `-1,234.5`.
+pub fn decimal(number: &str) -> String {
+    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
+    let (whole, fraction) = digits.split_at(digits.find('.').unwrap_or(digits.len()));
+    format!("{sign}{}{fraction}", whole.parse().map_or_else(|_| whole.to_owned(), grouped))
+}
+
 /// Milliseconds since 1970 as a date, other values as they are.
 pub fn moment(value: &serde_json::Value) -> String {
     value.as_u64().map_or_else(|| text(value), |millis| WallMillis(millis).to_rfc3339())

@@ -41,6 +41,38 @@ pub struct Chunk {
     pub bytes: u64,
 }
 
+impl Prepared {
+    /// Reads one CloudEvent in JSON that begins in this line.
+    pub fn new(tenant: &TenantId, line: u64, text: &str) -> Result<Self, BadLine> {
+        prepare(tenant, line, text).map_err(|error| {
+            let (line, why) = explain(line, text, error);
+            BadLine { line, why }
+        })
+    }
+}
+
+impl Chunk {
+    /// The next of these events; `None` at their end.
+    pub(super) fn of(
+        events: &mut impl Iterator<Item = io::Result<Result<Prepared, BadLine>>>,
+        max_events: usize,
+        max_bytes: usize,
+    ) -> io::Result<Option<Self>> {
+        let (mut chunk, mut json_bytes) = (Self::default(), 0);
+        while chunk.events.len() + chunk.bad.len() < max_events && json_bytes < max_bytes {
+            match events.next().transpose()? {
+                Some(Ok(event)) => {
+                    json_bytes += event.item.json.get().len();
+                    chunk.events.push(event);
+                }
+                Some(Err(bad)) => chunk.bad.push(bad),
+                None => break,
+            }
+        }
+        Ok(Some(chunk).filter(|chunk| chunk.events.len() + chunk.bad.len() > 0))
+    }
+}
+
 pub struct Lines<R> {
     texts: Texts<R>,
     tenant: TenantId,
@@ -82,10 +114,7 @@ impl<R: BufRead> Lines<R> {
         let was_told = |told: &mut bool| is_whole && std::mem::replace(told, true);
         let text =
             decoded(&self.texts, line, cut).map_err(|bad| (!was_told(&mut self.told_encoding)).then_some(bad))?;
-        prepare(&self.tenant, line, text).map_err(|error| {
-            let (line, why) = explain(line, text, error);
-            Some(BadLine { line, why })
-        })
+        Prepared::new(&self.tenant, line, text).map_err(Some)
     }
 }
 

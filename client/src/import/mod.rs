@@ -130,9 +130,47 @@ pub async fn import(
     progress: Arc<Progress>,
     report: Box<Report>,
 ) -> Ended {
+    let mut lines = Lines::new(BufReader::with_capacity(1 << 16, input), signer.tenant().clone());
+    let chunks = read_chunks(move |batch| lines.chunk(batch, BATCH_BYTES), &options);
+    import_chunks(client, signer, chunks, Reuse::Fails, options, progress, report).await
+}
+
+/// What it means if an event's ID already names another content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reuse {
+    /// The event fails.
+    Fails,
+    /// The event exists: its ID is derived from its meaning, so the other content is another spelling of it.
+    Exists,
+}
+
+/// Like [`import`], for events that the caller reads from another format. `events` runs on a thread of its own, and may block.
+pub async fn import_events(
+    client: Arc<Client>,
+    signer: Signer,
+    mut events: impl Iterator<Item = std::io::Result<Result<Prepared, BadLine>>> + Send + 'static,
+    reuse: Reuse,
+    options: Options,
+    progress: Arc<Progress>,
+    report: Box<Report>,
+) -> Ended {
+    let chunks = read_chunks(move |batch| Chunk::of(&mut events, batch, BATCH_BYTES), &options);
+    import_chunks(client, signer, chunks, reuse, options, progress, report).await
+}
+
+async fn import_chunks(
+    client: Arc<Client>,
+    signer: Signer,
+    chunks: mpsc::Receiver<std::io::Result<Chunk>>,
+    reuse: Reuse,
+    options: Options,
+    progress: Arc<Progress>,
+    report: Box<Report>,
+) -> Ended {
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
-    let chunks = read_chunks(input, &signer, options.batch.clamp(1, MAX_BATCH_EVENTS));
     let mut run = Run {
+        reuse,
         tracker: Tracker::new(options.wait),
         tasks: JoinSet::new(),
         turn: 0,
@@ -158,6 +196,7 @@ pub async fn import(
 }
 
 struct Run {
+    reuse: Reuse,
     tracker: Tracker,
     tasks: JoinSet<Done>,
     /// Rotates over the clouds, for batches and for polls.
@@ -369,6 +408,9 @@ impl Run {
                 return Err(Error::Refused(problem));
             }
             Err(problem) if event.was_sent_as_typed(&problem) => self.tracker.later(vec![event], first, Duration::ZERO),
+            Err(problem) if first && problem.code == "id_reuse" && self.reuse == Reuse::Exists => {
+                self.progress.existing.fetch_add(1, Relaxed);
+            }
             Err(problem) if first => self.fail(&BadLine { line: event.line, why: problem.to_string() }),
             // Accepted once and refused now: another content won the race for this key.
             Err(problem) => self.tracker.accepted_elsewhere(event, &problem),
@@ -416,11 +458,14 @@ fn pause_after(problem: &Problem) -> Duration {
 }
 
 /// Reads and prepares on a thread of its own: parsing and hashing would stall the sockets.
-fn read_chunks(input: Box<dyn Read + Send>, signer: &Signer, batch: usize) -> mpsc::Receiver<std::io::Result<Chunk>> {
+fn read_chunks(
+    mut next: impl FnMut(usize) -> std::io::Result<Option<Chunk>> + Send + 'static,
+    options: &Options,
+) -> mpsc::Receiver<std::io::Result<Chunk>> {
     let (out, chunks) = mpsc::channel(MAX_IN_FLIGHT);
-    let mut lines = Lines::new(BufReader::with_capacity(1 << 16, input), signer.tenant().clone());
+    let batch = options.batch.clamp(1, MAX_BATCH_EVENTS);
     tokio::task::spawn_blocking(move || {
-        while let Some(chunk) = lines.chunk(batch, BATCH_BYTES).transpose() {
+        while let Some(chunk) = next(batch).transpose() {
             let failed = chunk.is_err();
             // The receiver is gone once the import ended early.
             if out.blocking_send(chunk).is_err() || failed {

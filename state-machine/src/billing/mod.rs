@@ -1,6 +1,7 @@
 //! Usage, invoices and prices, as pure functions of the audit log and the register.
 
 mod calendar;
+mod costs;
 mod counters;
 mod declared;
 pub mod economics;
@@ -15,6 +16,7 @@ mod progress;
 pub mod rating;
 
 pub use calendar::{Day, GRACE_MS, Month};
+pub use costs::{BILL, BillSpec, MAX_BILL_TEXT_BYTES, MAX_BILLS};
 pub use counters::{At, By, Closed, Counter, MAX_COUNTERS, Malformed, Total};
 pub use counters::{counters, customers_with_usage, malformed, total};
 pub use counters::{counters_at, malformed_of, months_with_usage};

@@ -10,6 +10,7 @@ mod apply;
 mod audit;
 mod bench;
 mod completions;
+mod cost;
 mod delete;
 mod device;
 mod diff;

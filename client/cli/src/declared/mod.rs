@@ -21,7 +21,7 @@ mod yaml;
 
 pub use send::{carry_out, in_force, send_one};
 
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output::grouped;
 use crate::session::Globals;
 use clap::Args;
@@ -133,7 +133,17 @@ impl<'a> Cluster<'a> {
         Ok(self.client.object(&self.globals.reading(), id).await?)
     }
 
-    /// The same for one that has to be there.
+    /// The specs of all objects of a kind that this account may see, by name.
+    pub async fn specs<T: serde::de::DeserializeOwned>(&self, kind: &str) -> Result<BTreeMap<String, T>, Failure> {
+        let objects = self.client.objects(&self.globals.reading(), Some(kind), false).await?.objects;
+        let read = |object: Object| match serde_json::from_value(object.spec.unwrap_or_default()) {
+            Ok(spec) => Ok((object.name, spec)),
+            Err(error) => Err(Failure::new(OTHER, format!("cannot read {kind} {}: {error}", object.name))),
+        };
+        objects.into_iter().map(read).collect()
+    }
+
+    /// An object that has to be there.
     pub async fn known(&self, id: &ObjectId) -> Result<Object, Failure> {
         let advice = || {
             tercet_api::kinds::known(&id.kind).map_or_else(|why| why, |kind| format!("see `tercet get {}`", kind.name))

@@ -6,6 +6,7 @@
 mod alerts;
 mod anchors;
 mod billing;
+mod bills;
 mod cuts;
 mod devices;
 mod economics;
@@ -49,6 +50,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         traffic::KINDS,
         queues::KINDS,
         billing::KINDS,
+        bills::KINDS,
         economics::KINDS,
         cuts::KINDS,
         pricing::KINDS,

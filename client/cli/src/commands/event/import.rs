@@ -59,19 +59,24 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     };
     let (progress, begun) = (Arc::new(Progress::default()), Instant::now());
     let bar = bar(length);
-    let (shown, bar_for_lines) = (AtomicU64::new(0), bar.clone());
-    let report = move |bad: &BadLine| {
-        let count = shown.fetch_add(1, Relaxed) + 1;
-        let more = if count == MAX_SHOWN { " (further bad lines are only counted)" } else { "" };
-        if count <= MAX_SHOWN {
-            bar_for_lines.suspend(|| tercet::tell!("line {}: {}{more}", bad.line, bad.why));
-        }
-    };
+    let report = reporter(&bar);
     let drawing = tokio::spawn(draw(progress.clone(), bar.clone(), begun));
     let ended = import(client, signer, input, options, progress, Box::new(report)).await;
     drawing.abort();
     bar.finish_and_clear();
     finish(globals, &command, ended, begun.elapsed())
+}
+
+/// Prints the first bad lines above the bar.
+pub fn reporter(bar: &ProgressBar) -> impl Fn(&BadLine) + Send + Sync + use<> {
+    let (shown, bar) = (AtomicU64::new(0), bar.clone());
+    move |bad: &BadLine| {
+        let count = shown.fetch_add(1, Relaxed) + 1;
+        let more = if count == MAX_SHOWN { " (further bad lines are only counted)" } else { "" };
+        if count <= MAX_SHOWN {
+            bar.suspend(|| tercet::tell!("line {}: {}{more}", bad.line, bad.why));
+        }
+    }
 }
 
 fn finish(globals: &Globals, command: &Import, ended: Ended, took: Duration) -> Result<(), Failure> {
@@ -144,7 +149,7 @@ pub fn bar(length: Option<u64>) -> ProgressBar {
 }
 
 /// Draws until it is stopped; where there is no terminal it tells a line now and then.
-async fn draw(progress: Arc<Progress>, bar: ProgressBar, begun: Instant) {
+pub async fn draw(progress: Arc<Progress>, bar: ProgressBar, begun: Instant) {
     let mut told = Instant::now();
     loop {
         tokio::time::sleep(REDRAW).await;

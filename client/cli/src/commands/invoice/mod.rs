@@ -1,5 +1,6 @@
 //! `tercet invoice`: closed invoices, and the drafts of open months.
 
+mod export;
 pub mod lines;
 mod list;
 mod show;
@@ -15,10 +16,13 @@ pub enum Command {
     List(list::List),
     /// Show an invoice, or the draft of the open month
     Show(show::Show),
+    /// Write an invoice as a printable page, CSV, FOCUS or an audit bundle
+    Export(export::Export),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
+        Command::Export(command) => export::run(globals, &command).await,
         Command::List(command) => list::run(globals, command).await,
         Command::Show(command) => show::run(globals, command).await,
     }

@@ -1,6 +1,7 @@
 //! `tercet usage`: what customers used.
 
 mod check;
+pub mod import;
 mod show;
 mod status;
 
@@ -11,6 +12,8 @@ use clap::Subcommand;
 /// Import and show customers' usage
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Import usage from CSV or CloudEvents, and wait until it is counted
+    Import(Box<import::Import>),
     /// Show a month's usage with its revenue, cost and margin
     Show(show::Show),
     /// Tell whether a customer is within its budget, caps and concurrency limit
@@ -21,6 +24,7 @@ pub enum Command {
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
+        Command::Import(command) => import::run(globals, *command).await,
         Command::Show(command) => show::run(globals, command).await,
         Command::Check(args) => check::run(globals, args).await,
         Command::Status(args) => status::run(globals, args).await,

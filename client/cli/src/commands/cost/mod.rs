@@ -1,0 +1,40 @@
+//! `tercet cost`.
+
+mod focus;
+mod import;
+mod litellm;
+mod show;
+
+use crate::exit::Failure;
+use crate::session::Globals;
+use clap::Subcommand;
+
+/// Import and show what providers charge
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Import cloud bills in FOCUS format
+    Import(import::Import),
+    /// Import the costs of models from LiteLLM's price table
+    Litellm(litellm::Litellm),
+    /// Show cloud bills beside the cost of metered usage
+    Show(show::Show),
+}
+
+pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Import(command) => import::run(globals, &command).await,
+        Command::Litellm(command) => litellm::run(globals, &command).await,
+        Command::Show(command) => show::run(globals, &command).await,
+    }
+}
+
+/// A text as part of an object's name.
+fn slug(text: &str, max_bytes: usize) -> String {
+    let words = text.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join("-").to_ascii_lowercase().chars().take(max_bytes).collect()
+}
+
+/// Keeps the names of objects apart whose slugs are equal.
+fn suffix(identity: &serde_json::Value) -> String {
+    hex::encode(&tercet_core::wire::sha256(identity.to_string().as_bytes()).0[..4])
+}

@@ -1,0 +1,171 @@
+//! An invoice as CSV and as FOCUS. Text is guarded, so that a spreadsheet does not run it as a formula.
+
+use super::{Letterhead, amount, details, rate, title};
+use crate::sheet::{numbers, times};
+use tercet_api::billing::InvoiceView;
+use tercet_core::billing::rating::{Line, LineKind};
+use tercet_core::billing::{Day, Money, Quantity, mul_div};
+use tercet_core::quote::escape;
+
+pub const NO_ISSUER: &str = "Unspecified";
+/// A spreadsheet reads a cell that begins with one of these as a formula.
+const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+const CSV: [&str; 15] = [
+    "invoice",
+    "status",
+    "customer",
+    "kind",
+    "item",
+    "dimensions",
+    "from",
+    "to",
+    "events",
+    "quantity",
+    "included",
+    "rate",
+    "per",
+    "amount",
+    "currency",
+];
+const FOCUS: [&str; 31] = [
+    "BillingAccountId",
+    "BillingAccountName",
+    "BillingCurrency",
+    "BillingPeriodStart",
+    "BillingPeriodEnd",
+    "InvoiceId",
+    "InvoiceIssuerName",
+    "ProviderName",
+    "PublisherName",
+    "ServiceCategory",
+    "ServiceSubcategory",
+    "ServiceName",
+    "ChargeCategory",
+    "ChargeClass",
+    "ChargeFrequency",
+    "ChargeDescription",
+    "ChargePeriodStart",
+    "ChargePeriodEnd",
+    "BilledCost",
+    "EffectiveCost",
+    "ListCost",
+    "ContractedCost",
+    "ConsumedQuantity",
+    "ConsumedUnit",
+    "PricingQuantity",
+    "PricingUnit",
+    "ListUnitPrice",
+    "ContractedUnitPrice",
+    "x_InvoiceStatus",
+    "x_Events",
+    "x_Dimensions",
+];
+
+pub fn csv(view: &InvoiceView) -> Vec<u8> {
+    let invoice = &view.invoice;
+    let head = |kind: &str| [label(&view.number), view.status.as_str().into(), label(&invoice.customer), kind.into()];
+    let lines = invoice.lines.iter().map(|line| {
+        let kind = match line.kind {
+            LineKind::Credit => "credit",
+            LineKind::ServiceHours => "service-hours",
+            _ => "usage",
+        };
+        let what = [label(title(line)), label(&details(&line.dimensions)), line.from.to_string(), line.to.to_string()];
+        let rated = [
+            line.events.to_string(),
+            line.quantity.to_string(),
+            line.included.to_string(),
+            rate(line).to_string(),
+            line.per.to_string(),
+        ];
+        let rated = if line.kind == LineKind::Credit { Default::default() } else { rated };
+        [&head(kind)[..], &what, &rated, &[amount(view, line.amount), invoice.currency.clone()]].concat()
+    });
+    // Its amount is empty, not zero.
+    let unpriced = invoice.unpriced.iter().map(|it| {
+        let what = [label(&it.meter), label(&details(&it.dimensions)), it.from.to_string(), it.to.to_string()];
+        let empty: [String; 5] = Default::default();
+        [&head("unpriced")[..], &what, &[it.events.to_string(), it.quantity.to_string()], &empty].concat()
+    });
+    let bytes = write(&CSV, lines.chain(unpriced));
+    // Without a byte-order mark, Excel reads UTF-8 as Windows-1252.
+    if bytes.is_ascii() { bytes } else { ["\u{feff}".as_bytes(), &bytes].concat() }
+}
+
+pub fn focus(view: &InvoiceView, letterhead: &Letterhead) -> Vec<u8> {
+    let invoice = &view.invoice;
+    let issuer = text(letterhead.issuer.first().map_or(NO_ISSUER, String::as_str));
+    let account = [text(&invoice.customer), text(letterhead.bill_to.first().unwrap_or(&invoice.customer))];
+    let instant = |day: Day| format!("{day}T00:00:00Z");
+    let period = [instant(invoice.month.first_day()), instant(invoice.month.next().first_day())];
+    let head = [
+        &account[..],
+        std::slice::from_ref(&invoice.currency),
+        &period,
+        &[text(&view.number), issuer.clone(), issuer.clone(), issuer],
+    ]
+    .concat();
+    let rows = invoice.lines.iter().map(|line| {
+        let is_credit = line.kind == LineKind::Credit;
+        let (category, frequency) = if is_credit { ("Credit", "One-Time") } else { ("Usage", "Usage-Based") };
+        // Late usage corrects a billing period that was invoiced before.
+        let class = if line.from.month() < invoice.month { "Correction" } else { "" };
+        let description = text(format!("{} {}", title(line), details(&line.dimensions)).trim_end());
+        let charge =
+            ["Other", "Other (Other)", &text(title(line)), category, class, frequency, &description].map(String::from);
+        let billed = decimal(amount(view, line.amount));
+        let dimensions = text(&serde_json::json!(line.dimensions).to_string());
+        let (days, tail) = (
+            [instant(line.from), instant(line.to.next())],
+            [view.status.as_str().into(), line.events.to_string(), dimensions],
+        );
+        let mut priced: [String; 8] = Default::default();
+        if is_credit {
+            priced[..2].fill(billed.clone())
+        } else {
+            priced = pricing(line)
+        }
+        [&head[..], &charge, &days, &[billed.clone(), billed], &priced, &tail].concat()
+    });
+    write(&FOCUS, rows)
+}
+
+/// The columns from ListCost to ContractedUnitPrice. FOCUS requires each cost to be its unit price times PricingQuantity.
+fn pricing(line: &Line) -> [String; 8] {
+    let unit = if line.kind == LineKind::ServiceHours { "Hours" } else { "Units" };
+    let block = if line.per == Quantity::ONE { unit.to_owned() } else { format!("{} {unit}", line.per) };
+    let charged = line.quantity.0.saturating_sub(line.included.0);
+    // The number of blocks needs the twelve decimals of money.
+    let blocks = Money(mul_div(charged, Money::ONE.0, line.per.0).unwrap_or_default());
+    let cost = decimal(rate(line).scale(blocks.0, Money::ONE.0).unwrap_or(line.exact).to_string());
+    let (quantity, rate) = (decimal(line.quantity.to_string()), decimal(rate(line).to_string()));
+    [cost.clone(), cost, quantity, unit.into(), decimal(blocks.to_string()), block, rate.clone(), rate]
+}
+
+/// Readers that infer a column's type take digits without a point for integers.
+fn decimal(number: String) -> String {
+    if number.contains('.') { number } else { number + ".0" }
+}
+
+/// Puts an apostrophe before what a spreadsheet would run. Where its list separator is a semicolon, a cell may begin after one.
+fn text(text: &str) -> String {
+    let is_formula =
+        |part: &str| part.trim_start_matches(|char: char| char.is_whitespace() || char == '"').starts_with(FORMULA);
+    let guarded = |part: &str| if is_formula(part) { format!("'{part}") } else { part.to_owned() };
+    escape(text).split(';').map(guarded).collect::<Vec<_>>().join(";")
+}
+
+/// Like [`text`], and also for what a spreadsheet would turn into a number or a date, such as the customer `007`.
+fn label(label: &str) -> String {
+    let is_value = numbers::read(label).is_some() || times::read(label).is_ok();
+    if is_value { format!("'{}", escape(label)) } else { text(label) }
+}
+
+fn write(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<u8> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for row in std::iter::once(header.iter().map(|name| (*name).to_owned()).collect()).chain(rows) {
+        writer.write_record(&row).expect("every row is as wide as the header");
+    }
+    writer.into_inner().expect("memory is writable")
+}

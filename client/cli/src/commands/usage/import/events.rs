@@ -1,0 +1,78 @@
+//! The events of a usage file, whatever its format. Each is read as the meters will read it, so that malformed usage is rejected while
+//! it can still be corrected.
+
+use super::rows::Rows;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead};
+use std::sync::{Arc, Mutex};
+use tercet::import::{BadLine, Lines, Prepared};
+use tercet_core::billing::{Day, MeterSpec, Quantity};
+use tercet_core::cloudevents;
+use tercet_core::ids::TenantId;
+
+/// The most customers of one file that are remembered.
+const MAX_CUSTOMERS: usize = 100_000;
+
+pub enum Source {
+    Csv(Box<Rows>),
+    Json(Lines<Box<dyn BufRead + Send>>),
+}
+
+pub struct Events {
+    pub source: Source,
+    pub tenant: TenantId,
+    pub meters: Vec<(String, MeterSpec)>,
+    pub totals: Arc<Mutex<Totals>>,
+}
+
+/// Control totals of the file's valid rows, new or not.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Totals {
+    pub first_day: Option<Day>,
+    pub last_day: Option<Day>,
+    /// By meter.
+    pub quantities: BTreeMap<String, Quantity>,
+    /// Events that no meter reads.
+    pub unmetered: u64,
+    #[serde(skip)]
+    pub customers: BTreeSet<String>,
+}
+
+impl Iterator for Events {
+    type Item = io::Result<Result<Prepared, BadLine>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = match &mut self.source {
+            Source::Csv(rows) => rows.next().map(|it| it.map(|it| it.map(|event| (event.line, event.json)))),
+            Source::Json(lines) => lines.text().map(|it| it.map(|it| it.map(|(line, text)| (line, text.to_owned())))),
+        };
+        Some(next.transpose()?.map(|next| next.and_then(|(line, text)| self.prepare(line, &text))))
+    }
+}
+
+impl Events {
+    fn prepare(&self, line: u64, text: &str) -> Result<Prepared, BadLine> {
+        let prepared = Prepared::new(&self.tenant, line, text)?;
+        let bad = |why| BadLine { line, why };
+        let content = cloudevents::from_structured(&self.tenant, text.as_bytes()).map_err(|it| bad(it.to_string()))?;
+        let mut usages = Vec::new();
+        for (name, meter) in &self.meters {
+            let usage = meter.read(&content).map_err(|why| bad(format!("the meter {name} cannot read it: {why}")))?;
+            usages.extend(usage.map(|usage| (name, usage)));
+        }
+        let mut totals = self.totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        totals.unmetered += u64::from(usages.is_empty());
+        for (name, usage) in usages {
+            let sum = totals.quantities.entry(name.clone()).or_default();
+            *sum = Quantity(sum.0.saturating_add(usage.quantity.0));
+            totals.first_day = Some(totals.first_day.map_or(usage.day, |first| first.min(usage.day)));
+            totals.last_day = totals.last_day.max(Some(usage.day));
+            if totals.customers.len() < MAX_CUSTOMERS {
+                totals.customers.insert(usage.customer);
+            }
+        }
+        Ok(prepared)
+    }
+}

@@ -1,0 +1,292 @@
+//! `tercet usage import`. `columns.rs` and `rows.rs` turn CSV into CloudEvents, and `events.rs` checks events against the meters. This
+//! file sends them, waits until they are counted, and reports.
+
+mod columns;
+mod events;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+pub use columns::parse_pair;
+
+use crate::commands::event::import::{bar, draw, reporter};
+use crate::declared::Cluster;
+use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
+use crate::output::{self, grouped};
+use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
+use crate::sheet::{Input, Spelling};
+use clap::Args;
+use columns::Mapping;
+use events::{Events, Source, Totals};
+use rows::{Layout, Rows};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tercet::client::{Patience, Route};
+use tercet::events::{MAX_LEVELS, Wait};
+use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, import_events};
+use tercet_core::billing::{CUSTOMER, METER, MeterSpec};
+use tercet_core::events::Level;
+use tercet_core::ids::TenantId;
+
+const REDRAW: Duration = Duration::from_millis(200);
+/// The most undeclared customers that a warning names.
+const MAX_NAMED: usize = 5;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet usage import usage-code.csv --customer code --type llm.request --time TIMESTAMP --set model=gpt-4o
+  tercet usage import export.csv --customer-column Account --rename 'Prompt tokens=ContextTokens' --dry-run
+  tercet usage import november.csv --decimal comma --date-order dmy --zone Europe/Berlin
+  tercet usage import events.ndjson
+
+The command returns once the rows are counted. Running it again is safe: rows that were imported before count once, also if the file
+was sorted, extended or saved in another spelling. Two identical rows in one file count twice, unless they have the same ID.
+Rejected rows are reported with their line, the others are imported, and the exit code is 3.")]
+pub struct Import {
+    /// CSV with a header, or CloudEvents in JSON (one per line, or an array); - means stdin
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Show how the file is read and which rows are new, and import nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    sign: SignArgs,
+    #[command(flatten)]
+    mapping: Mapping,
+    #[command(flatten)]
+    spelling: Spelling,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    total: u64,
+    new: u64,
+    existing: u64,
+    failed: u64,
+    dry_run: bool,
+    /// The cut up to which usage is counted.
+    cut: Option<u64>,
+    #[serde(flatten)]
+    totals: Totals,
+    csv: Option<Layout>,
+    warnings: Vec<String>,
+}
+
+pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
+    let input = Input::open(&command.file)?;
+    let cluster = Cluster::of(globals)?;
+    let tenant = command.sign.tenant.tenant(&cluster.context)?;
+    let meters = meters(&cluster, &tenant).await?;
+    let (progress, totals) = (Arc::new(Progress::default()), Arc::new(Mutex::default()));
+    let source = open(&command, &input, &tenant, meters.as_deref().unwrap_or_default(), &progress)?;
+    let csv = match &source {
+        Source::Csv(rows) => Some(rows.layout.clone()),
+        Source::Json(_) => None,
+    };
+    let reuse = if csv.as_ref().is_some_and(|csv| csv.id_column.is_none()) { Reuse::Exists } else { Reuse::Fails };
+    let events = Events { source, tenant, meters: meters.clone().unwrap_or_default(), totals: totals.clone() };
+    let bar = bar(Some(input.length));
+    let (report, drawing) = (reporter(&bar), tokio::spawn(draw(progress.clone(), bar.clone(), Instant::now())));
+    let sent = match command.dry_run {
+        true => rehearse(&cluster, events, reuse, &progress, report).await,
+        false => send(&cluster, &command.sign, events, reuse, progress.clone(), report).await,
+    };
+    drawing.abort();
+    bar.finish_and_clear();
+    let (summary, quarantined) = (progress.summary(), progress.quarantined.load(Relaxed));
+    let totals: Totals = totals.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let is_metered = meters.is_none() || !totals.quantities.is_empty();
+    let cut = match sent {
+        Ok(()) if !command.dry_run && is_metered && summary.total > summary.failed => count(&cluster).await.map(Some),
+        other => other.map(|()| None),
+    };
+    let report = Report {
+        total: summary.total,
+        new: summary.new,
+        existing: summary.existing,
+        failed: summary.failed + quarantined,
+        dry_run: command.dry_run,
+        cut: cut.as_ref().ok().copied().flatten(),
+        warnings: warnings(&cluster, meters.is_some(), &totals, summary.total).await,
+        totals,
+        csv,
+    };
+    if globals.is_json() { output::json(&report) } else { show(&report) }?;
+    cut?;
+    let verb = if command.dry_run { "would be" } else { "were" };
+    match report.failed {
+        0 => Ok(()),
+        failed if failed == report.total => Err(Failure::new(REFUSED, "no row could be imported; see the lines above")),
+        failed => Err(Failure::new(
+            REFUSED,
+            format!(
+                "{failed} of {} rows {verb} rejected and the others imported; correct them and import the file again",
+                report.total
+            ),
+        )),
+    }
+}
+
+/// The tenant's meters. `None` if this account may not read them.
+async fn meters(cluster: &Cluster<'_>, tenant: &TenantId) -> Result<Option<Vec<(String, MeterSpec)>>, Failure> {
+    let meters = cluster.specs::<MeterSpec>(METER).await?;
+    let meters: Vec<_> = meters.into_iter().filter(|(_, meter)| meter.tenant == *tenant).collect();
+    if meters.is_empty() {
+        let counting = cluster.client.metering(&cluster.globals.reading()).await?.meters;
+        return Ok(counting.iter().all(|meter| meter.tenant != tenant.as_str()).then_some(meters));
+    }
+    Ok(Some(meters))
+}
+
+fn open(
+    command: &Import,
+    input: &Input,
+    tenant: &TenantId,
+    meters: &[(String, MeterSpec)],
+    progress: &Arc<Progress>,
+) -> Result<Source, Failure> {
+    let progress = progress.clone();
+    let position = Arc::new(move |bytes| progress.bytes.store(bytes, Relaxed));
+    if input.is_json()? {
+        if command.mapping != Mapping::default() {
+            return Err(input
+                .wrong("CloudEvents name their own customer, type and time; leave out the options for CSV columns"));
+        }
+        return Ok(Source::Json(Lines::new(input.text(command.spelling.encoding, Some(position))?, tenant.clone())));
+    }
+    let bar = bar(Some(input.length)).with_message("checking how numbers and dates are written");
+    let surveyed = Arc::new({
+        let bar = bar.clone();
+        move |bytes| bar.set_position(bytes)
+    });
+    let rows = Rows::open(input, &command.mapping, &command.spelling, meters, [Some(surveyed), Some(position)]);
+    bar.finish_and_clear();
+    Ok(Source::Csv(Box::new(rows?)))
+}
+
+async fn send(
+    cluster: &Cluster<'_>,
+    sign: &SignArgs,
+    events: Events,
+    reuse: Reuse,
+    progress: Arc<Progress>,
+    report: impl Fn(&BadLine) + Send + Sync + 'static,
+) -> Result<(), Failure> {
+    let (globals, signer) = (cluster.globals, sign.signer(&cluster.context)?);
+    let options = Options {
+        batch: DEFAULT_BATCH,
+        wait: Some(Wait::Final),
+        timeout: globals.timeout,
+        prefer: globals.cloud.clone(),
+    };
+    let ended = import_events(cluster.client.clone(), signer, events, reuse, options, progress, Box::new(report)).await;
+    let mut failure = match ended.stopped {
+        Some(error) => Failure::from(error),
+        None if ended.timed_out => Failure::new(TIMED_OUT, "the timeout expired before every row was FINAL"),
+        None => return Ok(()),
+    };
+    failure.message += "\nthe import stopped; run the same command again to resume it";
+    Err(failure)
+}
+
+/// Counts what [`send`] would count, by asking which events the cluster has.
+async fn rehearse(
+    cluster: &Cluster<'_>,
+    mut events: Events,
+    reuse: Reuse,
+    progress: &Progress,
+    report: impl Fn(&BadLine),
+) -> Result<(), Failure> {
+    let (tenant, mut met) = (events.tenant.clone(), BTreeSet::new());
+    let fail = |bad: &BadLine| {
+        progress.failed.fetch_add(1, Relaxed);
+        report(bad);
+    };
+    loop {
+        let read = events.by_ref().take(MAX_LEVELS).collect::<Result<Vec<_>, _>>();
+        let read = read.map_err(|error| Failure::usage(format!("cannot read the file: {error}")))?;
+        if read.is_empty() {
+            return Ok(());
+        }
+        progress.total.fetch_add(read.len() as u64, Relaxed);
+        let good: Vec<_> = read.iter().filter_map(|event| event.as_ref().inspect_err(|bad| fail(bad)).ok()).collect();
+        let asked: Vec<_> = good.iter().map(|event| (&event.key, &event.item.content)).collect();
+        let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
+        let levels = cluster.client.levels(&cluster.globals.reading(), &tenant, &asked, patience).await?;
+        for (event, level) in good.into_iter().zip(levels) {
+            if level == Some(Level::Quarantined) && reuse == Reuse::Fails {
+                fail(&BadLine { line: event.line, why: "its ID was imported before with other values".into() });
+                continue;
+            }
+            // Derived IDs never repeat in a file.
+            let is_new = level.is_none() && (reuse == Reuse::Exists || met.insert(event.item.content));
+            (if is_new { &progress.new } else { &progress.existing }).fetch_add(1, Relaxed);
+        }
+    }
+}
+
+/// Waits until the imported events are counted, and returns the cut that holds them.
+async fn count(cluster: &Cluster<'_>) -> Result<u64, Failure> {
+    let Cluster { globals, client, .. } = cluster;
+    let bar = bar(None).with_message("waiting until the rows are counted");
+    bar.enable_steady_tick(REDRAW);
+    let metering = client.wait_until_metered(&globals.cloud.clone().map_or(Route::Any, Route::Prefer)).await;
+    bar.finish_and_clear();
+    let stored = "the rows are stored, and will be counted without another import";
+    metering.map(|metering| metering.cut).map_err(|error| Failure::new(WAITING, format!("{error}\n{stored}")))
+}
+
+async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, total: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if total == 0 {
+        warnings.push("the file has no rows".into());
+    } else if !knows_meters {
+        warnings.push("this account may not read the meters, so the rows were not checked against them".into());
+    } else if totals.unmetered > 0 {
+        let events = grouped(totals.unmetered);
+        warnings
+            .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
+    }
+    if let Ok(declared) = cluster.specs::<serde::de::IgnoredAny>(CUSTOMER).await {
+        let mut unknown: Vec<&str> =
+            totals.customers.iter().filter(|name| !declared.contains_key(*name)).map(String::as_str).collect();
+        if unknown.len() > MAX_NAMED {
+            unknown.splice(MAX_NAMED.., ["..."]);
+        }
+        if !unknown.is_empty() {
+            warnings.push(format!("usage stays unpriced until its customer is declared: {}", unknown.join(", ")));
+        }
+    }
+    warnings
+}
+
+fn show(report: &Report) -> Result<(), Failure> {
+    let Report { totals, .. } = report;
+    let mut rows = Vec::new();
+    if let Some(csv) = &report.csv {
+        csv.skipped.notes().iter().for_each(|note| tercet::tell!("note: {note}"));
+        csv.unnamed_columns.iter().for_each(|at| tercet::tell!("note: column {at} has no name and is left out"));
+        let zone = if csv.assumes_utc { ", read as UTC" } else { "" };
+        let column = |name: &Option<String>| name.as_ref().map(|name| format!("column {name}")).unwrap_or_default();
+        rows.push(("time", format!("column {}{zone}", csv.time_columns.join(" and "))));
+        rows.extend([("customer", column(&csv.customer_column)), ("id", column(&csv.id_column))]);
+    }
+    let days = totals.first_day.zip(totals.last_day).map(|(first, last)| format!("{first} to {last}"));
+    rows.push(("days", days.unwrap_or_default()));
+    rows.extend(totals.quantities.iter().map(|(meter, sum)| (meter.as_str(), output::decimal(&sum.to_string()))));
+    let counts =
+        [("rows", report.total), ("new", report.new), ("existing", report.existing), ("failed", report.failed)];
+    rows.extend(counts.map(|(name, count)| (name, grouped(count))));
+    rows.push(("counted", report.cut.map(|cut| format!("up to cut {cut}")).unwrap_or_default()));
+    output::print(&output::fields(&rows))?;
+    report.warnings.iter().for_each(|warning| tercet::tell!("warning: {warning}"));
+    if report.dry_run {
+        tercet::tell!("This was a dry run; nothing was imported.");
+    }
+    Ok(())
+}

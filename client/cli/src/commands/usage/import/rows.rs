@@ -1,0 +1,298 @@
+//! Turns the rows of a CSV file into CloudEvents. A first pass learns how each column spells numbers and dates; the second converts.
+//!
+//! A row without an ID gets `FINGERPRINT-N`: a hash of its values in their normal spelling, and its number among equal rows of the
+//! file. So the ID does not depend on the row's position, the file's spelling or the meters, and equal rows still count separately.
+//! The fingerprint must never change, or files that were imported before would count again.
+
+use super::columns::{Columns, Field, Mapping, Origin, Role};
+use crate::exit::Failure;
+use crate::sheet::numbers::{self, Mark};
+use crate::sheet::times::{self, Order};
+use crate::sheet::{Evidence, Input, Position, Row, Sheet, Skipped, Spelling, fold};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use tercet::import::BadLine;
+use tercet_core::billing::{MeterSpec, customer_name};
+use tercet_core::quote::{shown, word};
+use tercet_core::wire::sha256;
+
+/// The most rows of one file. Each takes about 50 bytes of memory, to recognise equal rows.
+const MAX_ROWS: u64 = 20_000_000;
+/// A JSON number holds this many digits exactly. Longer numbers and fractions are sent as strings.
+const EXACT_DIGITS: usize = 15;
+
+type Fingerprint = [u8; 16];
+
+pub struct Rows {
+    sheet: Sheet,
+    mapping: Mapping,
+    spelling: Spelling,
+    pub columns: Columns,
+    order: Option<Order>,
+    /// One for each field.
+    styles: Vec<Style>,
+    /// Without IDs: how often each row occurred. With IDs: a part of the fingerprint of each ID's first row.
+    seen: HashMap<Fingerprint, u64>,
+    pub layout: Layout,
+}
+
+/// How the file is read, for the summary.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Layout {
+    pub time_columns: Vec<String>,
+    pub customer_column: Option<String>,
+    pub id_column: Option<String>,
+    pub fields: BTreeMap<String, Role>,
+    /// Some times name no zone, and `--zone` was not given.
+    pub assumes_utc: bool,
+    /// Numbers, from 1, of columns that have values and no name. They are left out.
+    pub unnamed_columns: Vec<usize>,
+    pub skipped: Skipped,
+}
+
+/// A converted row.
+pub struct Event {
+    pub line: u64,
+    pub json: String,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Style {
+    mark: Option<Mark>,
+    order: Option<Order>,
+    is_numeric: bool,
+}
+
+/// What the first pass saw in one field.
+#[derive(Default)]
+struct Survey {
+    marks: Evidence<Mark>,
+    orders: Evidence<Order>,
+    numbers: u64,
+    others: u64,
+}
+
+impl Rows {
+    pub fn open(
+        input: &Input,
+        mapping: &Mapping,
+        spelling: &Spelling,
+        meters: &[(String, MeterSpec)],
+        [first_pass, second_pass]: [Position; 2],
+    ) -> Result<Self, Failure> {
+        let (wanted, missing) = mapping.header();
+        let open = |position| Sheet::open(input, spelling, &wanted, &missing, position);
+        let sheet = open(first_pass)?;
+        let columns = Columns::of(&sheet, mapping, meters).map_err(|why| input.wrong(&why))?;
+        let name = |at: usize| sheet.header[at].clone();
+        let layout = Layout {
+            time_columns: columns.time.iter().copied().map(name).collect(),
+            customer_column: columns.customer.map(name),
+            id_column: columns.id.map(name),
+            fields: columns.fields.iter().map(|field| (field.name.clone(), field.role)).collect(),
+            ..Layout::default()
+        };
+        let (mapping, spelling, seen) = (mapping.clone(), spelling.clone(), HashMap::new());
+        let mut rows = Self { sheet, mapping, spelling, columns, order: None, styles: Vec::new(), seen, layout };
+        rows.survey().map_err(|why| input.wrong(&why))?;
+        rows.layout.skipped = std::mem::replace(&mut rows.sheet, open(second_pass)?).skipped;
+        Ok(rows)
+    }
+
+    fn survey(&mut self) -> Result<(), String> {
+        let mut surveys: Vec<Survey> = self.columns.fields.iter().map(|_| Survey::default()).collect();
+        let (mut orders, mut count) = (Evidence::default(), 0);
+        while let Some(row) = self.sheet.next(self.columns.time[0]).map_err(|error| error.to_string())? {
+            count += 1;
+            if count > MAX_ROWS {
+                return Err(format!("the file has more than {MAX_ROWS} rows; split it by day"));
+            }
+            let Ok(row) = row else { continue };
+            let time = self.time_of(&row);
+            if let Ok(written) = times::read(&time) {
+                orders.add(row.line, &time, &written.date);
+                self.layout.assumes_utc |= written.zone.or(self.spelling.zone).is_none();
+            }
+            for (field, survey) in self.columns.fields.iter().zip(&mut surveys) {
+                survey.add(row.line, field, &row);
+            }
+            for (at, (name, cell)) in self.sheet.header.iter().zip(&row.cells).enumerate() {
+                if fold(name).is_empty() && !cell.is_empty() && !self.layout.unnamed_columns.contains(&(at + 1)) {
+                    self.layout.unnamed_columns.push(at + 1);
+                }
+            }
+        }
+        let Spelling { decimal, date_order, .. } = self.spelling;
+        let name = &self.layout.time_columns[0];
+        self.order = date_order.map_or_else(|| times::order(name, &orders, []), |given| Ok(Some(given)))?;
+        let surveys: Vec<(&Field, Survey)> = self.columns.fields.iter().zip(surveys).collect();
+        for (field, survey) in &surveys {
+            let is_numeric = survey.is_numeric(field.role);
+            // A version such as 3.5 in an unmetered column must not decide what a quantity means.
+            let may_settle = |other: Role| other == Role::Quantity || field.role != Role::Quantity;
+            let others =
+                surveys.iter().filter(|(other, survey)| survey.is_numeric(other.role) && may_settle(other.role));
+            let mark = match (&field.origin, decimal) {
+                (Origin::Constant(_), _) => Some(Mark::Point),
+                (_, Some(given)) => Some(given),
+                (_, None) => numbers::mark(&field.name, &survey.marks, others.map(|(_, other)| &other.marks))
+                    .or_else(|why| if is_numeric { Err(why) } else { Ok(None) })?,
+            };
+            let order = times::order(&field.name, &survey.orders, [&orders]).unwrap_or(self.order);
+            self.styles.push(Style { mark, order: date_order.or(order), is_numeric });
+        }
+        Ok(())
+    }
+
+    pub fn next(&mut self) -> io::Result<Option<Result<Event, BadLine>>> {
+        Ok(self.sheet.next(self.columns.time[0])?.map(|row| {
+            let row = row?;
+            let json = self.convert(&row).map_err(|why| BadLine { line: row.line, why })?;
+            Ok(Event { line: row.line, json })
+        }))
+    }
+
+    fn convert(&mut self, row: &Row) -> Result<String, String> {
+        let time = times::value(&self.time_of(row), self.order, self.spelling.zone)
+            .map_err(|why| format!("{} {why}", self.layout.time_columns[0]))?;
+        let customer = self.customer_of(row)?;
+        let (mut data, mut values) = (Map::new(), BTreeMap::new());
+        for (field, style) in self.columns.fields.iter().zip(&self.styles) {
+            if matches!(field.origin, Origin::Column(at) if at >= row.written) && style.is_numeric {
+                return Err(format!("the row ends before {}; check whether the file is truncated", field.name));
+            }
+            let cell = cell(field, row);
+            if let Some(value) = self.value(field, *style, cell)? {
+                // Meters ignore letter case, and so the event does not depend on the header's.
+                data.insert(field.name.to_lowercase(), value);
+            }
+            values.extend(self.normal(*style, cell).map(|normal| (fold(&field.name), normal)));
+        }
+        let event_type = self.columns.event_type.clone();
+        let fingerprint = fingerprint(&json!([event_type, customer, time, values.into_iter().collect::<Vec<_>>()]));
+        let source = self.mapping.source.clone().unwrap_or_else(|| {
+            let plain = event_type.replace(|char: char| !char.is_alphanumeric() && !"._-".contains(char), "-");
+            format!("/usage/{plain}/{customer}")
+        });
+        let id = self.id_of(row, &source, fingerprint)?;
+        let event = json!({
+            "specversion": "1.0", "id": id, "source": source, "type": event_type, "subject": customer, "time": time, "data": data,
+        });
+        Ok(event.to_string())
+    }
+
+    fn time_of(&self, row: &Row) -> String {
+        let cells: Vec<&str> = self.columns.time.iter().map(|at| row.cells[*at].as_str()).collect();
+        // Beside a date, a column called time may hold the date again.
+        match cells[..] {
+            [_, whole] if times::read(whole).is_ok() => whole.to_owned(),
+            _ => cells.join(" "),
+        }
+    }
+
+    fn customer_of(&self, row: &Row) -> Result<String, String> {
+        let Some(at) = self.columns.customer else { return Ok(self.mapping.customer.clone().unwrap_or_default()) };
+        let (column, cell) = (&self.sheet.header[at], &row.cells[at]);
+        match &self.mapping.customer {
+            Some(given) if cell.is_empty() || cell.eq_ignore_ascii_case(given) => Ok(given.clone()),
+            Some(given) => Err(format!(
+                "{column} {} contradicts --customer {given}; drop that flag, or pass --ignore {}",
+                shown(cell),
+                word(column)
+            )),
+            None => customer_name(cell).map_err(|why| format!("{column}: {why}")),
+        }
+    }
+
+    /// The field's member of the event's data.
+    fn value(&self, field: &Field, style: Style, cell: &str) -> Result<Option<Value>, String> {
+        let number = |number: String| match number.parse::<i64>() {
+            Ok(whole) if number.len() <= EXACT_DIGITS => Value::from(whole),
+            _ => Value::from(number),
+        };
+        let reads = |meter: &MeterSpec| meter.quantity.as_ref().is_some_and(|name| fold(name) == fold(&field.name));
+        let is_required = || self.columns.meters.iter().any(|(_, meter)| !meter.optional && reads(meter));
+        let is_code = cell.starts_with('0') && cell.len() > 1 && cell.bytes().all(|byte| byte.is_ascii_digit());
+        Ok(match (field.role, cell) {
+            (Role::Quantity, "") if is_required() && self.mapping.empty_as_zero => Some(0.into()),
+            (Role::Quantity, "") if is_required() => {
+                return Err(format!("{} is empty; fill it in, or pass --empty-as-zero", field.name));
+            }
+            (_, "") => None,
+            (Role::Quantity, _) => {
+                Some(number(numbers::value(cell, style.mark).map_err(|why| format!("{} {why}", field.name))?))
+            }
+            (Role::Unmetered, _) if style.is_numeric && !is_code => {
+                Some(numbers::value(cell, style.mark).map_or_else(|_| cell.into(), number))
+            }
+            _ => Some(boolean(cell).unwrap_or(cell).into()),
+        })
+    }
+
+    /// The spelling of a cell that goes into the fingerprint. Zero counts as empty, because exports write either.
+    fn normal(&self, style: Style, cell: &str) -> Option<String> {
+        let normal = numbers::value(cell, style.mark).or_else(|_| times::value(cell, style.order, self.spelling.zone));
+        Some(normal.unwrap_or_else(|_| boolean(cell).unwrap_or(cell).to_owned()))
+            .filter(|it| !it.is_empty() && it != "0")
+    }
+
+    fn id_of(&mut self, row: &Row, source: &str, of_row: Fingerprint) -> Result<String, String> {
+        let Some(at) = self.columns.id else {
+            let count = self.seen.entry(of_row).or_default();
+            *count += 1;
+            return Ok(format!("{}-{count}", hex::encode(of_row)));
+        };
+        let (column, id) = (&self.sheet.header[at], &row.cells[at]);
+        let advice = || format!("if the column is no unique ID, pass --ignore {}", word(column));
+        if id.is_empty() {
+            return Err(format!("{column} is empty; {}", advice()));
+        }
+        // Two contents that race to different clouds under one ID would both be quarantined.
+        let part = u128::from_le_bytes(of_row) as u64;
+        if *self.seen.entry(fingerprint(&json!([source, id]))).or_insert(part) != part {
+            return Err(format!("{column} {} is in an earlier row with other values; {}", shown(id), advice()));
+        }
+        Ok(id.clone())
+    }
+}
+
+impl Survey {
+    fn add(&mut self, line: u64, field: &Field, row: &Row) {
+        let cell = cell(field, row);
+        if let Some(reading) = numbers::read(cell) {
+            self.numbers += 1;
+            // `--set` says nothing about the file.
+            if matches!(field.origin, Origin::Column(_)) {
+                self.marks.add(line, cell, &reading);
+            }
+        } else if !cell.is_empty() {
+            self.others += 1;
+            if let Ok(written) = times::read(cell) {
+                self.orders.add(line, cell, &written.date);
+            }
+        }
+    }
+
+    fn is_numeric(&self, role: Role) -> bool {
+        role == Role::Quantity || role == Role::Unmetered && self.numbers > self.others
+    }
+}
+
+fn cell<'a>(field: &'a Field, row: &'a Row) -> &'a str {
+    match &field.origin {
+        Origin::Column(at) => &row.cells[*at],
+        Origin::Constant(value) => value,
+    }
+}
+
+/// Spreadsheets save `true` as `TRUE`.
+fn boolean(cell: &str) -> Option<&'static str> {
+    ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
+}
+
+fn fingerprint(value: &Value) -> Fingerprint {
+    *sha256(value.to_string().as_bytes()).0.first_chunk().expect("a hash has 32 bytes")
+}

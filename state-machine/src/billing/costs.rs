@@ -1,0 +1,60 @@
+//! The `bill` kind: the totals of a provider's bill. Bills belong to no tenant, so only cluster administrators read them. They change
+//! no invoice.
+
+use super::calendar::Month;
+use super::money::Money;
+use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::ids::HolderId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub const BILL: &str = "bill";
+pub const MAX_BILLS: usize = 10_000;
+const MAX_SERVICES: usize = 512;
+/// The longest name of a provider, an account or a service, in bytes.
+pub const MAX_BILL_TEXT_BYTES: usize = 256;
+
+/// One billing account's bill for one month.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BillSpec {
+    pub provider: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+    pub month: Month,
+    pub currency: String,
+    /// The number of rows that were summed.
+    #[serde(default)]
+    pub rows: u64,
+    /// The billed cost by service. Credits make it negative.
+    pub services: BTreeMap<String, Money>,
+}
+
+impl BillSpec {
+    /// `None` on overflow, which no stored bill has.
+    pub fn total(&self) -> Option<Money> {
+        self.services.values().try_fold(Money::ZERO, |sum, cost| sum.checked_add(*cost))
+    }
+}
+
+impl Declared for BillSpec {
+    const KIND: &'static str = BILL;
+    const SINCE: u32 = crate::audit::SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        // A name with a slash would be shown to the tenant that it begins with.
+        HolderId::new(&id.name).map_err(|_| "use 1 to 64 lowercase letters, digits and '-' in its name")?;
+        if self.services.len() > MAX_SERVICES {
+            return Err(format!("a bill may list at most {MAX_SERVICES} services"));
+        }
+        let mut texts = self.services.keys().chain([&self.provider]).chain(&self.account);
+        if texts.any(|text| !(1..=MAX_BILL_TEXT_BYTES).contains(&text.len())) {
+            return Err(format!("provider, account and each service must have 1 to {MAX_BILL_TEXT_BYTES} bytes"));
+        }
+        if self.currency.len() != 3 || !self.currency.bytes().all(|byte| byte.is_ascii_uppercase()) {
+            return Err("currency must be a code such as USD or EUR".into());
+        }
+        self.total().map(|_| Needs::default()).ok_or_else(|| "its total is too large".into())
+    }
+}

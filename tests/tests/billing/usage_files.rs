@@ -1,0 +1,104 @@
+//! Usage files go in, and invoices come out as files.
+
+use crate::{billing_cluster, write};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tercet_tests::{Cluster, Output, programs};
+
+const USAGE: &str = "TIMESTAMP,ContextTokens,GeneratedTokens\r
+2023-11-16 18:17:03.9799600,400000,10\r
+2023-11-16 18:17:03.9799600,400000,10\r
+2023-11-17 09:00:00.0000000,200000,9980\r
+";
+/// The same rows, sorted and saved by a German spreadsheet, with a new row and a bad one.
+const RESAVED: &str = "\u{feff}Verbrauch November;;
+;;
+generated tokens;Timestamp;context_tokens
+9.980;17.11.2023 10:00;200.000
+10;16.11.2023 19:17:03,97996;400.000
+viele;18.11.2023 10:00;5
+0;18.11.2023 10:00;1.000.000
+10;16.11.2023 19:17:03,97996;400.000
+10.000;Summe;2.000.005
+";
+
+fn import(cluster: &Cluster, contents: &str, flags: &[&str]) -> Output {
+    let file = write(cluster, "usage.csv", contents);
+    let usual = ["usage", "import", &file, "--customer", "code", "--set", "model=gpt-4o", "-o", "json"];
+    cluster.cli().run(&[&usual[..], flags].concat())
+}
+
+fn counts(output: &Output) -> Value {
+    let report = output.json();
+    json!([report["new"], report["existing"], report["failed"]])
+}
+
+fn revenue(cluster: &Cluster) -> Value {
+    cluster.cli().json(&["usage", "show", "code", "--month", "2023-11"])["revenue"].clone()
+}
+
+#[test]
+fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() {
+    let cluster = billing_cluster();
+    assert_eq!(counts(&import(&cluster, USAGE, &["--dry-run"]).ok()), json!([3, 0, 0]));
+    assert_eq!(counts(&import(&cluster, USAGE, &[]).ok()), json!([3, 0, 0]));
+    assert_eq!(revenue(&cluster), "3.38", "the rows are counted when the import returns");
+
+    for flags in [&["--zone", "Europe/Berlin", "--dry-run"][..], &["--zone", "Europe/Berlin"]] {
+        let imported = import(&cluster, RESAVED, flags).expect(3);
+        assert_eq!(counts(&imported), json!([1, 3, 1]));
+        assert!(imported.stderr.contains("line 6: GeneratedTokens \"viele\" is not a number"), "{}", imported.stderr);
+    }
+    assert_eq!(revenue(&cluster), "6.63");
+
+    let ambiguous = import(&cluster, "time,ContextTokens,GeneratedTokens\n03/11/2023,1,1\n", &[]).expect(2);
+    assert!(ambiguous.stderr.contains("--date-order dmy if it means 2023-11-03"), "{}", ambiguous.stderr);
+
+    let event = |id: &str, subject: Value| {
+        json!({ "specversion": "1.0", "id": id, "source": "/gateway", "type": "llm.request", "subject": subject,
+                "time": "2023-11-20T00:00:00Z", "data": { "model": "gpt-4o", "ContextTokens": 1_000_000, "GeneratedTokens": 0 } })
+    };
+    let batch =
+        write(&cluster, "batch.json", format!("{:#}", json!([event("a", "code".into()), event("b", Value::Null)])));
+    let imported = cluster.cli().run(&["usage", "import", &batch, "-o", "json"]).expect(3);
+    assert!(counts(&imported) == json!([1, 0, 1]) && imported.stderr.contains("no subject"), "{}", imported.stderr);
+    let lines =
+        write(&cluster, "lines.json", format!("{}\n{}\n", event("a", "code".into()), event("b", "code".into())));
+    assert_eq!(counts(&cluster.cli().run(&["usage", "import", &lines, "-o", "json"]).ok()), json!([1, 1, 0]));
+    assert_eq!(revenue(&cluster), "13.13");
+}
+
+#[test]
+fn an_invoice_is_exported_as_a_page_as_csv_and_as_valid_focus() {
+    let cluster = billing_cluster();
+    import(&cluster, USAGE, &[]).ok();
+    let export =
+        |flags: &[&str]| cluster.cli().run(&[&["invoice", "export", "code", "--issuer", "Acme & Co"], flags].concat());
+    let page = export(&[]).ok().text();
+    assert!(["Draft invoice", "Acme &amp; Co", "1,000,000", "3.38 USD"].iter().all(|it| page.contains(it)), "{page}");
+    let csv = export(&["--format", "csv"]).ok().text();
+    assert!(csv.contains(",3,1000000,0,0.00325,1000,3.25,USD\n") && !csv.contains("openai"), "{csv}");
+    let draft = export(&["--out", cluster.scratch().join("draft.bundle").to_str().unwrap()]);
+    assert!(draft.code != 0 && !cluster.scratch().join("draft.bundle").exists(), "{}", draft.stderr);
+
+    let focus = cluster.scratch().join("focus.csv");
+    export(&["--format", "focus", "--out", focus.to_str().unwrap()]).ok();
+    // Tercet reads what it writes.
+    let bill = cluster.cli().run(&["cost", "import", focus.to_str().unwrap(), "--plan"]).ok().text();
+    assert!(bill.contains("2 rows, billed cost 3.38 USD"), "{bill}");
+    validate(&focus);
+}
+
+/// Runs the FinOps Foundation's validator, from where `tests/focus/setup` installs it or from `$TERCET_FOCUS`.
+fn validate(file: &Path) {
+    let beside = || programs::folder().with_file_name("focus");
+    let folder = std::env::var_os("TERCET_FOCUS").map_or_else(beside, PathBuf::from);
+    if !folder.join("bin/focus-validator").exists() {
+        return eprintln!("skipped: the FOCUS validator is not installed; run tests/focus/setup");
+    }
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("focus/validate.py");
+    let done = Command::new(folder.join("bin/python3")).arg(script).arg(file).output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    assert!(done.status.success(), "{}{}", text(&done.stdout), text(&done.stderr));
+}
