@@ -139,11 +139,14 @@ impl Declared for PriceSpec {
         let all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
         for Edit { id, after, .. } in edits {
             let Some(new) = after.as_ref().filter(|spec| spec.price.is_some()) else { continue };
-            for (name, other) in all.iter().filter(|(name, other)| **name != id.name && new.overlaps(other)) {
+            let others = || all.iter().filter(|(name, other)| **name != id.name && new.overlaps(other));
+            let successors = others().filter(|(_, other)| other.matches == new.matches && other.from > new.from);
+            let end = successors.map(|(_, other)| other.from).fold(today.next(), Day::min);
+            for (name, other) in others() {
                 if (&new.matches, new.from) == (&other.matches, other.from) {
                     return invalid(format!("{id} and price {name} have the same meter, match and from; {advice}"));
                 }
-                let is_backdated = started.contains(&id.name) && !started.contains(name) && other.from <= today;
+                let is_backdated = started.contains(&id.name) && !started.contains(name) && other.from < end;
                 if is_backdated && (new.rank(), &id.name) > (other.rank(), name) {
                     return invalid(format!("{id} would replace price {name} on days that have begun; {advice}"));
                 }

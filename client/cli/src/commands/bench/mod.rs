@@ -1,7 +1,7 @@
 //! `tercet bench`.
 
-mod economics;
 mod audit;
+mod economics;
 mod events;
 mod objects;
 mod peers;
