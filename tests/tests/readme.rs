@@ -81,7 +81,8 @@ fn the_examples_of_the_guides_run_as_typed() {
 
 #[test]
 fn the_billing_guide_runs_as_typed() {
-    run(&script(&["docs/billing.md"]), &["7,988", "counted up to cut", "may go on", "3 of 8"]);
+    let expected = ["7,988", "counted up to cut", "may go on", "3 of 8", "margin   33.4 %", "draft", "total 0.03 USD"];
+    run(&script(&["docs/billing.md", "docs/invoices.md"]), &expected);
 }
 
 #[test]

@@ -65,12 +65,9 @@ impl Search {
             round.replica.read(|view| invoices::billable(view.records, &self.months, self.after.as_deref(), PAGE))?;
         for name in &names {
             for month in &self.months {
-                if !round
-                    .replica
-                    .read(|view| invoices::draft(view.records, &self.book, name, *month))?
-                    .unpriced
-                    .is_empty()
-                {
+                let draft = round.replica.read(|view| invoices::draft(view.records, &self.book, name, *month))?;
+                // Usage that corrections have cancelled needs no price.
+                if draft.unpriced.iter().any(|usage| !usage.quantity.is_zero()) {
                     return Ok(Some(true));
                 }
             }

@@ -210,3 +210,24 @@ fn summarise(left: &[(Reason, &Used)]) -> Vec<Unpriced> {
     }
     sums.into_values().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::billing::calendar::Day;
+    use crate::billing::declared::BillingSpec;
+
+    #[test]
+    fn usage_beyond_the_last_line_is_left_for_the_next_invoice() {
+        let price = PriceSpec { price: Some(Money::ONE), ..PriceSpec::new("tokens", Day(0)) };
+        let book = &PriceBook::new([("any".to_owned(), price)], BillingSpec::default());
+        let (customer, factors) = (&History::always(CustomerSpec::default()), &Factors::default());
+        let usage = [("c", 0), ("a", 2), ("b", 1), ("a", 3)].map(|(model, day)| {
+            Used::new("tokens", [("model".into(), model.into())].into(), Day(day), Quantity::ONE, 1)
+        });
+        let terms = Terms { book, customer, factors, credits: &BTreeMap::new(), max_lines: 2 };
+        let rated = terms.rate(&usage, &mut Allowances::new());
+        assert_eq!((rated.revenue, rated.unpriced[0].reason), (Money::whole(2), Reason::TooManyLines));
+        assert_eq!(rated.left, [usage[1].clone(), usage[3].clone()], "the oldest usage is charged first");
+    }
+}

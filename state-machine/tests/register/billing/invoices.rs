@@ -1,9 +1,10 @@
 //! Rating and the closing of months. The clouds' clocks start on 1970-01-01.
 
-use crate::audit::{at, cut};
+use crate::audit::{at, cut, cut_by, list};
 use crate::clouds::NAMES;
 use crate::cluster::{Cluster, Value};
 use serde_json::json;
+use tercet_core::audit::MAX_ADVANCE;
 use tercet_core::billing::invoices::{self, Invoice};
 use tercet_core::billing::pricing::Factors;
 use tercet_core::billing::rating::{self, Line, PriceBook, Reason, Used};
@@ -60,6 +61,10 @@ impl Shop {
     }
 
     fn uses(&mut self, customer: &str, day: &str, model: &str, tokens: i64) {
+        self.reports("aws", customer, day, model, tokens);
+    }
+
+    fn reports(&mut self, label: &str, customer: &str, day: &str, model: &str, tokens: i64) {
         self.events += 1;
         let event = json!({ "specversion": "1.0", "source": "/gateway", "id": self.events.to_string(), "type": "llm",
             "subject": customer, "time": format!("1970-{day}T10:00:00Z"), "data": { "n": tokens, "model": model } });
@@ -67,7 +72,7 @@ impl Shop {
         let (created_at, clouds) = (self.now(), &mut self.cluster.0.clouds);
         let signature = Some(TenantSignature::sign(&clouds.fed, &content.hash(), &clouds.tenant_key));
         let items = vec![Submission { content, signature }];
-        let reply = clouds.must("aws", Command::Events(events::Command::Submit { created_at, items }));
+        let reply = clouds.must(label, Command::Events(events::Command::Submit { created_at, items }));
         assert!(matches!(&reply, Reply::Submitted(receipts) if receipts[0].is_ok()), "{reply:?}");
         if self.events.is_multiple_of(32) {
             clouds.exchange(&NAMES);
@@ -267,6 +272,48 @@ fn each_day_has_the_terms_that_it_ended_with_and_a_deleted_customer_pays_for_its
     let january = shop.closed("acme", JANUARY).unwrap();
     assert_eq!(shown(&january), ["01-09 10 1 10", "01-10 10 1 25", "01-15 20 2 40"]);
     assert_eq!((january.unpriced[0].from, january.unpriced[0].reason), (Day(20), Reason::NoCustomer));
+}
+
+#[test]
+fn an_adjustment_applies_from_its_day_also_to_late_usage() {
+    let mut shop = Shop::new();
+    let steps = json!([{ "from": "1970-01-20", "factorPpm": 1_050_000 }]);
+    shop.put("adjustment", "acme", json!({ "basePpm": 1_000_000, "steps": steps }));
+    shop.go_to("02-05T00:00");
+    shop.count();
+    ["01-19", "01-20"].iter().for_each(|day| shop.uses("acme", day, "a", 100));
+    shop.count();
+    assert_eq!(shown(&shop.draft("acme", FEBRUARY)), ["01-19 100 1 100", "01-20 100 1 105"]);
+}
+
+#[test]
+fn a_month_that_a_rolled_back_cut_closed_is_closed_again() {
+    const HONEST: [&str; 2] = ["aws", "azure"];
+    let mut shop = Shop::new();
+    shop.cluster.0.clouds.twin("gcp");
+    shop.go_to("02-05T00:00");
+    let closed = |shop: &Shop, label| invoices::closed(at(&shop.cluster.0, label).1, "acme", JANUARY).unwrap().unwrap();
+    for (honest, liar, tokens) in [("aws", "gcp", 10), ("azure", "gcp-twin", 100)] {
+        shop.reports(liar, "acme", "01-02", "a", tokens);
+        shop.cluster.0.settle(&[honest, liar]);
+        cut_by(&mut shop.cluster.0, &[honest, liar], MAX_ADVANCE);
+        shop.count_at(honest);
+        assert_eq!(closed(&shop, honest).total, Money::whole(tokens));
+    }
+    shop.cluster.0.settle(&HONEST);
+    for label in HONEST {
+        list(&mut shop.cluster.0, label, &HONEST);
+    }
+    let last = cut_by(&mut shop.cluster.0, &HONEST, MAX_ADVANCE).number;
+    let [first, second] = HONEST.map(|label| {
+        shop.count_at(label);
+        let records = at(&shop.cluster.0, label).1;
+        let draft = invoices::draft(records, &PriceBook::read(records, NOW).unwrap(), "acme", FEBRUARY).unwrap();
+        assert_eq!(closed(&shop, label).total.checked_add(draft.total), Some(Money::whole(110)), "{label}");
+        assert_eq!(invoices::invoiced_months(records, "acme"), Ok(vec![JANUARY]));
+        (closed(&shop, label), billing::roots(records, last).unwrap().unwrap())
+    });
+    assert_eq!(first, second);
 }
 
 #[test]

@@ -31,7 +31,7 @@ const CURRENT: &str = "current";
 const MAX_DRAFTS: usize = 12;
 
 pub fn routes() -> Routes {
-    routes![list(Account): [NotFound], get(Account): [NotFound], bundle(Account): [NotFinal, NotFound, NotLeader]]
+    routes![list(Account): [NotFound], get(Account): [NotFound], bundle(Account): [CertificateGone, MissingReference, NotFinal, NotFound, NotLeader, TooLarge]]
         .and(usage::routes())
 }
 
@@ -114,7 +114,7 @@ pub async fn bundle(
     let Some(cut) = invoice.cut else {
         let day = billing::Day::of(invoice.month.closes_at());
         let detail = format!("invoice {number} is a draft; it has a bundle once its month closes on {day}");
-        return Err(Problem::new(Code::NotFinal, detail));
+        return Err(Problem::invalid(detail));
     };
     let proven = context.api.replica.read(|view| {
         let Some(snapshot) = snapshot::first(view.records, |snapshot| snapshot.cut >= cut)? else { return Ok(None) };
@@ -125,7 +125,7 @@ pub async fn bundle(
         let detail = format!(
             "no snapshot covers invoice {number} yet; wait for the next one, or have an administrator run `tercet audit snapshot`"
         );
-        Problem::new(Code::NotFinal, detail)
+        Problem::new(Code::MissingReference, detail)
     })?;
     bundles::assemble(&context, &stopping, Subject::LedgerRow(row), &snapshot).await
 }

@@ -1,0 +1,120 @@
+//! A month's end with real processes, whose clocks libfaketime moves.
+
+use crate::{billing_cluster, write};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tercet_core::billing::Month;
+use tercet_core::time::WallMillis;
+use tercet_tests::wait::check;
+use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn faketime() -> Option<PathBuf> {
+    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
+    folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|library| library.exists())
+}
+
+fn import(cluster: &Cluster, customer: &str, model: &str, row: &str) {
+    let file = write(cluster, "usage.csv", format!("TIMESTAMP,ContextTokens,GeneratedTokens\n{row}\n"));
+    let (file, model) = (["usage", "import", &file, "--customer", customer], format!("model={model}"));
+    cluster.cli().run(&[&file[..], &["--type", "llm.request", "--time", "TIMESTAMP", "--set", &model]].concat()).ok();
+}
+
+fn wait_for_alert(cluster: &Cluster, is_raised: bool) {
+    eventually("the alert follows the unpriced usage", LIMIT, || {
+        let alerts = cluster.cli().run(&["alert", "list"]).text();
+        check(alerts.contains("usage.unpriced") == is_raised, || alerts)
+    });
+}
+
+/// The token of a new account that views one tenant.
+fn viewer(cluster: &Cluster, tenant: &str) -> String {
+    let token = format!("the-token-of-a-viewer-of-{tenant}");
+    let hash = tercet_core::wire::sha256(token.as_bytes());
+    let account = json!({ "account": [{ "name": format!("{tenant}-viewer"), "rights": { tenant: "viewer" }, "tokens": { "test": { "hash": hash } } }] });
+    cluster.cli().run(&["apply", "-f", &write(cluster, "account.json", account.to_string())]).ok();
+    token
+}
+
+#[test]
+fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a_cost() {
+    let Some(library) = faketime() else { return eprintln!("skipped: libfaketime is not installed") };
+    let mut cluster = billing_cluster();
+    let cli = cluster.cli();
+    for tenant in ["shop", "bank"] {
+        cli.run(&["tenant", "create", tenant]).ok();
+    }
+    let customer = "[[customer]]\nname = \"acme\"\ntier = \"silver\"\ntenant = \"shop\"\n";
+    cli.run(&["apply", "-f", &write(&cluster, "acme.toml", customer)]).ok();
+    let (own, other) = (viewer(&cluster, "shop"), viewer(&cluster, "bank"));
+    import(&cluster, "acme", "gpt-4o", "2023-11-16 18:00:00,1000000,0");
+    import(&cluster, "acme", "unlisted", "2023-11-16 18:00:01,2000,0");
+    import(&cluster, "code", "gpt-4o", "2023-11-16 18:00:02,5000,0");
+    wait_for_alert(&cluster, true);
+    let draft = cli.json(&["invoice", "show", "acme"]);
+    assert_eq!((&draft["status"], &draft["total"]), (&json!("draft"), &json!("3.25")));
+    let month: Month = draft["month"].as_str().unwrap().parse().unwrap();
+    let (month_text, bundle) = (month.to_string(), cluster.scratch().join("acme.bundle").display().to_string());
+    let export = ["invoice", "export", "acme", "--month", &month_text, "--format", "bundle", "--out", &bundle];
+    assert!(cli.run(&export).expect(3).stderr.contains("is a draft"));
+
+    // Two clouds close the month alone.
+    cluster.stop();
+    let now = WallMillis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64);
+    let ahead = format!("+{}", (month.closes_at().0 - now.0) / 1000 + 3600);
+    let env = [("LD_PRELOAD", library.display().to_string()), ("FAKETIME", ahead), ("DONT_FAKE_MONOTONIC", "1".into())];
+    cluster.env = env.into();
+    ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
+    let has_status = |cloud: &str, status: &str| {
+        let shown = cli.run(&["--cloud", cloud, "invoice", "show", "acme", "--month", &month_text, "-o", "json"]);
+        check(shown.code == 0 && shown.json()["status"] == status, || shown.text() + &shown.stderr)?;
+        Ok(shown.json())
+    };
+    eventually("two clouds close the month", LIMIT, || has_status("aws", "provisional"));
+    cluster.run("gcp-1");
+    let closed = CLOUDS.map(|cloud| eventually("the invoice is final", LIMIT, || has_status(cloud, "final")));
+    assert!(closed.iter().all(|invoice| *invoice == closed[0] && invoice["lines"] == draft["lines"]), "{closed:?}");
+
+    let prices = ["input", "output"].map(|it| {
+        format!("[[price]]\nname = \"unlisted-{it}\"\nmeter = \"{it}-tokens\"\nmatch = {{ model = \"unlisted\" }}\nprice = \"0.01\"\nfrom = \"2023-11-01\"\n")
+    });
+    cli.run(&["apply", "-f", &write(&cluster, "late.toml", prices.concat())]).ok();
+    eventually("the next invoice takes what was unpriced", LIMIT, || {
+        let listed = cli.json(&["invoice", "list", "acme"]);
+        let totals = listed["invoices"].as_array().unwrap().iter().map(|it| it["total"].as_str().unwrap());
+        check(totals.eq(["3.25", "50"]), || listed.to_string())
+    });
+    wait_for_alert(&cluster, false);
+
+    cli.run(&["audit", "snapshot"]).ok();
+    eventually("a snapshot covers the invoice", LIMIT, || {
+        let exported = cli.run(&export);
+        check(exported.code == 0, || exported.stderr)
+    });
+    let trust = cluster.data_dir().join("trust.json").display().to_string();
+    let verified = Cli::offline().run(&["audit", "verify", &bundle, "--trust", &trust]).ok().text();
+    assert!(verified.contains("acme") && verified.contains("3.25"), "{verified}");
+
+    let url = cluster.leader_url("aws");
+    let get = |token: &str, path: &str| cluster.api().get(&format!("{url}/v1/{path}")).token(token).send();
+    let of_acme =
+        ["usage?month=2023-11", "invoices/current", &format!("invoices/{month}"), &format!("invoices/{month}/bundle")]
+            .map(|path| format!("customers/acme/{path}"));
+    let lists = ["usage?month=2023-11", "invoices", "invoices?customer=acme"].map(String::from);
+    for path in of_acme.iter().chain(&lists) {
+        let text = get(&own, path).text();
+        assert!(text.contains(r#""customer":"acme""#) && !text.contains(r#""customer":"code""#), "{path}: {text}");
+        let secrets = ["\"cost\"", "isCostMissing", "margin", "provider", "openai"];
+        assert!(!secrets.iter().any(|secret| text.contains(secret)), "{path}: {text}");
+    }
+    for path in of_acme.iter().chain(&lists[2..]) {
+        get(&other, path).problem(404, "not_found");
+        get(&own, &path.replace("acme", "code")).problem(404, "not_found");
+    }
+    assert_eq!(
+        [&get(&other, &lists[0]).ok()["reports"], &get(&other, &lists[1]).ok()["invoices"]],
+        [&Value::Array(Vec::new()); 2]
+    );
+}
