@@ -107,6 +107,12 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
 }
 
 #[test]
+fn the_examples_of_the_audit_log_run_as_typed() {
+    let expected = ["POSITION", "order-1", "order-2", "resume with --from", "\"id\":\"order-3\""];
+    run(&script(&["docs/audit-log.md"]), &expected);
+}
+
+#[test]
 fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
     if Command::new("python3").arg("--version").output().is_err() {
         return eprintln!("skipped: python3 is not installed");

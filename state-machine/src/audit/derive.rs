@@ -104,7 +104,7 @@ impl Derivation {
         while self.sorted.is_empty() {
             self.sorted = self.buckets.pop()?;
             // Stable: a cloud's votes on one tag stay in the order of its log.
-            self.sorted.sort_by(|one, other| one.tag.cmp(&other.tag));
+            self.sorted.sort_by_key(|vote| vote.tag);
             self.sorted.reverse();
         }
         let (tag, mut votes) = (self.sorted.last()?.tag, [None; CLOUDS]);
@@ -125,15 +125,16 @@ impl Derivation {
         tag: &Tag,
         mut votes: [FirstVote; CLOUDS],
     ) -> Result<Option<Hash>, Broken> {
+        let genesis = &ledger.genesis;
+        // Usually all clouds agree within one cut, and nothing is looked up. Only a liar can have voted before, which cannot have
+        // listed the tag, and the other two make a quorum.
+        if votes.iter().all(|vote| *vote == votes[0]) && genesis.clouds().all(|cloud| genesis.lives_without(cloud)) {
+            return Ok(votes[0].flatten());
+        }
         if position_below(records, tag, self.before.size)?.is_some() && !mutant!(LateVotesListAgain) {
             return Ok(None);
         }
-        let genesis = &ledger.genesis;
-        // Usually all clouds agree within one cut. An earlier vote of one liar then changes nothing, and is not looked up.
-        let is_unanimous = votes.iter().all(|vote| *vote == votes[0]);
-        if !(is_unanimous && genesis.clouds().all(|cloud| genesis.lives_without(cloud)))
-            && let Some(record) = ledger.seen(records, tag)?
-        {
+        if let Some(record) = ledger.seen(records, tag)? {
             for (first, cloud) in votes.iter_mut().zip(genesis.clouds()) {
                 let earlier = record.mirrored_votes_of(cloud).filter(|vote| {
                     vote.index < self.before.size_of(&vote.epoch) && !self.cut.convicted.contains(&vote.epoch)

@@ -21,7 +21,7 @@ pub struct Frontier {
 impl Frontier {
     /// The frontier of the first `size` leaves of a stored log.
     pub(crate) fn at(nodes: &dyn Nodes, size: u64) -> Result<Self, Broken> {
-        let levels = (0..64_u8).rev().filter(|level| size >> level & 1 == 1);
+        let levels = (0..64_u8).rev().filter(|level| (size >> level) & 1 == 1);
         Ok(Self { size, peaks: levels.map(|level| nodes.node(level, (size >> level) - 1)).collect::<Result<_, _>>()? })
     }
 

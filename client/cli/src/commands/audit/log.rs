@@ -78,9 +78,11 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
         page = client.audit_log(&route, &tenant, from, MAX_PAGE).await?;
     }
     if !globals.is_json() {
-        let found =
-            if is_empty { format!("no events of tenant {tenant} are listed here yet; ") } else { String::new() };
-        tercet::tell!("{found}resume with --from {from}");
+        if is_empty {
+            let hint = if command.cut { "" } else { "; new ones take up to a minute, or add --cut" };
+            tercet::tell!("tenant {tenant} has no events from position {} on{hint}", command.from);
+        }
+        tercet::tell!("resume with --from {from}");
     }
     Ok(())
 }
