@@ -189,6 +189,15 @@ fn still_below(totals: &[Totals], scenario: &ScenarioSpec) -> Option<String> {
     let outcomes = totals.iter().filter_map(|customer| Some((&customer.name, customer.under(scenario)?)));
     let mut below: Vec<_> = outcomes.filter(|(_, outcome)| outcome.is_below(MARGIN_FLOOR_PPM)).collect();
     below.sort_by_key(|(_, outcome)| outcome.margin_ppm());
+    if let ([_], [(_, outcome)]) = (totals, &below[..])
+        && let Some(factor) = outcome.factor_for(MARGIN_FLOOR_PPM)
+    {
+        return Some(format!(
+            "To reach {}, charge {} more.",
+            wording::exact(MARGIN_FLOOR_PPM),
+            percent(factor - 1_000_000)
+        ));
+    }
     let needs = |(name, outcome): &(&String, Outcome)| match outcome.factor_for(MARGIN_FLOOR_PPM) {
         Some(factor) => format!("{name} (+{})", percent(factor - 1_000_000)),
         None if outcome.revenue.0 <= 0 => format!("{name} (pays nothing)"),

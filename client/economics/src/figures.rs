@@ -2,7 +2,7 @@
 
 use serde::ser::{SerializeStruct, Serializer};
 use tercet_core::billing::Money;
-use tercet_core::billing::economics::Outcome;
+use tercet_core::billing::economics::{MARGIN_FLOOR_PPM, Outcome};
 
 const CENT: u128 = 10_000_000_000;
 
@@ -15,8 +15,11 @@ pub fn money(amount: Money) -> String {
     format!("{}{}.{:02}", if amount.0 < 0 { "-" } else { "" }, grouped(cents / 100), cents % 100)
 }
 
-/// `23.1 %`.
+/// `23.1 %`. A value just below the margin floor is not rounded up to it.
 pub fn percent(ppm: i64) -> String {
+    if (MARGIN_FLOOR_PPM - 500..MARGIN_FLOOR_PPM).contains(&ppm) {
+        return format!("{:.2} %", (ppm / 100) as f64 / 1e2);
+    }
     format!("{:.1} %", ppm as f64 / 1e4)
 }
 

@@ -87,7 +87,7 @@ impl Customer {
         let (mut cost, mut revenue, mut penalty) = (0.0, 0.0, 0.0);
         for part in &self.parts {
             let for_latency = part.latency.map_or(0, |(region, latency)| {
-                latency.credit_ppm_at((latency.after_ms() as f64 * factors.regions[region]).round() as u64)
+                latency.credit_ppm_at((latency.after_ms() as f64 * factors.regions[region] + 0.5) as u64)
             });
             cost += part.cost * factors.providers[part.provider];
             revenue += part.revenue;

@@ -149,7 +149,7 @@ fn range(range: &Range) -> String {
 fn changes(analysis: &Analysis) -> String {
     let changes = &analysis.changes;
     let rows = changes.prices.iter().map(|it| {
-        let amounts = change(it.before.to_string(), it.after.to_string());
+        let amounts = change(it.before.fixed(2), it.after.fixed(2));
         vec![text(&it.price), amounts, format!("+{}", percent(it.change_ppm)), it.from.to_string()]
     });
     let mut body = String::new();

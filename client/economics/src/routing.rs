@@ -47,12 +47,12 @@ pub(crate) fn suggest(
         let saving = format!("{} {}", figures::money(Money((saving / 2.0 * 1e12) as i128)), books.currency);
         let moved = hosts.iter_mut().filter_map(|(name, host)| host.shift(&provider, &other).then(|| name.clone()));
         match wording::some(&moved.collect::<Vec<_>>()) {
-            names if names.is_empty() => changes.advice.push(format!(
-                "Moving half of the usage from {provider} to {other} would save {saving}, but no host has an endpoint for each."
+            names if names.is_empty() => {
+                changes.advice.push(format!("Moving half of the usage from {provider} to {other} would save {saving}."))
+            }
+            names => changes.routing.push(format!(
+                "Move half of the weight of {provider} to {other} on {names}. Moving half of that usage saves {saving}."
             )),
-            names => changes
-                .routing
-                .push(format!("Move half of the weight of {provider} to {other} on {names}. Moving half of that usage saves {saving}.")),
         }
     }
     for (before, after) in books.hosts.values().zip(hosts.values()) {
@@ -77,6 +77,13 @@ impl Host {
         else {
             return false;
         };
+        let weight = |provider| {
+            self.endpoints.iter().filter(|(name, it)| is_of(provider, name, it)).map(|(_, it)| it.weight).sum::<u32>()
+        };
+        // The move has been made already.
+        if weight(from) < weight(to) {
+            return false;
+        }
         let mut moved = 0;
         for (_, endpoint) in self.endpoints.iter_mut().filter(|(name, it)| is_of(from, name, it)) {
             moved += endpoint.weight / 2;

@@ -42,7 +42,7 @@ pub(crate) fn drivers(model: &Model, factors: &Factors, customers: &[Totals]) ->
     };
     let mut drivers = vec![
         varied("selling prices".into(), &|it, step| it.price += step),
-        varied("penalty (share of revenue)".into(), &|it, step| it.penalty = (it.penalty + step).clamp(0.0, 1.0)),
+        varied("penalty rate".into(), &|it, step| it.penalty *= 1.0 + step),
     ];
     for (at, provider) in model.providers.iter().enumerate() {
         let name = if provider == UNNAMED { "provider" } else { provider };

@@ -87,7 +87,10 @@ pub(crate) fn assumptions(
         all.push(format!("The range varies {} (independent, log-normal, one standard deviation).", list(&parts)));
     }
     if !changes.prices.is_empty() {
-        all.push(format!("Each 1 % on a price loses {} % of its volume (--elasticity).", assumptions.elasticity));
+        all.push(match assumptions.elasticity {
+            0.0 => "Customers use as much at the suggested prices as they do today (--elasticity 0).".into(),
+            lost => format!("Each 1 % on a suggested price loses {lost} % of its volume."),
+        });
     }
     all
 }

@@ -148,13 +148,13 @@ fn a_customer_whose_amounts_overflow_is_named_and_blocks_nobody() {
 fn the_inputs_are_ranked_by_their_effect() {
     let mut totals = customer("acme", "openai", "60", "100");
     totals.items.extend(customer("", "azure", "10", "0").items);
-    let analysis = run(&books(&[totals]), "").unwrap();
+    let analysis = run(&books(&[totals]), "penaltyPpm = 50_000").unwrap();
     let effects = Vec::from_iter(analysis.drivers.iter().map(|it| (it.input.as_str(), it.lower_ppm, it.higher_ppm)));
     let expected = [
-        ("penalty (share of revenue)", 0, -100_000),
         ("selling prices", -77_778, 63_636),
         ("openai cost", 60_000, -60_000),
         ("azure cost", 10_000, -10_000),
+        ("penalty rate", 5_000, -5_000),
     ];
     assert_eq!(effects, expected);
 }

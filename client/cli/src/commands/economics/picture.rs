@@ -115,7 +115,14 @@ fn range(range: &Range) -> String {
 
 fn changes(analysis: &Analysis) -> String {
     let prices = analysis.changes.prices.iter().map(|it| {
-        format!("Raise {} from {} to {} (+{}) on {}.", it.price, it.before, it.after, percent(it.change_ppm), it.from)
+        format!(
+            "Raise {} from {} to {} (+{}) on {}.",
+            it.price,
+            it.before.fixed(2),
+            it.after.fixed(2),
+            percent(it.change_ppm),
+            it.from
+        )
     });
     format!("What to change ahead of time:{}", list(&prices.chain(analysis.changes.sentences()).collect::<Vec<_>>()))
 }
