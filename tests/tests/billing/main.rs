@@ -1,6 +1,7 @@
 //! Usage, invoices and prices with real processes. Each topic is a module; this file holds what they share.
 
 mod costs;
+mod economics;
 mod invoices;
 mod totals;
 mod usage_files;

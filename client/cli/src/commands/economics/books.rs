@@ -12,6 +12,7 @@ use tercet_core::quote::shown;
 use tercet_core::services::kind::TIER;
 use tercet_core::services::{Standard, TierDefinition};
 use tercet_core::traffic::{ENDPOINT, EndpointSpec, Policy, ROUTE, RouteDefinition};
+use tercet_core::wire::sha256;
 use tercet_economics::{Books, Endpoint};
 
 /// Specs by kind and name.
@@ -20,6 +21,7 @@ pub struct Objects(BTreeMap<String, BTreeMap<String, Value>>);
 
 impl Objects {
     pub async fn of_cluster(cluster: &Cluster<'_>) -> Result<Self, Failure> {
+        check_administrator(cluster).await?;
         let mut objects = Self::default();
         for kind in [BILLING, PRICE, CUSTOMER, TIER, SCENARIO, ENDPOINT, ROUTE] {
             for object in cluster.client.objects(&cluster.globals.reading(), Some(kind), false).await?.objects {
@@ -116,9 +118,6 @@ pub async fn of_cluster(
     loop {
         let page = cluster.client.usage_reports(&route, month, after.as_deref()).await?;
         for report in page.reports {
-            if report.cost.is_none() {
-                return Err(Failure::new(REFUSED, "only a cluster administrator may read costs and margins"));
-            }
             builder.add(&report.customer, &report.lines, report.credits, &report.unpriced, None);
             has_malformed |= !report.malformed.is_empty();
         }
@@ -132,6 +131,10 @@ pub async fn of_cluster(
     if let Some(month) = month.filter(|_| books.gaps.is_empty() && books.totals.iter().all(|it| it.items.is_empty())) {
         books.gaps.push(format!("No usage is counted in {month}; name another month with --month."));
     }
+    let metering = cluster.client.metering(&route).await?;
+    if metering.paused_at.is_some() || metering.is_backlogged {
+        books.gaps.insert(0, "Metering is behind, so recent usage is missing; see `tercet usage status`.".into());
+    }
     if has_malformed {
         books.gaps.insert(0, "Some usage events are malformed; `tercet usage status` lists them.".into());
     }
@@ -139,6 +142,18 @@ pub async fn of_cluster(
         measure(cluster, &mut books).await?;
     }
     Ok(books)
+}
+
+/// Nodes give others only their own customers and no costs, which would look like a month without usage or with a full margin.
+async fn check_administrator(cluster: &Cluster<'_>) -> Result<(), Failure> {
+    let (accounts, hash) = (cluster.accounts().await?, sha256(cluster.context.token()?.as_bytes()));
+    match accounts.iter().find(|known| known.account.tokens.values().any(|token| token.hash == hash)) {
+        Some(known) if !cluster.administrators().await?.contains(&known.id) => {
+            Err(Failure::new(REFUSED, format!("only a cluster administrator may read costs, and {} is none", known.id)))
+        }
+        // The cluster token belongs to no account.
+        _ => Ok(()),
+    }
 }
 
 /// A customer's latency is that of its tenant's service that is closest to its target, by the probes of the last 30 days. Probes decide
