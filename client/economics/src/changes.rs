@@ -78,6 +78,9 @@ pub(crate) fn suggest(
         changes.prices.push(PriceChange { price: name.into(), before, after, change_ppm, from });
         raised.insert(name, (after, before));
     }
+    if !books.gaps.is_empty() {
+        changes.advice.push("First resolve what is not included in these figures, because it may change them.".into());
+    }
     let repriced: Vec<Totals> = totals.iter().map(|it| reprice(it, &raised, assumptions.elasticity)).collect();
     changes.after = analysis::total(&repriced, scenario).unwrap_or_default();
     if !raised.is_empty() {

@@ -13,6 +13,8 @@ pub const MAX_DRAWS: u64 = 100_000_000;
 const VOLUME_FACTORS: usize = 1 << 14;
 /// The histogram holds expense ÷ revenue in millionths, up to this.
 const MAX_RATIO_PPM: u64 = 1_000_000_000_000;
+/// Draws around a lower margin could exceed the histogram.
+const MIN_MARGIN: f64 = -1_000.0;
 const BINS: u64 = 48;
 const DRAWS_PER_REPORT: u64 = 256;
 
@@ -64,7 +66,7 @@ pub struct Bin {
     pub draws: u64,
 }
 
-/// Also returns each customer's share of draws below the floor. `None` without draws or without revenue.
+/// Also returns each customer's share of draws below the floor. `None` without draws, or with hardly any revenue.
 pub(crate) fn simulate(
     model: &Model,
     scenario: &Factors,
@@ -74,7 +76,7 @@ pub(crate) fn simulate(
     if sampling.draws == 0 {
         return None;
     }
-    model.total(scenario).margin()?;
+    model.total(scenario).margin().filter(|margin| *margin >= MIN_MARGIN)?;
     let floor = MARGIN_FLOOR_PPM as f64 / 1e6;
     let mut rng = Rng::with_seed(sampling.seed);
     let pairs = (0..VOLUME_FACTORS / 2).map(|_| log_normal(&mut rng, sampling.volume_spread_ppm));
