@@ -24,6 +24,7 @@ mod rights;
 mod rollouts;
 mod secrets;
 mod services;
+mod snapshots;
 mod sockets;
 mod submitting;
 mod tenant_routes;

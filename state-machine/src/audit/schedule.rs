@@ -23,7 +23,9 @@ pub fn due_cut(ledger: &Ledger, records: &dyn Records) -> Result<Option<StoredCu
         Some(cut) => Ok(cut.time.0 / interval > last.time.0 / interval || answers(&cut)? != before),
         None => Ok(false),
     };
-    let due = snapshot::search(latest.cut + 1, listed(records)?.cut, is_due)?;
+    let newest = listed(records)?.cut;
+    // Mostly none is due, which the newest cut alone tells.
+    let due = if is_due(newest)? { snapshot::search(latest.cut + 1, newest, is_due)? } else { None };
     due.map_or(Ok(None), |number| cut(records, number))
 }
 

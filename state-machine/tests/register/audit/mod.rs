@@ -2,6 +2,7 @@
 
 mod anchors;
 mod order;
+mod snapshots;
 
 use super::cluster::learn;
 use super::*;

@@ -72,26 +72,27 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let verified = Bundle::verify(&bytes, &trust).map_err(|why| {
         Failure::new(REFUSED, format!("the cloud's answer does not verify: {why}; try another --cloud"))
     })?;
+    let (number, is_omission) = (verified.snapshot.number, matches!(verified.subject, Proven::Omission { .. }));
+    if is_omission && !globals.is_json() {
+        tercet::tell!("warning: the event is MISSING from the audit log; this bundle is the proof of that omission");
+    }
     let Some(out) = &command.out else { return output::binary(&bytes, None) };
     output::file(out, &bytes)?;
     let files = stock_files(&verified, out)?;
-    let is_omission = matches!(verified.subject, Proven::Omission { .. });
+    let listed = cluster.client.snapshots(&globals.reading(), Some(number.saturating_sub(1)), 1).await?.snapshots;
+    let is_provisional = listed.first().is_none_or(|view| view.provisional);
     if globals.is_json() {
-        let Verified { snapshot, .. } = &verified;
-        let (number, digest) = (snapshot.number, snapshot.digest());
-        let value = json!({ "file": out, "snapshot": number, "digest": digest, "omission": is_omission, "receiptFiles": files });
-        return output::json(&value);
+        return output::json(&json!({
+            "file": out, "snapshot": number, "digest": verified.snapshot.digest(), "provisional": is_provisional,
+            "omission": is_omission, "receiptFiles": files,
+        }));
     }
-    if is_omission {
-        tercet::tell!("the event is MISSING from the audit log; this bundle is the proof of that omission");
-    }
-    let (size, number) = (grouped(bytes.len() as u64), verified.snapshot.number);
-    tercet::tell!(
-        "wrote {} ({size} bytes, snapshot {number}); check it with `tercet audit verify {}`",
-        out.display(),
-        word(out)
-    );
+    let (name, size, path) = (out.display(), grouped(bytes.len() as u64), word(out));
+    tercet::tell!("wrote {name} ({size} bytes, snapshot {number}); check it with `tercet audit verify {path}`");
     files.iter().for_each(|file| tercet::tell!("wrote {}", file.display()));
+    if is_provisional {
+        tercet::tell!("warning: snapshot {number} is provisional until all three clouds have seen it");
+    }
     Ok(())
 }
 
