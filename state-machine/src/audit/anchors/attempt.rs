@@ -157,7 +157,9 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             return Err(Rejection::TooLarge(format!("an anchor has at most {MAX_PROOF_BYTES} bytes")).into());
         }
         (Step::Commit(bytes), Some(stored)) if stored.committed.is_none() || mutant!(AnchorSignedTwice) => {
-            Attempt { committed: Some(bytes.clone()), problem: None, ..stored }
+            // A calendar's promise shows that it has accepted the digest.
+            let stage = if method == Method::OpenTimestamps { Stage::Submitted } else { stored.stage };
+            Attempt { committed: Some(bytes.clone()), stage, problem: None, ..stored }
         }
         (Step::Observe(observation), Some(stored)) => stored.after(observation),
         _ => return Ok(()),

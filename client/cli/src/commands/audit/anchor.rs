@@ -135,12 +135,13 @@ async fn send(
         if status.receipt.as_ref().is_some_and(|receipt| receipt.snapshot >= snapshot) {
             return Ok(Row::of_receipt(&status));
         }
-        let attempt = status.attempts.iter().find(|attempt| attempt.snapshot >= snapshot).filter(|_| is_sent);
         // A cloud may be a moment behind the one that named the snapshot.
         if !is_sent && seen.snapshot >= Some(snapshot) {
             client.send_anchor(cloud, snapshot, method).await?;
             is_sent = true;
+            continue;
         }
+        let attempt = status.attempts.iter().find(|attempt| attempt.snapshot >= snapshot);
         let stage = attempt.map_or(Stage::Pending, |attempt| attempt.state);
         let row = Row { snapshot: Some(snapshot), ..Row::of_attempt(cloud, &status, attempt) };
         let is_settled = match stage {
@@ -152,9 +153,9 @@ async fn send(
         if (is_settled && !wait) || begun.elapsed() >= limit {
             return Ok(row);
         }
-        let progress = format!("{method}: {} {}", row.state, row.detail());
+        let progress = format!("{method}: {}, {}", row.state, row.detail());
         if wait && !globals.is_json() && std::mem::replace(&mut told, progress) != told {
-            tell!("{}", told.trim_end());
+            tell!("{}", told.trim_end_matches(", "));
         }
         sleep(if is_settled { POLL * 4 } else { POLL }).await;
     }
