@@ -80,6 +80,11 @@ fn the_examples_of_the_guides_run_as_typed() {
 }
 
 #[test]
+fn the_guide_to_billing_files_runs_as_typed() {
+    run(&script(&["docs/billing-files.md"]), &["798,800", "2.60 USD", "billed cost 11.6819307578 USD", "1.997 USD"]);
+}
+
+#[test]
 fn the_billing_guide_runs_as_typed() {
     let expected = ["7,988", "counted up to cut", "may go on", "3 of 8", "margin   33.4 %", "draft", "total 0.03 USD"];
     run(&script(&["docs/billing.md", "docs/invoices.md"]), &expected);

@@ -50,6 +50,9 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
         assert_eq!(counts(&imported), json!([1, 3, 1]));
         assert!(imported.stderr.contains("line 6: GeneratedTokens \"viele\" is not a number"), "{}", imported.stderr);
     }
+    let widened = USAGE.replace('\r', ",checked,5");
+    let refused = import(&cluster, &widened.replacen("checked,5", "Note,Share", 1), &[]).expect(3);
+    assert!(refused.stderr.contains("would count twice"), "{}", refused.stderr);
     assert_eq!(revenue(&cluster), "6.63");
 
     let ambiguous = import(&cluster, "time,ContextTokens,GeneratedTokens\n03/11/2023,1,1\n", &[]).expect(2);

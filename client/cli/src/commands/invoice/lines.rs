@@ -56,10 +56,7 @@ fn days(from: Day, to: Day) -> String {
 }
 
 fn quantity(quantity: Quantity) -> String {
-    let text = quantity.to_string();
-    let (sign, digits) = text.split_at(usize::from(quantity.0 < 0));
-    let (whole, fraction) = digits.split_at(digits.find('.').unwrap_or(digits.len()));
-    format!("{sign}{}{fraction}", whole.parse().map_or_else(|_| whole.to_owned(), grouped))
+    output::decimal(&quantity.to_string())
 }
 
 /// Such as `0.0013 per 1,000 × 2.5 (silver)`.

@@ -14,7 +14,7 @@ use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
 use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
-use crate::sheet::{Input, Spelling};
+use crate::sheet::{Input, Spelling, names};
 use clap::Args;
 use columns::Mapping;
 use events::{Events, Source, Totals};
@@ -30,7 +30,7 @@ use tercet::events::{MAX_LEVELS, Wait};
 use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, import_events};
 use tercet_core::billing::{CUSTOMER, METER, MeterSpec};
 use tercet_core::events::Level;
-use tercet_core::ids::TenantId;
+use tercet_core::ids::{Hash, TenantId};
 
 const REDRAW: Duration = Duration::from_millis(200);
 /// The most undeclared customers that a warning names.
@@ -53,6 +53,9 @@ pub struct Import {
     /// Show how the file is read and which rows are new, and import nothing
     #[arg(long)]
     dry_run: bool,
+    /// Import rows although they were imported before with fewer columns
+    #[arg(long)]
+    count_again: bool,
     #[command(flatten)]
     sign: SignArgs,
     #[command(flatten)]
@@ -84,6 +87,9 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let meters = meters(&cluster, &tenant).await?;
     let (progress, totals) = (Arc::new(Progress::default()), Arc::new(Mutex::default()));
     let source = open(&command, &input, &tenant, meters.as_deref().unwrap_or_default(), &progress)?;
+    if let (Source::Csv(rows), false) = (&source, command.count_again) {
+        check_added_fields(&cluster, &tenant, rows).await?;
+    }
     let csv = match &source {
         Source::Csv(rows) => Some(rows.layout.clone()),
         Source::Json(_) => None,
@@ -167,6 +173,25 @@ fn open(
     let rows = Rows::open(input, &command.mapping, &command.spelling, meters, [Some(surveyed), Some(position)]);
     bar.finish_and_clear();
     Ok(Source::Csv(Box::new(rows?)))
+}
+
+/// A further column makes every row a new event. That is rarely meant, and would bill the file twice.
+async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
+    let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
+    // Any content will do, because a known key has a level for each.
+    let content = Hash([0; 32]);
+    for keys in rows.earlier_keys().chunks(MAX_LEVELS) {
+        let asked: Vec<_> = keys.iter().map(|(key, _)| (key, &content)).collect();
+        let levels = cluster.client.levels(&Route::Any, tenant, &asked, patience).await?;
+        if let Some(((_, added), _)) = keys.iter().zip(levels).find(|(_, level)| level.is_some()) {
+            let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
+            let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
+            let why =
+                format!("rows of this file were imported before without {names}, and would count twice; {advice}");
+            return Err(Failure::new(REFUSED, why));
+        }
+    }
+    Ok(())
 }
 
 async fn send(

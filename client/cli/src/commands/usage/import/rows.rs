@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use tercet::import::BadLine;
 use tercet_core::billing::{MeterSpec, customer_name};
+use tercet_core::ids::EventKey;
 use tercet_core::quote::{shown, word};
 use tercet_core::wire::sha256;
 
@@ -35,6 +36,8 @@ pub struct Rows {
     styles: Vec<Style>,
     /// Without IDs: how often each row occurred. With IDs: a part of the fingerprint of each ID's first row.
     seen: HashMap<Fingerprint, u64>,
+    /// Rows 1, 2, 4, 8 and so on of a file without IDs.
+    sample: Vec<Row>,
     pub layout: Layout,
 }
 
@@ -64,6 +67,16 @@ struct Style {
     mark: Option<Mark>,
     order: Option<Order>,
     is_numeric: bool,
+}
+
+/// A row in its normal spelling.
+struct Identity {
+    source: String,
+    event_type: String,
+    customer: String,
+    time: String,
+    /// By the field's folded name.
+    values: BTreeMap<String, String>,
 }
 
 /// What the first pass saw in one field.
@@ -96,7 +109,17 @@ impl Rows {
             ..Layout::default()
         };
         let (mapping, spelling, seen) = (mapping.clone(), spelling.clone(), HashMap::new());
-        let mut rows = Self { sheet, mapping, spelling, columns, order: None, styles: Vec::new(), seen, layout };
+        let mut rows = Self {
+            sheet,
+            mapping,
+            spelling,
+            columns,
+            order: None,
+            styles: Vec::new(),
+            seen,
+            sample: Vec::new(),
+            layout,
+        };
         rows.survey().map_err(|why| input.wrong(&why))?;
         rows.layout.skipped = std::mem::replace(&mut rows.sheet, open(second_pass)?).skipped;
         Ok(rows)
@@ -104,7 +127,7 @@ impl Rows {
 
     fn survey(&mut self) -> Result<(), String> {
         let mut surveys: Vec<Survey> = self.columns.fields.iter().map(|_| Survey::default()).collect();
-        let (mut orders, mut count) = (Evidence::default(), 0);
+        let (mut orders, mut count) = (Evidence::default(), 0_u64);
         while let Some(row) = self.sheet.next(self.columns.time[0]).map_err(|error| error.to_string())? {
             count += 1;
             if count > MAX_ROWS {
@@ -123,6 +146,9 @@ impl Rows {
                 if fold(name).is_empty() && !cell.is_empty() && !self.layout.unnamed_columns.contains(&(at + 1)) {
                     self.layout.unnamed_columns.push(at + 1);
                 }
+            }
+            if count.is_power_of_two() && self.columns.id.is_none() {
+                self.sample.push(row);
             }
         }
         let Spelling { decimal, date_order, .. } = self.spelling;
@@ -156,32 +182,52 @@ impl Rows {
     }
 
     fn convert(&mut self, row: &Row) -> Result<String, String> {
-        let time = times::value(&self.time_of(row), self.order, self.spelling.zone)
-            .map_err(|why| format!("{} {why}", self.layout.time_columns[0]))?;
-        let customer = self.customer_of(row)?;
-        let (mut data, mut values) = (Map::new(), BTreeMap::new());
+        let (identity, mut data) = (self.identity(row)?, Map::new());
         for (field, style) in self.columns.fields.iter().zip(&self.styles) {
             if matches!(field.origin, Origin::Column(at) if at >= row.written) && style.is_numeric {
                 return Err(format!("the row ends before {}; check whether the file is truncated", field.name));
             }
-            let cell = cell(field, row);
-            if let Some(value) = self.value(field, *style, cell)? {
+            if let Some(value) = self.value(field, *style, cell(field, row))? {
                 // Meters ignore letter case, and so the event does not depend on the header's.
                 data.insert(field.name.to_lowercase(), value);
             }
-            values.extend(self.normal(*style, cell).map(|normal| (fold(&field.name), normal)));
         }
-        let event_type = self.columns.event_type.clone();
-        let fingerprint = fingerprint(&json!([event_type, customer, time, values.into_iter().collect::<Vec<_>>()]));
-        let source = self.mapping.source.clone().unwrap_or_else(|| {
-            let plain = event_type.replace(|char: char| !char.is_alphanumeric() && !"._-".contains(char), "-");
-            format!("/usage/{plain}/{customer}")
-        });
-        let id = self.id_of(row, &source, fingerprint)?;
+        let id = self.id_of(row, &identity.source, identity.fingerprint(&[]))?;
+        let Identity { source, event_type, customer, time, .. } = identity;
         let event = json!({
             "specversion": "1.0", "id": id, "source": source, "type": event_type, "subject": customer, "time": time, "data": data,
         });
         Ok(event.to_string())
+    }
+
+    fn identity(&self, row: &Row) -> Result<Identity, String> {
+        let time = times::value(&self.time_of(row), self.order, self.spelling.zone)
+            .map_err(|why| format!("{} {why}", self.layout.time_columns[0]))?;
+        let (customer, event_type) = (self.customer_of(row)?, self.columns.event_type.clone());
+        let source = self.mapping.source.clone().unwrap_or_else(|| {
+            let plain = event_type.replace(|char: char| !char.is_alphanumeric() && !"._-".contains(char), "-");
+            format!("/usage/{plain}/{customer}")
+        });
+        let fields = self.columns.fields.iter().zip(&self.styles);
+        let values =
+            fields.filter_map(|(field, style)| Some((fold(&field.name), self.normal(*style, cell(field, row))?)));
+        Ok(Identity { source, event_type, customer, time, values: values.collect() })
+    }
+
+    /// The keys that some rows had if the file was imported before it gained a field, or several at its end. Each comes with those fields.
+    pub fn earlier_keys(&self) -> Vec<(EventKey, &[Field])> {
+        let fields = &self.columns.fields[..];
+        let written = fields.iter().take_while(|field| matches!(field.origin, Origin::Column(_))).count();
+        let added = fields.chunks(1).chain((0..written).map(|at| &fields[at..written]));
+        let is_spare = |added: &&[Field]| added.iter().all(|field| field.role != Role::Quantity);
+        let sample: Vec<Identity> = self.sample.iter().filter_map(|row| self.identity(row).ok()).collect();
+        let keys = added.filter(is_spare).flat_map(|added| {
+            let changed = sample.iter().filter(move |it| it.fingerprint(added) != it.fingerprint(&[]));
+            changed.filter_map(move |it| {
+                Some((EventKey::new(&it.source, derived_id(it.fingerprint(added), 1)).ok()?, added))
+            })
+        });
+        keys.collect()
     }
 
     fn time_of(&self, row: &Row) -> String {
@@ -243,7 +289,7 @@ impl Rows {
         let Some(at) = self.columns.id else {
             let count = self.seen.entry(of_row).or_default();
             *count += 1;
-            return Ok(format!("{}-{count}", hex::encode(of_row)));
+            return Ok(derived_id(of_row, *count));
         };
         let (column, id) = (&self.sheet.header[at], &row.cells[at]);
         let advice = || format!("if the column is no unique ID, pass --ignore {}", word(column));
@@ -256,6 +302,13 @@ impl Rows {
             return Err(format!("{column} {} is in an earlier row with other values; {}", shown(id), advice()));
         }
         Ok(id.clone())
+    }
+}
+
+impl Identity {
+    fn fingerprint(&self, without: &[Field]) -> Fingerprint {
+        let values = self.values.iter().filter(|(name, _)| without.iter().all(|field| fold(&field.name) != **name));
+        fingerprint(&json!([self.event_type, self.customer, self.time, values.collect::<Vec<_>>()]))
     }
 }
 
@@ -291,6 +344,10 @@ fn cell<'a>(field: &'a Field, row: &'a Row) -> &'a str {
 /// Spreadsheets save `true` as `TRUE`.
 fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
+}
+
+fn derived_id(fingerprint: Fingerprint, number: u64) -> String {
+    format!("{}-{number}", hex::encode(fingerprint))
 }
 
 fn fingerprint(value: &Value) -> Fingerprint {
