@@ -54,7 +54,11 @@ fn opens_whole(example: &Path) {
     }
     if dir.join("objects.json").exists() {
         for cloud in CLOUDS {
-            assert_eq!(cli.json(&["--cloud", cloud, "get"])["objects"], said("objects.json")["objects"], "{cloud}");
+            let (now, before) = (cli.json(&["--cloud", cloud, "get"]), said("objects.json"));
+            assert_eq!(unless_newer(&now, &before), unless_newer(&before, &before), "{cloud}");
+        }
+        if dir.join("usage.json").exists() {
+            goes_on_auditing_and_billing(&cluster, &said("usage.json"));
         }
         if said("objects.json").to_string().contains("shop/web") {
             assert!(cli.json(&["--cloud", "aws", "service", "compliance", "shop/web"])["guarantees"].is_object());
@@ -78,6 +82,27 @@ fn opens_whole(example: &Path) {
         cli.run(&["--cloud", cloud, "event", "confirm", "held", "--tenant", "shop"]).ok();
     }
     cli.run(&["role", "run", "primary", "--candidate", "cyd", "--", "true"]).ok();
+}
+
+/// A listing's objects. A cluster that was auditing goes on making cuts and snapshots, so its cut and newer snapshots are left out.
+fn unless_newer<'a>(listing: &'a Value, before: &Value) -> Vec<&'a Value> {
+    let stored = before["objects"].as_array().unwrap();
+    let was_auditing = stored.iter().any(|object| object["kind"] == "cut");
+    let is_newer = |it: &Value| it["kind"] == "cut" || (it["kind"] == "snapshot" && !stored.contains(it));
+    listing["objects"].as_array().unwrap().iter().filter(|object| !(was_auditing && is_newer(object))).collect()
+}
+
+fn goes_on_auditing_and_billing(cluster: &Cluster, usage: &Value) {
+    let (cli, file) = (cluster.cli(), |name: &str| cluster.data_dir().join(name).display().to_string());
+    cli.run(&["audit", "verify", &file("order-1.bundle"), "--trust", &file("trust.json")]).ok();
+    // These rows were counted before.
+    cli.run(&["usage", "import", &file("usage.csv"), "--customer", "ant", "--type", "request", "--time", "time"]).ok();
+    cli.run(&["audit", "snapshot"]).ok();
+    for cloud in CLOUDS {
+        let now = cli.json(&["--cloud", cloud, "usage", "show", "ant", "--month", "2023-11"]);
+        assert_eq!((&now["lines"], &now["revenue"]), (&usage["lines"], &json!("49.93")), "{cloud}");
+    }
+    cli.run(&["audit", "verify", "--full"]).ok();
 }
 
 /// The ports of then may be taken by now.
