@@ -81,7 +81,7 @@ pub async fn run(globals: &Globals, command: &Litellm) -> Result<(), Failure> {
     let (mut objects, mut failed) = (Vec::new(), 0);
     for model in models(command, &table, &prices)? {
         let Some(entry) = find(&table, &model) else {
-            tercet::tell!("model {}: it is not in the table", shown(&model));
+            tercet::tell!("model {}: the table has no entry with a litellm_provider for it", shown(&model));
             failed += usize::from(command.model.contains(&model));
             continue;
         };
@@ -133,7 +133,8 @@ fn find<'a, 'b>(table: &'a BTreeMap<String, Entry<'b>>, model: &str) -> Option<&
 }
 
 fn provider(entry: &Entry<'_>) -> Option<String> {
-    serde_json::from_str::<String>(entry.get("litellm_provider")?.get()).ok().map(|name| name.to_ascii_lowercase())
+    let name: String = serde_json::from_str(entry.get("litellm_provider")?.get()).ok()?;
+    Some(name.trim().to_ascii_lowercase()).filter(|name| !name.is_empty())
 }
 
 /// The cost of [`PER`] units.

@@ -111,7 +111,7 @@ fn tell(view: &InvoiceView, command: &Export, format: Format) {
         tercet::tell!("wrote {}: invoice {}, {} {}{check}", path.display(), view.number, total(view), invoice.currency);
     }
     if view.status != InvoiceStatus::Final {
-        tercet::tell!("note: this invoice is {}, so it may still change", view.status.as_str());
+        tercet::tell!("note: the invoice's status is {}, so it may still change", view.status.as_str());
     }
     if !invoice.unpriced.is_empty() {
         tercet::tell!(

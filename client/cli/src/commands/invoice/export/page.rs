@@ -15,7 +15,7 @@ h1 { font-size: 2rem; line-height: 1.1; margin: 0; letter-spacing: -.02em }
 h2, thead th { font-size: .72rem; font-weight: 600; letter-spacing: .06em; text-transform: uppercase; color: #566173 }
 h2 { margin: 0 0 .3rem }
 address { font-style: normal; overflow-wrap: anywhere } header address { text-align: right }
-dl { display: grid; grid-template-columns: auto auto; gap: 0 1.5rem; margin: 0 } dt { color: #566173 } dd { margin: 0; text-align: right }
+dl { display: grid; grid-template-columns: auto auto; align-content: start; gap: 0 1.5rem; margin: 0 } dt { color: #566173 } dd { margin: 0; text-align: right }
 .notice { border-left: 3px solid #b26a00; background: #fff7e8; padding: .6rem 1rem; margin: 0 0 2rem }
 table { width: 100%; border-collapse: collapse; margin-bottom: 2.5rem; font-variant-numeric: tabular-nums }
 th, td { text-align: right; vertical-align: top; padding: .6rem 0 .6rem 1.5rem; white-space: nowrap }
