@@ -35,6 +35,8 @@ use tercet_core::ids::{Hash, TenantId};
 const REDRAW: Duration = Duration::from_millis(200);
 /// The most undeclared customers that a warning names.
 const MAX_NAMED: usize = 5;
+const ID_REUSED: &str = "its ID was imported before with other values or columns, and those stay counted. \
+                         If the IDs only number the rows, leave out their column with --ignore";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -209,6 +211,11 @@ async fn send(
         timeout: globals.timeout,
         prefer: globals.cloud.clone(),
     };
+    // The server advises a new ID, which would count the row twice.
+    let report = move |bad: &BadLine| match bad.why.starts_with("id_reuse") {
+        true => report(&BadLine { line: bad.line, why: ID_REUSED.into() }),
+        false => report(bad),
+    };
     let ended = import_events(cluster.client.clone(), signer, events, reuse, options, progress, Box::new(report)).await;
     let mut failure = match ended.stopped {
         Some(error) => Failure::from(error),
@@ -245,7 +252,7 @@ async fn rehearse(
         let levels = cluster.client.levels(&cluster.globals.reading(), &tenant, &asked, patience).await?;
         for (event, level) in good.into_iter().zip(levels) {
             if level == Some(Level::Quarantined) && reuse == Reuse::Fails {
-                fail(&BadLine { line: event.line, why: "its ID was imported before with other values".into() });
+                fail(&BadLine { line: event.line, why: ID_REUSED.into() });
                 continue;
             }
             // Derived IDs never repeat in a file.
