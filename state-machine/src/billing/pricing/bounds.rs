@@ -45,7 +45,7 @@ impl Bounds {
             && days(last.from, from) < i64::from(policy.days_apart)
             && !mutant!(PriceStepsTooClose)
         {
-            return Err(format!("the change of {} is less than {} days ago", last.from, policy.days_apart));
+            return Err(format!("steps are {} days apart, and the last one is on {}", policy.days_apart, last.from));
         }
         if let Some(manual) = before.steps.iter().rfind(|it| !it.automatic && days(it.from, from) < WINDOW_DAYS) {
             return Err(format!("an administrator's change of {} holds for {WINDOW_DAYS} days", manual.from));

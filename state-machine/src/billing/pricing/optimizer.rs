@@ -192,7 +192,7 @@ impl Rules<'_> {
     }
 
     fn amount(&self, money: Money) -> String {
-        money.fixed(self.figures.decimals)
+        money.round(self.figures.decimals).unwrap_or(money).fixed(self.figures.decimals)
     }
 
     /// The least factor that reaches this margin at the same usage; `None` if none does.

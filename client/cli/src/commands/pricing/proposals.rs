@@ -69,11 +69,12 @@ fn customer(assessment: &PricingAssessment) -> String {
 }
 
 fn figures(PricingUsage { from, to, jobs, outcome, .. }: &PricingUsage) -> String {
-    let (revenue, cost, jobs) = (amount(outcome.revenue), amount(outcome.cost), grouped(*jobs));
+    let (revenue, cost) = (amount(outcome.revenue), amount(outcome.cost));
+    let jobs = if *jobs == 1 { "1 job".into() } else { format!("{} jobs", grouped(*jobs)) };
     let days = if from == to { format!("on {to}") } else { format!("from {from} to {to}") };
     let credits =
         if outcome.penalty.is_zero() { String::new() } else { format!(", credits {}", amount(outcome.penalty)) };
-    format!(": {jobs} jobs {days}, revenue {revenue}, cost {cost}{credits}, margin {}\n", escape(margin(outcome)))
+    format!(": {jobs} {days}, revenue {revenue}, cost {cost}{credits}, margin {}\n", escape(margin(outcome)))
 }
 
 fn proposal(PricingProposal { id, change, reason, assuming, before, after, .. }: &PricingProposal) -> String {
@@ -90,5 +91,5 @@ fn margin(outcome: &PricingOutcome) -> &str {
 }
 
 fn amount(money: Money) -> String {
-    money.fixed(2)
+    money.round(2).unwrap_or(money).fixed(2)
 }
