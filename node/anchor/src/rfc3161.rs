@@ -104,12 +104,17 @@ pub fn verify(reply: &[u8], digest: &Hash, trusted: &Authorities) -> Result<Veri
     if !algorithms.iter().any(|it| certificate.verify_signature(*it, &signed, token.signature).is_ok()) {
         return Err("its signature is wrong, or is neither RSA nor ECDSA with SHA-256 or SHA-384".into());
     }
+    let (all, at) = (webpki::ALL_VERIFICATION_ALGS, UnixTime::since_unix_epoch(Duration::from_millis(time.0)));
+    // The signer must name this purpose, and an intermediate need not. Without roots, only the signer's own properties are checked.
+    let alone = certificate.verify_for_usage(all, &[], &[], at, KeyUsage::required(TIME_STAMPING), None, None);
+    if !matches!(alone, Err(webpki::Error::UnknownIssuer)) {
+        return Err("its signer's certificate is not for time-stamping, or was not valid at that time".into());
+    }
     if !trusted.is_empty() {
         let roots = Vec::from_iter(trusted.0.iter().filter_map(|root| webpki::anchor_from_trusted_cert(root).ok()));
-        let (at, usage) =
-            (UnixTime::since_unix_epoch(Duration::from_millis(time.0)), KeyUsage::required(TIME_STAMPING));
+        let usage = KeyUsage::required_if_present(TIME_STAMPING);
         certificate
-            .verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &roots, &token.certificates, at, usage, None, None)
+            .verify_for_usage(all, &roots, &token.certificates, at, usage, None, None)
             .map_err(|error| format!("no trusted authority certifies its signer for time-stamping ({error})"))?;
     }
     Ok(Verified { time, signer: sha256(signer), nonce: nonce.to_vec() })
