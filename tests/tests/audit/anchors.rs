@@ -222,7 +222,7 @@ fn a_proof_is_only_confirmed_until_a_second_cloud_verifies_it() {
         }
     }
     configure(&own, &outside.table("rfc3161", "day"));
-    configure(&cluster.data_dir(), "[rfc3161]\nca_file = 'ca.pem'");
+    configure(&cluster.data_dir(), "[rfc3161]\nca_file = 'ca/client.pem'");
     cluster.kill_cloud("aws");
     cluster.run_with("aws-1", &own.join("cluster.toml"));
     submit(&cli, "order-1");
