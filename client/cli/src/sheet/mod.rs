@@ -173,7 +173,7 @@ impl Sheet {
         let is_alone = record.filled().count() == 1 && self.header.len() > 1 && !first.contains(['\t', ';']);
         if record.cells.iter().map(|cell| fold(cell)).eq(self.header.iter().map(|name| fold(name))) {
             Some("the header again")
-        } else if is_undated && is_total(first) {
+        } else if is_undated && (is_total(first) || is_total(date)) {
             Some("a total")
         } else if first.starts_with('#') && !first.starts_with("##") && record.cells.len() < self.header.len() {
             Some("a comment")
