@@ -118,7 +118,10 @@ pub fn analyse(
         return Err(format!("at most {MAX_DRAWS} draws are possible"));
     }
     let (mut totals, mut customers, mut not_included) = (Vec::new(), Vec::new(), books.gaps.clone());
-    for customer in &books.totals {
+    // The draws go through the customers in order, and must not depend on the order of a file.
+    let mut by_name: Vec<&Totals> = books.totals.iter().collect();
+    by_name.sort_by(|a, b| a.name.cmp(&b.name));
+    for customer in by_name {
         let Some((baseline, under)) = customer.baseline().zip(customer.under(scenario)) else {
             not_included.push(format!("{}: its amounts are too large to compute with", customer.name));
             continue;
