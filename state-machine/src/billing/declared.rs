@@ -136,7 +136,9 @@ impl Declared for PriceSpec {
         }
         let all = objects.all(PRICE)?;
         let all = all.iter().filter_map(|(name, spec)| Some((name, serde_json::from_slice::<Self>(spec).ok()?)));
-        let all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
+        let mut all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
+        // A refusal names the price that applies now, not a fallback behind it.
+        all.sort_by_key(|(_, spec)| std::cmp::Reverse(spec.rank()));
         for Edit { id, after, .. } in edits {
             let Some(new) = after.as_ref().filter(|spec| spec.price.is_some()) else { continue };
             let others = || all.iter().filter(|(name, other)| **name != id.name && new.overlaps(other));
