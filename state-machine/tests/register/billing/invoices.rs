@@ -277,6 +277,7 @@ fn each_day_has_the_terms_that_it_ended_with_and_a_deleted_customer_pays_for_its
 #[test]
 fn an_adjustment_applies_from_its_day_also_to_late_usage() {
     let mut shop = Shop::new();
+    shop.go_to("01-19T08:00");
     let steps = json!([{ "from": "1970-01-20", "factorPpm": 1_050_000 }]);
     shop.put("adjustment", "acme", json!({ "basePpm": 1_000_000, "steps": steps }));
     shop.go_to("02-05T00:00");
