@@ -6,7 +6,7 @@ use super::calendar::{Day, Month};
 use super::counters::{self, At, Malformed};
 use super::invoices;
 use super::meter::{MAX_METERS, METER, MeterSpec, attribute, customer_name};
-use super::objects::specs_at;
+use super::objects::{deletion_at, specs_at};
 use super::progress::{PROGRESS, Progress, ROOTS, Roots, first_height, progress, stored_roots};
 use crate::audit::{self, Found, StoredCut};
 use crate::base::content::Content;
@@ -19,6 +19,7 @@ use crate::domains::scope::Facts;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::register::Stateful;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most entries of the audit log that one command counts.
 pub const MAX_PAGE: u32 = 1_024;
@@ -141,7 +142,18 @@ impl Meters {
             let position = progress.meters.get(&name).map_or(start, |meter| meter.position);
             (name, spec, position)
         };
-        let all: Vec<_> = specs_at(records, METER, None, MAX_METERS, height)?.into_iter().map(with_position).collect();
+        let mut specs = BTreeMap::from_iter(specs_at::<MeterSpec>(records, METER, None, MAX_METERS, height)?);
+        // Usage that was confirmed just before a meter's deletion is in a later cut. So a deleted meter reads on, to the end of the
+        // first cut that leaves no backlog.
+        for name in progress.meters.keys() {
+            if !specs.contains_key(name)
+                && let Some((deletion, spec)) = deletion_at(records, METER, name, height)?
+                && (deletion.height > progress.height || deletion.time > progress.complete_at)
+            {
+                specs.insert(name.clone(), spec);
+            }
+        }
+        let all: Vec<_> = specs.into_iter().map(with_position).collect();
         Ok(Self { position: all.iter().map(|meter| meter.2).min().unwrap_or(cut.cut.size), all })
     }
 

@@ -22,6 +22,20 @@ pub fn spec_at<T: DeserializeOwned>(
     parse(&id, register::object_at(records, &id, height)?)
 }
 
+/// The deletion of an object and its last spec; `None` unless it was deleted at that height.
+pub(super) fn deletion_at<T: DeserializeOwned>(
+    records: &dyn Records,
+    kind: &str,
+    name: &str,
+    height: u64,
+) -> Result<Option<(Object, T)>, Broken> {
+    let id = ObjectId::new(kind, name);
+    let Some(deletion) = register::object_at(records, &id, height)?.filter(|object| object.spec.is_none()) else {
+        return Ok(None);
+    };
+    Ok(parse(&id, register::version(records, &id, deletion.version - 1)?)?.map(|spec| (deletion, spec)))
+}
+
 /// The first `limit` objects of a kind whose names come after `after`.
 pub fn specs_at<T: DeserializeOwned>(
     records: &dyn Records,

@@ -33,7 +33,7 @@ const METER: Kind =
             Field::new("tenant", Name, "The tenant whose events it reads.").default("default"),
         ])
         .on_create("the audit log starts if it is off, and earlier events of this type are counted too")
-        .on_delete("its counters stay, and new events are counted only if it is declared again");
+        .on_delete("its counters stay, and it stops counting after the next cut");
 
 const PRICE: Kind =
     Kind::of::<PriceSpec>(billing::PRICE, Scope::Cluster, "What a meter's usage sells for and costs, from a day on.")

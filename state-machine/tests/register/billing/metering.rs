@@ -135,6 +135,20 @@ fn usage_that_precedes_its_meter_and_its_customer_is_counted_once() {
 }
 
 #[test]
+fn a_deleted_meter_counts_the_usage_that_preceded_its_deletion() {
+    let mut cluster = metered();
+    cut_and_count(&mut cluster);
+    report(&mut cluster, "aws", "before", json!({ "in": 7 }), Value::Null);
+    cluster.must("ann", &[("meter", "input", Value::Null)]);
+    cut_and_count(&mut cluster);
+    report(&mut cluster, "aws", "after", json!({ "in": 100 }), Value::Null);
+    cut_and_count(&mut cluster);
+    for label in NAMES {
+        assert_eq!(total(&cluster, label, "input"), (1, "7".into()), "{label}");
+    }
+}
+
+#[test]
 fn a_counter_commits_to_its_events_and_can_be_read_as_of_each_cut() {
     let (mut cluster, mut tree, mut expected) = (metered(), Frontier::default(), vec![Vec::new()]);
     cut_and_count(&mut cluster);
