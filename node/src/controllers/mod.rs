@@ -5,6 +5,7 @@
 mod alerts;
 mod compliance;
 mod cuts;
+mod future_usage;
 mod lies;
 mod malformed_usage;
 mod motions;
@@ -120,6 +121,7 @@ impl Controllers {
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),
+            Box::new(future_usage::FutureUsage::default()),
             Box::new(alerts::Alerts),
         ]
     }

@@ -64,7 +64,10 @@ async fn get(clouds: &Clouds, account: &str, path: &str) -> Answer {
 
 /// Reports usage, and waits for the regular cut that counts it everywhere.
 async fn report(clouds: &Clouds, id: u64, tokens: Value) {
-    let time = clouds.nodes["aws-1"].api.env.wall.now().to_rfc3339();
+    report_at(clouds, id, tokens, &clouds.nodes["aws-1"].api.env.wall.now().to_rfc3339()).await;
+}
+
+async fn report_at(clouds: &Clouds, id: u64, tokens: Value, time: &str) {
     let event = json!({ "specversion": "1.0", "source": "/gateway", "id": id.to_string(), "type": "llm",
         "subject": "Acme", "time": time, "data": { "Tokens": tokens } });
     let call = request("POST", "/v1/tenants/ops/events").header("content-type", "application/cloudevents+json");
@@ -114,6 +117,20 @@ async fn malformed_usage_is_listed_and_raises_an_alert() {
     assert_eq!((&event["id"], &event["customer"], &listed["next"]), (&json!("1"), &json!("acme"), &Value::Null));
     assert!(event["why"].as_str().unwrap().contains("\"many\" is not a decimal number"), "{event}");
     clouds.until("azure-1", "GET", "/v1/alerts", |answer| answer.text().contains("meter.tokens.malformed")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn usage_of_a_future_month_raises_an_alert_until_it_is_cancelled() {
+    let clouds = declared().await;
+    report_at(&clouds, 1, json!(5), "2962-12-20T10:00:00Z").await;
+    clouds.until("azure-1", "GET", "/v1/alerts", |answer| answer.text().contains("dated 2962-12")).await;
+    report_at(&clouds, 2, json!(-5), "2962-12-20T10:00:00Z").await;
+    let alert = ObjectId::new("alert", "usage.future");
+    let is_resolved = |_: &Answer| {
+        let stored = clouds.nodes["azure-1"].api.replica.read(|view| register::object(view.records, &alert));
+        stored.unwrap().expect("it was raised").spec.is_none()
+    };
+    clouds.until("azure-1", "GET", "/v1/alerts", is_resolved).await;
 }
 
 /// What a route sends within a second. A watch never ends.
