@@ -67,7 +67,7 @@ impl Search {
             for month in &self.months {
                 let draft = round.replica.read(|view| invoices::draft(view.records, &self.book, name, *month))?;
                 // Usage that corrections have cancelled needs no price.
-                if draft.unpriced.iter().any(|usage| !usage.quantity.is_zero()) {
+                if draft.unpriced.iter().any(|usage| usage.is_outstanding()) {
                     return Ok(Some(true));
                 }
             }

@@ -4,7 +4,9 @@ use crate::{billing_cluster, write};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tercet_tests::{Cluster, Output, programs};
+use std::time::Duration;
+use tercet_tests::wait::check;
+use tercet_tests::{Cluster, Output, eventually, programs};
 
 const USAGE: &str = "TIMESTAMP,ContextTokens,GeneratedTokens\r
 2023-11-16 18:17:03.9799600,400000,10\r
@@ -70,6 +72,45 @@ fn each_row_counts_once_however_often_and_in_whatever_spelling_it_is_imported() 
         write(&cluster, "lines.json", format!("{}\n{}\n", event("a", "code".into()), event("b", "code".into())));
     assert_eq!(counts(&cluster.cli().run(&["usage", "import", &lines, "-o", "json"]).ok()), json!([1, 1, 0]));
     assert_eq!(revenue(&cluster), "13.13");
+}
+
+#[test]
+fn a_misspelled_model_is_named_by_the_import_and_leaves_no_trace_once_it_is_cancelled() {
+    let cluster = billing_cluster();
+    let cli = cluster.cli();
+    assert_eq!(import(&cluster, USAGE, &[]).ok().json()["warnings"], json!([]));
+    let misspelled = |tokens: i64, flags: &[&str]| {
+        let rows = format!("date,customer,model,ContextTokens,GeneratedTokens\n2023-11-16,code,gpt4o,{tokens},0\n");
+        cli.json(&[&["usage", "import", &write(&cluster, "typo.csv", rows)][..], flags].concat())["warnings"].clone()
+    };
+    for flags in [&["--dry-run"][..], &[]] {
+        let warnings = misspelled(700, flags).to_string();
+        assert!(warnings.contains("no price matches input-tokens model=gpt4o on 2023-11-16;"), "{warnings}");
+    }
+    let commands = [
+        "invoice show code",
+        "invoice export code",
+        "invoice export code --format csv",
+        "usage show code --month 2023-11",
+        "economics simulate --month 2023-11 --penalty 5% --draws 0",
+    ];
+    let wait_until_shown = |is_shown: bool| {
+        // Any cloud may answer, and one may count later than the import's.
+        eventually("the reports follow the unpriced usage", Duration::from_secs(60), || {
+            for command in commands {
+                let text = cli.run(&Vec::from_iter(command.split(' '))).ok().text();
+                check(text.contains("gpt4o") == is_shown, || format!("{command}: {text}"))?;
+            }
+            let listed = cli.json(&["invoice", "list", "code"]);
+            check(listed["invoices"][0]["hasUnpriced"] == is_shown, || listed.to_string())
+        });
+    };
+    wait_until_shown(true);
+    assert_eq!(misspelled(-700, &[]), json!([]));
+    wait_until_shown(false);
+
+    let empty = cli.run(&["cost", "show", "--month", "2023-10"]).ok();
+    assert!(empty.stderr.contains("no costs in 2023-10"), "{}", empty.stderr);
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn used(context: &Context, view: &View<'_>, name: &str, customer: &CustomerSpec)
         let rated = billing::invoices::usage(records, &*context.prices.current(view)?, name, month)?;
         let budget: &mut BudgetUse = answer.budget.insert(BudgetUse::default());
         (budget.currency, budget.limit) = (billing::settings(records, NOW)?.currency, limit);
-        (budget.used, budget.has_unpriced) = (rated.revenue, !rated.unpriced.is_empty());
+        (budget.used, budget.has_unpriced) = (rated.revenue, rated.unpriced.iter().any(|usage| usage.is_outstanding()));
     }
     Ok(answer)
 }

@@ -133,6 +133,13 @@ pub struct Unpriced {
     pub reason: Reason,
 }
 
+impl Unpriced {
+    /// Whether a price would charge anything. Usage that corrections cancelled is still carried, but needs nobody's attention.
+    pub fn is_outstanding(&self) -> bool {
+        !self.quantity.is_zero()
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]

@@ -42,6 +42,17 @@ fn proposed(customer: Value, cost: &str) -> Vec<String> {
 }
 
 #[test]
+fn unpriced_usage_that_was_cancelled_does_not_make_the_figures_incomplete() {
+    let book = PriceBook::new([], BillingSpec::default());
+    let usage =
+        [(3, 7), (4, -7)].map(|(day, it)| Used::new("tokens", BTreeMap::new(), Day(day), Quantity::whole(it), 1));
+    let has_unpriced =
+        |usage: &[Used]| Figures::new(&book, "code", Default::default(), ONE, usage, DAY).has_unpriced_usage;
+    assert!(has_unpriced(&usage[..1]));
+    assert!(!has_unpriced(&usage));
+}
+
+#[test]
 fn a_thin_margin_gets_the_lowest_tier_that_restores_it_or_a_price() {
     let all = proposals(&figures(json!({}), &[(500, "0.9")], ONE));
     assert_eq!(summary(&all), ["tier: tier bronze -> silver => 0.64", "price: price +50% (factor 1 -> 1.5) => 0.4"]);

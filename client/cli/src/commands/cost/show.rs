@@ -76,7 +76,9 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
         return output::json(&costs);
     }
     if costs.bills.is_empty() && costs.usage.is_empty() {
-        tercet::tell!("no costs; only administrators see them, and `tercet cost import FILE` imports a bill");
+        let month = command.month.map_or("the current month".into(), |month| month.to_string());
+        let advice = "name another month with --month, or import a bill with `tercet cost import FILE`";
+        tercet::tell!("no costs in {month}; {advice}. Only cluster administrators see costs");
         return Ok(());
     }
     output::print(&table(&costs, command.services))?;
@@ -96,7 +98,7 @@ async fn usage(cluster: &Cluster<'_>, month: Option<Month>) -> Result<Vec<UsageC
                 add(cost, line.cost.unwrap_or_default());
                 *is_incomplete |= line.is_cost_missing;
             }
-            if !report.unpriced.is_empty() {
+            if report.unpriced.iter().any(|usage| usage.is_outstanding()) {
                 providers.entry(None).or_default().1 = true;
             }
         }

@@ -94,7 +94,7 @@ impl Builder {
             totals.region.clone_from(&spec.region);
         }
         self.books.totals.push(totals);
-        for it in unpriced {
+        for it in unpriced.iter().filter(|it| it.is_outstanding()) {
             let usage = usage(&it.meter, &it.dimensions);
             self.books.gaps.push(format!("{name}: {} {usage} are unpriced, because {}.", it.quantity, it.reason));
         }

@@ -37,17 +37,18 @@ pub fn table(lines: &[Line], currency: &str, with_costs: bool) -> String {
     output::table(&header, lines.iter().map(row))
 }
 
-/// `None` if there is no unpriced usage.
+/// `None` if there is no unpriced usage, or all of it was cancelled.
 pub fn unpriced(title: &str, usage: &[Unpriced]) -> Option<String> {
+    let outstanding = Vec::from_iter(usage.iter().filter(|it| it.is_outstanding()));
     let row = |it: &Unpriced| {
         let (item, days) = (item(&it.meter, &it.dimensions), days(it.from, it.to));
         vec![item, days, grouped(it.events), quantity(it.quantity), it.reason.to_string()]
     };
-    let table = output::table(&["item", "days", "events", "quantity", "why"], usage.iter().map(row));
-    (!usage.is_empty()).then(|| format!("{}\n{table}", paint(Colour::Yellow, title)))
+    let table = output::table(&["item", "days", "events", "quantity", "why"], outstanding.iter().copied().map(row));
+    (!outstanding.is_empty()).then(|| format!("{}\n{table}", paint(Colour::Yellow, title)))
 }
 
-fn item(meter: &str, dimensions: &Dimensions) -> String {
+pub fn item(meter: &str, dimensions: &Dimensions) -> String {
     dimensions.iter().fold(meter.to_owned(), |text, (name, value)| format!("{text} {name}={value}"))
 }
 

@@ -53,7 +53,7 @@ fn one(report: &UsageReport) -> String {
             ("cost", cost),
             ("margin", margin(report)),
         ]));
-    } else if report.unpriced.is_empty() {
+    } else if !report.unpriced.iter().any(|usage| usage.is_outstanding()) {
         parts.push(format!("no usage is counted for {month}; name another month with --month"));
     }
     parts.extend(lines::unpriced("Unpriced, and not in the totals:", &report.unpriced));
@@ -65,8 +65,9 @@ fn overview(all: &UsageReports) -> String {
     let UsageReports { month, currency, reports, .. } = all;
     let has_costs = reports.iter().any(|report| report.cost.is_some());
     let row = |report: &UsageReport| {
-        let unpriced = report.unpriced.iter().map(|usage| usage.events).sum();
-        let unpriced = if report.unpriced.is_empty() { "-".into() } else { paint(Colour::Yellow, &grouped(unpriced)) };
+        let unpriced = report.unpriced.iter().filter(|usage| usage.is_outstanding()).map(|usage| usage.events);
+        let unpriced =
+            unpriced.reduce(u64::saturating_add).map_or("-".into(), |it| paint(Colour::Yellow, &grouped(it)));
         let mut row = vec![report.customer.clone(), report.tier.clone().unwrap_or_else(|| "-".into())];
         row.extend([unpriced, money(report.revenue, currency), money(report.credits, currency)]);
         row.extend(report.cost.into_iter().flat_map(|cost| [money(cost, currency), margin(report)]));

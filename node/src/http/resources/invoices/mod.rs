@@ -176,7 +176,7 @@ fn find(
 }
 
 fn is_empty(found: &InvoiceView) -> bool {
-    found.invoice.lines.is_empty() && found.invoice.unpriced.is_empty()
+    found.invoice.lines.is_empty() && !found.invoice.unpriced.iter().any(|usage| usage.is_outstanding())
 }
 
 /// Refuses a name that was never declared, or that the caller may not read.

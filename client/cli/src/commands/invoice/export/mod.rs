@@ -113,10 +113,11 @@ fn tell(view: &InvoiceView, command: &Export, format: Format) {
     if view.status != InvoiceStatus::Final {
         tercet::tell!("note: the invoice's status is {}, so it may still change", view.status.as_str());
     }
-    if !invoice.unpriced.is_empty() {
+    if invoice.unpriced.iter().any(|it| it.is_outstanding()) {
         tercet::tell!(
-            "warning: some usage has no price and is not charged; see `tercet invoice show {}`",
-            invoice.customer
+            "warning: some usage has no price and is not charged; see `tercet invoice show {} --month {}`",
+            invoice.customer,
+            invoice.month
         );
     }
     if format == Format::Focus && command.letterhead.issuer.is_empty() {

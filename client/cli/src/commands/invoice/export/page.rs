@@ -116,7 +116,7 @@ fn row(view: &InvoiceView, line: &Line) -> String {
 }
 
 fn unpriced(view: &InvoiceView) -> String {
-    let rows = view.invoice.unpriced.iter().map(|it| {
+    let rows = view.invoice.unpriced.iter().filter(|it| it.is_outstanding()).map(|it| {
         let item = format!("{}{}{}", text(&it.meter), small(&details(&it.dimensions)), small(&days(it.from, it.to)));
         format!("<tr><td>{item}</td><td>{}</td></tr>\n", decimal(&it.quantity.to_string()))
     });

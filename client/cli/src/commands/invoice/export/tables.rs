@@ -83,7 +83,7 @@ pub fn csv(view: &InvoiceView) -> Vec<u8> {
         [&head(kind)[..], &what, &rated, &[amount(view, line.amount), invoice.currency.clone()]].concat()
     });
     // Its amount is empty, not zero.
-    let unpriced = invoice.unpriced.iter().map(|it| {
+    let unpriced = invoice.unpriced.iter().filter(|it| it.is_outstanding()).map(|it| {
         let what = [label(&it.meter), label(&details(&it.dimensions)), it.from.to_string(), it.to.to_string()];
         let empty: [String; 5] = Default::default();
         [&head("unpriced")[..], &what, &[it.events.to_string(), it.quantity.to_string()], &empty].concat()

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::sync::{Arc, Mutex};
 use tercet::import::{BadLine, Lines, Prepared};
-use tercet_core::billing::{Day, MeterSpec, Quantity};
+use tercet_core::billing::{Day, Dimensions, MeterSpec, Quantity};
 use tercet_core::cloudevents;
 use tercet_core::ids::TenantId;
 
 /// The most customers of one file that are remembered.
 const MAX_CUSTOMERS: usize = 100_000;
+/// The most combinations of a meter and its dimensions whose price is looked up.
+const MAX_ITEMS: usize = 10_000;
 
 pub enum Source {
     Csv(Box<Rows>),
@@ -38,6 +40,9 @@ pub struct Totals {
     pub unmetered: u64,
     #[serde(skip)]
     pub customers: BTreeSet<String>,
+    /// The first day with a positive quantity, by meter and dimensions. Prices never end, so later days have one if this day does.
+    #[serde(skip)]
+    pub items: BTreeMap<(String, Dimensions), Day>,
 }
 
 impl Iterator for Events {
@@ -69,6 +74,10 @@ impl Events {
             *sum = Quantity(sum.0.saturating_add(usage.quantity.0));
             totals.first_day = Some(totals.first_day.map_or(usage.day, |first| first.min(usage.day)));
             totals.last_day = totals.last_day.max(Some(usage.day));
+            if usage.quantity > Quantity::ZERO && totals.items.len() < MAX_ITEMS {
+                let first = totals.items.entry((name.clone(), usage.dimensions)).or_insert(usage.day);
+                *first = usage.day.min(*first);
+            }
             if totals.customers.len() < MAX_CUSTOMERS {
                 totals.customers.insert(usage.customer);
             }

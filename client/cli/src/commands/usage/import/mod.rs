@@ -10,6 +10,7 @@ mod tests;
 pub use columns::parse_pair;
 
 use crate::commands::event::import::{bar, draw, reporter};
+use crate::commands::invoice::lines::item;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED, TIMED_OUT, WAITING};
 use crate::output::{self, grouped};
@@ -20,7 +21,7 @@ use columns::Mapping;
 use events::{Events, Source, Totals};
 use rows::{Layout, Rows};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,12 +29,13 @@ use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::events::{MAX_LEVELS, Wait};
 use tercet::import::{BadLine, DEFAULT_BATCH, Lines, Options, Progress, Reuse, import_events};
-use tercet_core::billing::{CUSTOMER, METER, MeterSpec};
+use tercet_core::billing::rating::PriceBook;
+use tercet_core::billing::{BillingSpec, CUSTOMER, CustomerSpec, METER, MeterSpec, PRICE, PriceSpec};
 use tercet_core::events::Level;
 use tercet_core::ids::{Hash, TenantId};
 
 const REDRAW: Duration = Duration::from_millis(200);
-/// The most undeclared customers that a warning names.
+/// The most undeclared customers or unpriced items that a warning names.
 const MAX_NAMED: usize = 5;
 const ID_REUSED: &str = "its ID was imported before with other values or columns, and those stay counted. \
                          If the IDs only number the rows, leave out their column with --ignore";
@@ -284,17 +286,38 @@ async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, to
         warnings
             .push(format!("no meter reads {events} of the events; they count once one does. See `tercet get meter`"));
     }
-    if let Ok(declared) = cluster.specs::<serde::de::IgnoredAny>(CUSTOMER).await {
-        let mut unknown: Vec<&str> =
-            totals.customers.iter().filter(|name| !declared.contains_key(*name)).map(String::as_str).collect();
-        if unknown.len() > MAX_NAMED {
-            unknown.splice(MAX_NAMED.., ["..."]);
-        }
-        if !unknown.is_empty() {
-            warnings.push(format!("usage stays unpriced until its customer is declared: {}", unknown.join(", ")));
-        }
+    let Ok(declared) = cluster.specs::<CustomerSpec>(CUSTOMER).await else { return warnings };
+    let unknown = totals.customers.iter().filter(|name| !declared.contains_key(*name)).cloned();
+    warnings.extend(listed(unknown).map(|it| format!("usage stays unpriced until its customer is declared: {it}")));
+    if let Ok(prices) = cluster.specs::<PriceSpec>(PRICE).await {
+        let items = without_price(totals, &PriceBook::new(prices, BillingSpec::default()), &declared);
+        let advice = "check the spelling against `tercet get price`, or declare a price";
+        warnings.extend(listed(items).map(|it| format!("no price matches {it}; {advice}")));
     }
     warnings
+}
+
+/// The file's usage that has neither a price nor, for each of its customers, an overage price.
+fn without_price(totals: &Totals, book: &PriceBook, declared: &BTreeMap<String, CustomerSpec>) -> Vec<String> {
+    let has_overage = |meter: &str| {
+        totals.customers.iter().all(|name| declared.get(name).is_some_and(|it| it.overage.contains_key(meter)))
+    };
+    let mut items = Vec::new();
+    for ((meter, dimensions), day) in &totals.items {
+        if book.price(meter, dimensions, *day).is_none() && !has_overage(meter) {
+            items.push(format!("{} on {day}", item(meter, dimensions)));
+        }
+    }
+    items
+}
+
+/// The first few names. `None` if there are none.
+fn listed(names: impl IntoIterator<Item = String>) -> Option<String> {
+    let mut names = Vec::from_iter(names.into_iter().take(MAX_NAMED + 1));
+    if let Some(last) = names.get_mut(MAX_NAMED) {
+        *last = "...".into();
+    }
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 fn show(report: &Report) -> Result<(), Failure> {
