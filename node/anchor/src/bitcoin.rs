@@ -4,7 +4,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::ots::{Attestation, MAX_MESSAGE_BYTES, Operation, Path};
-use crate::{bounded, take};
+use crate::{START_AGAIN, bounded, take};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tercet_core::audit::anchors::{Block, Observation};
@@ -20,6 +20,8 @@ const SAT_PER_BTC: f64 = 1e8;
 /// Bitcoin Core's codes for an unknown transaction, and for one that is in a block already.
 const UNKNOWN: i64 = -5;
 const ALREADY_IN_CHAIN: i64 = -27;
+/// How Bitcoin Core refuses a transaction whose coins are gone. Its code for that has other meanings too.
+const SPENT: &str = "missingorspent";
 
 pub struct Node(pub Endpoint);
 
@@ -109,6 +111,10 @@ impl Wallet {
                 Ok(Ok(_)) => Observation::Accepted,
                 Ok(Err(refusal)) if refusal.code == ALREADY_IN_CHAIN => Observation::Failed(format!(
                     "the transaction is in a block that {NODE} cannot name; use the wallet that signed it, or txindex=1"
+                )),
+                Ok(Err(refusal)) if refusal.message.contains(SPENT) => Observation::Refused(format!(
+                    "{}; if another transaction has spent its coins, it cannot be mined; {START_AGAIN}",
+                    refusal.message
                 )),
                 Ok(Err(refusal)) => Observation::Refused(refusal.message),
                 Err(why) => Observation::Refused(why),

@@ -2,10 +2,11 @@
 //! as its data. The proof is the number (8 bytes, big-endian) and hash of its finalized block, followed by the signed transaction.
 
 use crate::endpoint::Endpoint;
-use crate::{number, take};
+use crate::{START_AGAIN, number, take};
 use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::{Value, json};
 use sha3::{Digest, Keccak256};
+use std::num::IntErrorKind;
 use tercet_core::audit::anchors::{Block, Observation};
 use tercet_core::ids::Hash;
 use tercet_core::time::WallMillis;
@@ -64,6 +65,19 @@ impl Ethereum {
                 "the fee would be {fee} gwei, and max_fee_gwei is {max_fee_gwei}; wait, or raise the limit"
             ));
         }
+        // Nodes refuse a transaction whose highest fee the account cannot pay, and a lower limit would not change it once it is signed.
+        let balance: String = self.node.call("eth_getBalance", json!([account, "latest"])).await?;
+        let balance = match u128::from_str_radix(balance.trim_start_matches("0x"), 16) {
+            Ok(wei) => wei,
+            Err(error) if *error.kind() == IntErrorKind::PosOverflow => u128::MAX,
+            Err(_) => return Err(self.node.nonsense("eth_getBalance")),
+        };
+        if balance < limit {
+            let gwei = balance / WEI_PER_GWEI;
+            return Err(format!(
+                "the account holds {gwei} gwei, and max_fee_gwei is {max_fee_gwei}; fund it, or lower the limit"
+            ));
+        }
         let numbers = [("type", EIP_1559.into()), ("chainId", self.chain_id), ("nonce", nonce), ("gas", gas)];
         for (name, value) in numbers.into_iter().chain([("maxPriorityFeePerGas", tip)]) {
             request[name] = format!("{value:#x}").into();
@@ -92,8 +106,16 @@ impl Ethereum {
         let is_known = |message: &str| ALREADY_KNOWN.iter().any(|words| message.to_lowercase().contains(words));
         Ok(match self.node.try_call::<Value>("eth_sendRawTransaction", json!([prefixed(signed)])).await {
             Ok(Err(refusal)) if !is_known(&refusal.message) => {
+                // The transaction goes to the account that sends it.
+                let used = self.node.call("eth_getTransactionCount", json!([prefixed(transaction.to), "latest"])).await;
+                let why = match used {
+                    Ok(Quantity(used)) if u128::from(used) > transaction.nonce => {
+                        format!("another transaction has used its nonce, so it cannot be mined; {START_AGAIN}")
+                    }
+                    _ => refusal.message,
+                };
                 // It may have been mined since it was looked up.
-                self.locate(&transaction, signed).await?.unwrap_or(Observation::Refused(refusal.message))
+                self.locate(&transaction, signed).await?.unwrap_or(Observation::Refused(why))
             }
             Ok(_) => Observation::Accepted,
             Err(why) => Observation::Refused(why),

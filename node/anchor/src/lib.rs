@@ -21,6 +21,11 @@ use tercet_core::audit::anchors::{MAX_PROOF_BYTES, Method, Observation, Schedule
 use tercet_core::ids::Hash;
 use tercet_core::time::WallMillis;
 
+/// How far an authority's clock may be from the node's.
+const MAX_CLOCK_MINUTES: u64 = 60;
+/// Ends the message about a transaction that another one has displaced.
+const START_AGAIN: &str = "to send a new one, run `tercet audit snapshot` and then `tercet audit anchor`";
+
 /// One table of `anchors.toml`. Its errors never contain a URL or a credential.
 #[non_exhaustive]
 pub struct Anchor {
@@ -56,6 +61,21 @@ impl Anchor {
             Service::Bitcoin(wallet) => wallet.sign(digest).await?,
             Service::Ethereum(ethereum) => ethereum.sign(digest).await?,
         })
+    }
+
+    /// Refuses a token that was just prepared and states a time far from `now`, because a receipt can never be corrected. The other
+    /// methods take their time from a block.
+    pub fn check_clock(&self, digest: &Hash, prepared: &[u8], now: WallMillis) -> Result<(), String> {
+        let Service::Rfc3161(authority) = &self.service else { return Ok(()) };
+        let time = rfc3161::verify(prepared, digest, &authority.trusted)?.time;
+        if time.0.abs_diff(now.0) <= MAX_CLOCK_MINUTES * 60_000 {
+            return Ok(());
+        }
+        // The message holds no time, because every change of it is committed through Raft.
+        let side = if time.0 > now.0 { "ahead of" } else { "behind" };
+        Err(format!(
+            "the time-stamping authority's clock is more than {MAX_CLOCK_MINUTES} minutes {side} this node's; check both"
+        ))
     }
 
     /// Finds out how far the prepared bytes have come, and broadcasts them if they are in no block. It can be repeated at no cost.

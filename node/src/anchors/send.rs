@@ -75,7 +75,9 @@ impl Sender<'_> {
         if attempt.committed.is_none() {
             let mut nonce = [0; 8];
             shared.env.entropy.fill(&mut nonce);
-            match anchor.prepare(&attempt.digest, u64::from_be_bytes(nonce)).await {
+            let prepared = anchor.prepare(&attempt.digest, u64::from_be_bytes(nonce)).await;
+            let now = shared.env.wall.now();
+            match prepared.and_then(|bytes| anchor.check_clock(&attempt.digest, &bytes, now).map(|()| bytes)) {
                 Ok(bytes) => self.propose(attempt, Step::Commit(bytes)).await,
                 Err(why) => failure = Some(why),
             }

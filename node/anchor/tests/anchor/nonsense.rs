@@ -128,7 +128,7 @@ async fn a_signer_that_signs_something_else_is_refused() {
         let block = json!({ "number": "0x1", "hash": "0x00", "timestamp": "0x1", "baseFeePerGas": "0x7" });
         let url = serve_rpc(json!({
             "eth_chainId": chain, "eth_estimateGas": "0x61a8", "eth_maxPriorityFeePerGas": "0x1", "eth_getTransactionCount": "0x0",
-            "eth_getBlockByNumber": block, "eth_signTransaction": signed,
+            "eth_getBlockByNumber": block, "eth_getBalance": "0xde0b6b3a7640000", "eth_signTransaction": signed,
         }));
         ethereum(&url).prepare(&DIGEST, 1).await
     };
@@ -145,4 +145,59 @@ async fn a_signer_that_signs_something_else_is_refused() {
         json!({ "createrawtransaction": "00", "fundrawtransaction": funded, "signrawtransactionwithwallet": signed }),
     );
     assert_fails(bitcoin(&url, "").prepare(&DIGEST, 1).await, "answered signrawtransactionwithwallet with something");
+}
+
+#[tokio::test]
+async fn nothing_is_signed_while_the_account_holds_less_than_the_fee_limit() {
+    let prepare = async |balance: String| {
+        let block = json!({ "number": "0x1", "hash": "0x00", "timestamp": "0x1", "baseFeePerGas": "0x7" });
+        let url = serve_rpc(json!({
+            "eth_chainId": "0x1", "eth_estimateGas": "0x61a8", "eth_maxPriorityFeePerGas": "0x1", "eth_getTransactionCount": "0x0",
+            "eth_getBlockByNumber": block, "eth_getBalance": balance,
+        }));
+        ethereum(&url).prepare(&DIGEST, 1).await
+    };
+    let limit = 100_000 * 1_000_000_000_u64;
+    assert_fails(prepare(format!("{:#x}", limit - 1)).await, "holds 99999 gwei, and max_fee_gwei is 100000");
+    assert_fails(prepare("plenty".into()).await, "answered eth_getBalance with something");
+    // With enough, the signer is asked, which has no answer here.
+    for enough in [format!("{limit:#x}"), format!("0x{}", "f".repeat(64))] {
+        assert_fails(prepare(enough).await, "answered eth_signTransaction with something");
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_that_another_one_has_displaced_says_how_to_go_on() {
+    let refusing = |message: &'static str, used_nonces: &'static str| {
+        serve(move |_, body| {
+            let request: Value = serde_json::from_slice(body).unwrap();
+            let reply = match request["method"].as_str().unwrap() {
+                "eth_chainId" => json!({ "id": 1, "result": "0x1" }),
+                "eth_getTransactionCount" => json!({ "id": 1, "result": used_nonces }),
+                "gettransaction" => json!({ "id": 1, "result": { "confirmations": -1 } }),
+                "eth_sendRawTransaction" | "sendrawtransaction" => {
+                    json!({ "id": 1, "error": { "code": -25, "message": message } })
+                }
+                _ => json!({ "id": 1, "result": null }),
+            };
+            response(200, reply.to_string().as_bytes())
+        })
+    };
+    // Its nonce is 0.
+    let fields = format!("0180018500ee6b28008261a894{}80a0{DIGEST}c0010101", &FROM[2..]);
+    let of_ethereum = hex::decode(format!("02f8{:02x}{fields}", fields.len() / 2)).unwrap();
+    // One input and no output.
+    let of_bitcoin = hex::decode(format!("0200000001{}00ffffffff0000000000", "11".repeat(36))).unwrap();
+    let cases = [
+        (ethereum(&refusing("nonce too low", "0x1")), &of_ethereum, "has used its nonce", true),
+        (ethereum(&refusing("txpool is full", "0x0")), &of_ethereum, "txpool is full", false),
+        (bitcoin(&refusing("bad-txns-inputs-missingorspent", ""), ""), &of_bitcoin, "has spent its coins", true),
+        (bitcoin(&refusing("mempool min fee not met", ""), ""), &of_bitcoin, "min fee not met", false),
+    ];
+    for (anchor, signed, words, is_displaced) in cases {
+        let observed = anchor.advance(&DIGEST, signed).await;
+        let Observation::Refused(why) = &observed else { panic!("{observed:?}") };
+        assert!(why.contains(words), "{why}");
+        assert_eq!(why.contains("tercet audit snapshot"), is_displaced, "{why}");
+    }
 }

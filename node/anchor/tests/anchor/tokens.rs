@@ -3,6 +3,7 @@ use std::fs;
 use std::process::Command;
 use tempfile::TempDir;
 use tercet_anchor::{Authorities, verify};
+use tercet_core::time::WallMillis;
 
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
@@ -113,6 +114,18 @@ async fn an_authority_that_refuses_replays_or_answers_nonsense_gets_a_clear_erro
     for (reply, words) in replies {
         assert_fails(asking(folder.path(), move |_, _| reply.clone()).prepare(&DIGEST, 1).await, words);
     }
+}
+
+#[tokio::test]
+async fn a_token_whose_time_is_more_than_an_hour_off_is_refused() {
+    let Some(folder) = authority(EC) else { return };
+    let anchor = asking(folder.path(), |folder, query| reply(folder, query, ""));
+    let token = anchor.prepare(&DIGEST, 1).await.unwrap();
+    let (stated, hour) = (anchor.check(&DIGEST, &token).await.unwrap().0, 3_600_000);
+    let at = |now| anchor.check_clock(&DIGEST, &token, WallMillis(now));
+    assert_eq!((at(stated - hour), at(stated + hour)), (Ok(()), Ok(())));
+    assert_fails(at(stated - hour - 1), "more than 60 minutes ahead of this node's");
+    assert_fails(at(stated + hour + 1), "more than 60 minutes behind this node's");
 }
 
 /// For trying another authority: `TSR` names its reply, `DIGEST` the stamped SHA-256 hash, and `CA_FILE` its root certificate.
