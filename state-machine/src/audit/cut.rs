@@ -69,22 +69,13 @@ impl Cut {
 
     /// Accepts exactly what [`Cut::bytes`] writes.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        fn list<T>(
-            reader: &mut Reader<'_>,
-            item: fn(&mut Reader<'_>) -> Result<T, WireError>,
-        ) -> Result<Vec<T>, WireError> {
-            match reader.u32()? as usize {
-                count @ ..=MAX_HEADS => (0..count).map(|_| item(reader)).collect(),
-                count => Err(WireError(format!("a cut names {count} epochs, at most {MAX_HEADS} are allowed"))),
-            }
-        }
         let mut reader = Reader::new(bytes, domain::CUT)?;
         let (number, previous) = (reader.u64()?, Hash(reader.array()?));
-        let heads = list(&mut reader, |reader| {
+        let heads = reader.list("heads", MAX_HEADS, |reader| {
             let cloud = CloudId::new(reader.text(CloudId::MAX_BYTES)?).map_err(|it| WireError(it.to_string()))?;
             Ok(Head { cloud, epoch: EpochId(reader.array()?), size: reader.u64()?, root: Hash(reader.array()?) })
         })?;
-        let convicted = list(&mut reader, |reader| reader.array().map(EpochId))?;
+        let convicted = reader.list("convicted epochs", MAX_HEADS, |reader| reader.array().map(EpochId))?;
         let cut = Self { number, previous, heads, convicted, size: reader.u64()?, root: Hash(reader.array()?) };
         reader.finish().map(|()| cut)
     }

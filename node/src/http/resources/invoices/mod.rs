@@ -20,7 +20,7 @@ use tercet_api::billing::{InvoiceStatus, InvoiceView, Invoices};
 use tercet_api::schemas::Bytes;
 use tercet_core::audit::{self, bundle::Subject, snapshot};
 use tercet_core::billing::rating::{Line, PriceBook};
-use tercet_core::billing::{self, Month, NOW, invoices, ledger};
+use tercet_core::billing::{self, Month, invoices, ledger};
 use tercet_core::records::{Broken, Records};
 use tercet_core::rejection::Code;
 use utoipa::IntoParams;
@@ -67,7 +67,7 @@ pub async fn list(
         Some(name) => vec![customers::name(name)?],
         None => customers::page(&context, &caller, search.after, all).await?,
     };
-    let (book, mut page) = (replica.read(|view| PriceBook::read(view.records, NOW))?, Invoices::default());
+    let (book, mut page) = (replica.read(|view| context.prices.current(&view))?, Invoices::default());
     for name in &names {
         let mut months = replica.read(|view| invoices::invoiced_months(view.records, name))?;
         months.retain(|month| *month < open && search.month.is_none_or(|wanted| wanted == *month));
@@ -134,7 +134,7 @@ fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<In
     let (name, open) = (customers::name(name)?, open_month(context)?);
     let month = if month == CURRENT { open } else { month.parse().map_err(Problem::invalid)? };
     let replica = &context.api.replica;
-    let found = replica.read(|view| find(&view, caller, &PriceBook::read(view.records, NOW)?, &name, month, open))?;
+    let found = replica.read(|view| find(&view, caller, &*context.prices.current(&view)?, &name, month, open))?;
     if found.as_ref().is_none_or(is_empty) {
         must_know(context, caller, &name, month)?;
     }

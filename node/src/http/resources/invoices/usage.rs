@@ -14,7 +14,7 @@ use serde::Deserialize;
 use std::sync::Arc;
 use tercet_api::billing::{UsageReport, UsageReports};
 use tercet_core::billing::rating::PriceBook;
-use tercet_core::billing::{self, Malformed, Month, NOW, invoices};
+use tercet_core::billing::{self, Malformed, Month, invoices};
 use tercet_core::records::{Broken, Records};
 use utoipa::IntoParams;
 
@@ -62,7 +62,7 @@ pub async fn report(
 ) -> Result<Json<UsageReport>, Problem> {
     let (name, month) = (customers::name(&name)?, search.month.unwrap_or(Month::of(context.api.env.wall.now())));
     let report = context.api.replica.read(|view| {
-        let Some(mut report) = rated(&view, &caller, &PriceBook::read(view.records, NOW)?, &name, month)? else {
+        let Some(mut report) = rated(&view, &caller, &*context.prices.current(&view)?, &name, month)? else {
             return Ok(None);
         };
         if is_administrator(&caller) {
@@ -86,7 +86,7 @@ pub async fn reports(
     Search(search): Search<PageSearch>,
 ) -> Result<Json<UsageReports>, Problem> {
     let (replica, month) = (&context.api.replica, search.month.unwrap_or(Month::of(context.api.env.wall.now())));
-    let book = replica.read(|view| PriceBook::read(view.records, NOW))?;
+    let book = replica.read(|view| context.prices.current(&view))?;
     let (mut page, mut lines) = (UsageReports::default(), 0);
     (page.month, page.currency) = (month, book.settings().currency.clone());
     if is_administrator(&caller) && search.after.is_none() {
