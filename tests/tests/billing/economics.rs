@@ -151,7 +151,9 @@ fn a_cluster_gives_the_same_answer_as_files_and_takes_the_suggested_changes() {
     let context = std::fs::read_to_string(cluster.data_dir().join("context.toml")).unwrap();
     let ann =
         Cli::with_context(write(&cluster.data_dir(), "ann.toml", &context.replace("admin.token", "ann.token")).into());
-    eventually("the viewer's token is known", LIMIT, || check(ann.run(&["get", "account", "ann"]).code == 0, String::new));
+    eventually("the viewer's token is known", LIMIT, || {
+        check(ann.run(&["get", "account", "ann"]).code == 0, String::new)
+    });
     assert_eq!(ann.run(&["economics", "simulate", "--month", "2023-11"]).expect(3).text(), "");
     assert!(!ann.run(&["get", "scenario", "bad-quarter"]).text().contains("30%"));
 }
