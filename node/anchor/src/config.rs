@@ -14,6 +14,7 @@ use toml::{Table, Value};
 /// Beside cluster.toml. It holds credentials of other systems, so it is no object.
 pub const FILE: &str = "anchors.toml";
 const MAX_CALENDARS: usize = 8;
+const SETTINGS: [&str; 4] = ["timeout", "poll_every", "takeover_after", "overdue_after"];
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[non_exhaustive]
@@ -89,8 +90,9 @@ fn anchor(method: Method, mut keys: Keys<'_>) -> Result<Anchor, String> {
     let schedule = match keys.text("every")? {
         None if method.costs_money() => Schedule::Month,
         None => Schedule::Day,
-        Some(word) => (Schedule::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(&word)))
-            .ok_or("set every to \"snapshot\", \"day\", \"week\", \"month\" or \"request\"")?,
+        Some(word) => {
+            schedule_named(&word).ok_or("set every to \"snapshot\", \"day\", \"week\", \"month\" or \"request\"")?
+        }
     };
     // All keys are read before one is missed, because a misspelt key is the likelier cause.
     let service = match method {
@@ -98,7 +100,11 @@ fn anchor(method: Method, mut keys: Keys<'_>) -> Result<Anchor, String> {
             let endpoint = keys.endpoint("url", "credentials_file", "the time-stamping authority")?;
             let file = keys.text("ca_file")?;
             keys.finish()?;
-            let file = keys.folder.join(file.ok_or("add ca_file, the authority's root certificate in PEM")?);
+            let file = file.ok_or("add ca_file, the authority's root certificate in PEM")?;
+            if file.contains("://") || file.contains("-----BEGIN") {
+                return Err("ca_file takes a path; save the root certificate in a file, and name that".into());
+            }
+            let file = keys.folder.join(file);
             let pem = std::fs::read(&file).map_err(|error| error.to_string());
             let trusted = pem.and_then(|pem| Authorities::from_pem(&pem));
             let trusted = trusted.map_err(|why| format!("ca_file {}: {why}", file.display()))?;
@@ -120,6 +126,12 @@ fn anchor(method: Method, mut keys: Keys<'_>) -> Result<Anchor, String> {
         Method::Ethereum => Service::Ethereum(ethereum(keys)?),
     };
     Ok(Anchor { method, schedule, service })
+}
+
+fn schedule_named(word: &str) -> Option<Schedule> {
+    let word = word.to_ascii_lowercase();
+    let word = if word == "daily" { "day" } else { word.strip_suffix("ly").unwrap_or(&word) };
+    Schedule::ALL.into_iter().find(|it| it.as_str() == word)
 }
 
 fn ethereum(mut keys: Keys<'_>) -> Result<ethereum::Ethereum, String> {
@@ -187,7 +199,10 @@ impl Keys<'_> {
     }
 
     fn finish(&self) -> Result<(), String> {
-        let unknown = |key| Err(format!("{key:?} is not known; the keys are {}", self.known.join(", ")));
-        self.table.keys().next().map_or(Ok(()), unknown)
+        match self.table.keys().next() {
+            None => Ok(()),
+            Some(key) if SETTINGS.contains(&key.as_str()) => Err(format!("move {key} above the first table")),
+            Some(key) => Err(format!("{key:?} is not known; the keys are {}", self.known.join(", "))),
+        }
     }
 }

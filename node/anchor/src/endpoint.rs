@@ -141,12 +141,13 @@ impl Endpoint {
 
     fn credentials(&self) -> Result<Option<(String, String)>, String> {
         let Some(file) = &self.credentials_file else { return Ok(None) };
-        let failed =
-            |why: String| format!("cannot read the credentials of {} from {}: {why}", self.name, file.display());
-        let bytes = std::fs::read(file).map_err(|error| failed(error.to_string()))?;
+        // The path is not shown, because people write the password in its place.
+        let failed = |why: String| format!("cannot read the credentials file of {}: {why}", self.name);
+        let advice = "give the path of a file that holds USER:PASSWORD, absolute or relative to anchors.toml";
+        let bytes = std::fs::read(file).map_err(|error| failed(format!("{error}; {advice}")))?;
         let text = tercet_core::text::decode(&bytes).map_err(|_| failed("it is not text".into()))?;
         let (user, password) =
-            text.trim().split_once(':').ok_or_else(|| failed("write them as USER:PASSWORD".into()))?;
+            text.trim().split_once(':').ok_or_else(|| failed("it must hold USER:PASSWORD".into()))?;
         Ok(Some((user.into(), password.into())))
     }
 

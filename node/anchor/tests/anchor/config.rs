@@ -39,6 +39,9 @@ fn a_mistake_is_named_without_its_value_and_stops_no_other_table() {
         ("[rfc3161]\nca_file = 'Cargo.toml'", "holds no certificate"),
         ("[opentimestamps]\ncalendars = ['https://calendar.invalid', 'SECRET']\nNODE", "calendar 2: write a URL"),
         ("[opentimestamps]\ncalendars = 'https://calendar.invalid'", "add node"),
+        ("[rfc3161]\nca_file = 'https://ca.invalid/SECRET'", "ca_file takes a path"),
+        ("[rfc3161]\nca_file = '-----BEGIN PRIVATE KEY----- SECRET'", "ca_file takes a path"),
+        ("[ethereum]\nNODE\nchain_id = 1\ntimeout = '5s'", "move timeout above the first table"),
         ("[[rfc3161]]", "with single brackets"),
         ("[solana]\nkey = 'SECRET'", "\"solana\" is not known"),
         ("poll_every = '0s'", "write poll_every as a duration above zero"),
@@ -52,6 +55,14 @@ fn a_mistake_is_named_without_its_value_and_stops_no_other_table() {
     }
     let errors = Config::parse("[bitcoin]\nnode = http://user:SECRET@host", "".as_ref()).errors.concat();
     assert!(errors.starts_with("line 2: ") && !errors.contains("SECRET"), "{errors}");
+}
+
+#[test]
+fn a_schedule_may_be_written_as_an_adverb() {
+    for (word, schedule) in [("Daily", "day"), ("weekly", "week"), ("monthly", "month"), ("DAY", "day")] {
+        let read = anchor(&format!("[bitcoin]\n{NODE}\nevery = '{word}'"), "".as_ref());
+        assert_eq!(read.schedule.as_str(), schedule);
+    }
 }
 
 #[test]

@@ -120,6 +120,13 @@ async fn an_error_does_not_repeat_the_credentials_that_a_service_quotes() {
 }
 
 #[tokio::test]
+async fn a_password_in_place_of_the_credentials_file_is_not_repeated() {
+    let node = bitcoin(&serve_rpc(json!({})), "credentials_file = 'user:hunter2'");
+    let why = node.prepare(&DIGEST, 1).await.unwrap_err();
+    assert!(why.contains("the path of a file that holds USER:PASSWORD") && !why.contains("hunter2"), "{why}");
+}
+
+#[tokio::test]
 async fn a_signer_that_signs_something_else_is_refused() {
     let prepare = async |chain: &str, max_price: &str, value: &str, data: Hash| {
         let fields =
