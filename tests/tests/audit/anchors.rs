@@ -102,6 +102,10 @@ fn all_four_methods_survive_a_reorganisation_and_stock_tools_accept_their_proofs
     let [bundle, other] = ["order-1.bundle", "other"].map(|name| cluster.scratch().join(name).display().to_string());
     cli.run(&["audit", "export", "--event", "order-1", "--out", &bundle]).ok();
     fs::write(&other, "another snapshot").unwrap();
+    let device = cluster.scratch().join("device");
+    std::os::unix::fs::symlink("/dev/null", &device).unwrap();
+    let discarded = cli.json(&["audit", "export", "--event", "order-1", "--out", device.to_str().unwrap()]);
+    assert_eq!(discarded["receiptFiles"], json!([]), "nothing is written beside a device");
     let (stamped, root) = (format!("{bundle}.snapshot-{number}"), outside.root_certificate());
     for (file, is_valid) in [(&stamped, true), (&other, false)] {
         let arguments = ["ts", "-verify", "-data", file, "-in", &format!("{stamped}.tsr"), "-CAfile", &root];
@@ -231,6 +235,8 @@ fn a_proof_is_only_confirmed_until_a_second_cloud_verifies_it() {
     assert!(alerts.contains("no trusted authority"), "{alerts}");
     until(&cluster, "aws", "rfc3161", is("confirmed"));
     assert!(!is_anchored(&cli, "order-1"));
+    let other = cli.run(&["audit", "anchor", "--status", "--to", "bitcoin"]).ok().text();
+    assert!(other.contains("no bitcoin anchors are configured"), "{other}");
     assert!(cli.run(&["audit", "anchor", "--cloud", "gcp"]).expect(3).stderr.contains("no cloud that answers sends"));
 
     configure(&cluster.data_dir(), &format!("[rfc3161]\nca_file = '{}'", outside.root_certificate()));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tercet_tests::process::Process;
-use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
+use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const GOPATH: &str = "/usr/share/gocode";
@@ -231,4 +231,40 @@ fn an_event_that_all_clouds_dropped_yields_a_proof_of_omission() {
     cli.run(&["event", "certificate", "kept", "--out", &certificate]).ok();
     cli.run(&["audit", "export", "--certificate", &certificate, "--out", &bundle]).ok();
     assert_eq!(verified(&bundle, &trust)["kind"], "event");
+}
+
+#[test]
+fn exports_go_on_while_the_first_cloud_is_down_and_tell_of_its_renewal() {
+    let mut cluster = Cluster::small();
+    let (cli, trust, bundle) = (cluster.cli(), trust(&cluster), scratch(&cluster, "order.bundle"));
+    fs::copy(&trust, cluster.data_dir().join("old-trust.json")).unwrap();
+    submit(&cli, "old", "sealed");
+    cli.run(&["audit", "snapshot"]).ok();
+    let piped = cli.run(&["audit", "export", "--event", "old", "--out", "-"]).ok();
+    assert!(!piped.stderr.contains("renewed"), "{piped:?}");
+    fs::write(&bundle, &piped.stdout).unwrap();
+    assert_eq!(verified(&bundle, &trust)["id"], "old");
+
+    cluster.kill_cloud("aws");
+    let full = eventually("another cloud is verified", LIMIT, || {
+        let run = cli.run(&["audit", "verify", "--full", "-o", "json"]);
+        if run.code == 0 { Ok(run.json()) } else { Err(run.stderr) }
+    });
+    assert_ne!(full["cloud"], "aws");
+
+    let node = cluster.data_dir().join("nodes/aws-1");
+    ["raft", "state"].iter().for_each(|lost| fs::remove_dir_all(node.join(lost)).unwrap());
+    let mut renew = Command::new(programs::tercetd());
+    renew.args(["renew", "--cloud", "aws", "--config"]).arg(cluster.data_dir().join("cluster.toml"));
+    let renewed = renew.output().unwrap();
+    assert!(renewed.status.success(), "{renewed:?}");
+    cluster.run("aws-1");
+    cluster.submit("gcp", "new", &json!({}));
+    cluster.wait_level("gcp", "new", "SEALED", LIMIT);
+    let outdated = context_with(&cluster, "outdated.toml", "trust.json", "old-trust.json");
+    let exported = outdated.run(&["audit", "export", "--event", "new", "--cloud", "gcp", "--out", &bundle]).ok();
+    assert!(exported.stderr.contains("a cloud was renewed after your trust.json"), "{exported:?}");
+    assert_eq!(verified(&bundle, &trust)["id"], "new");
+    cli.run(&["audit", "export", "--event", "old", "--cloud", "gcp", "--out", &bundle]).ok();
+    assert_eq!(verified(&bundle, &trust)["id"], "old");
 }

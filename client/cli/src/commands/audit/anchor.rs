@@ -67,7 +67,7 @@ pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
     let wanted = |method: &Method| command.to.is_empty() || command.to.contains(method);
     clouds.iter_mut().for_each(|(_, seen)| seen.anchors.retain(|status| wanted(&status.method)));
     if command.status {
-        return show(globals, &overview(&clouds), &errors);
+        return show(globals, &command.to, &overview(&clouds), &errors);
     }
     // The first cloud also sends the scheduled anchors, so choosing it avoids a second fee.
     let sender = |method| clouds.iter().find(|(_, seen)| status_of(seen, method).is_some_and(|it| it.sends));
@@ -87,7 +87,7 @@ pub async fn run(globals: &Globals, command: &Anchor) -> Result<(), Failure> {
     let sent =
         senders.iter().map(|(method, cloud)| send(globals, &client, (cloud, snapshot, *method), command.wait, limit));
     let rows = join_all(sent).await.into_iter().collect::<Result<Vec<Row>, Failure>>()?;
-    show(globals, &rows, &errors)?;
+    show(globals, &command.to, &rows, &errors)?;
     let later = globals.advice("`tercet audit anchor --status` shows the progress".into());
     if let Some(row) = rows.iter().find(|row| row.problem().is_some()) {
         Err(Failure::new(OTHER, format!("the {} anchor failed and will be retried; {later}", row.method)))
@@ -185,13 +185,16 @@ fn overview(clouds: &[(CloudId, Anchors)]) -> Vec<Row> {
     rows
 }
 
-fn show(globals: &Globals, rows: &[Row], errors: &[String]) -> Result<(), Failure> {
+fn show(globals: &Globals, wanted: &[Method], rows: &[Row], errors: &[String]) -> Result<(), Failure> {
     if globals.is_json() {
         return output::json(&serde_json::json!({ "anchors": rows, "errors": errors }));
     }
     errors.iter().for_each(|error| tell!("warning: {error}"));
     if rows.is_empty() {
-        return output::print("no anchors are configured; anchors.toml goes beside cluster.toml (see docs/anchors.md)");
+        let methods = Vec::from_iter(wanted.iter().map(Method::to_string)).join(" or ");
+        let what = if wanted.is_empty() { "anchors".into() } else { format!("{methods} anchors") };
+        let place = "anchors.toml goes beside cluster.toml (see docs/anchors.md)";
+        return output::print(&format!("no {what} are configured; {place}"));
     }
     let cells = rows.iter().map(|row| {
         let colour = match row.state {

@@ -52,10 +52,15 @@ pub struct Export {
 }
 
 pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
-    output::check_binary("a bundle", command.out.as_deref())?;
+    let out = command.out.as_deref().filter(|out| *out != Path::new("-"));
+    if command.entries && out.is_none() {
+        return Err(Failure::usage("--entries writes a file; name one with --out"));
+    }
+    output::check_binary("a bundle", out)?;
     let cluster = Cluster::of(globals)?;
-    let trust = full::current_trust(&cluster, cluster.context.trust_bundle()?).await;
-    if let Some(out) = command.out.as_ref().filter(|_| command.entries) {
+    let own_trust = cluster.context.trust_bundle()?;
+    let trust = full::current_trust(&cluster, own_trust.clone()).await;
+    if let Some(out) = out.filter(|_| command.entries) {
         return entries(&cluster, &trust, command.snapshot, out).await;
     }
     let held = command.certificate.as_deref().map(read_certificate).transpose()?;
@@ -76,9 +81,15 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     if is_omission && !globals.is_json() {
         tercet::tell!("warning: the event is MISSING from the audit log; this bundle is the proof of that omission");
     }
-    let Some(out) = &command.out else { return output::binary(&bytes, None) };
+    if !globals.is_json() && Bundle::verify(&bytes, &own_trust).is_err() {
+        tercet::tell!("warning: a cloud was renewed after your trust.json was written; verifying needs the new one");
+    }
+    let Some(out) = out else { return output::binary(&bytes, None) };
     output::file(out, &bytes)?;
-    let files = stock_files(&verified, out)?;
+    // Nothing belongs beside a pipe or a device, nor beside /dev/stdout when that leads to a file.
+    let is_file = out.is_file()
+        && !out.parent().is_some_and(|folder| folder == Path::new("/dev") || folder == Path::new("/dev/fd"));
+    let files = if is_file { stock_files(&verified, out)? } else { Vec::new() };
     let listed = cluster.client.snapshots(&globals.reading(), Some(number.saturating_sub(1)), 1).await?.snapshots;
     let is_provisional = listed.first().is_none_or(|view| view.provisional);
     if globals.is_json() {

@@ -94,7 +94,7 @@ pub struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Up to this snapshot, or else the latest one that any cloud can prove.
     pub async fn start(cluster: &'a Cluster<'a>, trust: &TrustBundle, number: Option<u64>) -> Result<Self, Failure> {
-        let cloud = cluster.client.preferred().clone();
+        let cloud = chosen(cluster).await?;
         let snapshot = match number {
             Some(number) => certified(cluster, trust, &cloud, number).await?,
             None => latest(cluster, trust, &cloud).await?,
@@ -164,6 +164,21 @@ impl<'a> Walk<'a> {
         let rows = format!("the {} rows from {from}", wrong.rows.len());
         Failure::new(REFUSED, format!("REFUSED: on {cloud}, {rows} do not lead to the roots of the snapshots"))
     }
+}
+
+/// The cloud in `--cloud`, or else the first that answers.
+async fn chosen(cluster: &Cluster<'_>) -> Result<CloudId, Failure> {
+    let preferred = cluster.client.preferred();
+    if cluster.globals.cloud.is_none() {
+        let quick = cluster.globals.client(&cluster.context, Patience::once(ASK_OTHERS))?;
+        let others = quick.clouds().iter().map(|other| &other.name).filter(|other| *other != preferred);
+        for cloud in std::iter::once(preferred).chain(others) {
+            if quick.snapshots(&Route::Only(cloud.clone()), None, 1).await.is_ok() {
+                return Ok(cloud.clone());
+            }
+        }
+    }
+    Ok(preferred.clone())
 }
 
 /// Asks the other clouds as well, so that the checked one cannot hide recent snapshots.
