@@ -1045,6 +1045,9 @@ def main(arguments):
     except Refused as refused:
         print("refused: %s" % refused, file=sys.stderr)
         return 3
+    except OSError as error:
+        print("error: %s" % error, file=sys.stderr)
+        return 2
     return 0
 
 
