@@ -1,5 +1,6 @@
 //! `tercet usage check`: whether a customer is within its budget, caps and concurrency limit.
 
+use crate::commands::invoice::lines::money;
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
@@ -42,10 +43,8 @@ fn text(allowance: &Allowance, running: Option<u32>) -> String {
     let mut rows = vec![(allowance.customer.as_str(), verdict.into()), ("month", allowance.month.to_string())];
     if let Some(budget) = &allowance.budget {
         let note = if budget.has_unpriced { ", without usage that has no price" } else { "" };
-        rows.push((
-            "budget",
-            format!("{} of {} {}{note}", budget.used.fixed(2), budget.limit.fixed(2), budget.currency),
-        ));
+        let [used, limit] = [budget.used, budget.limit].map(|amount| money(amount, &budget.currency));
+        rows.push(("budget", format!("{used} of {limit} {}{note}", budget.currency)));
     }
     rows.extend(allowance.caps.iter().map(|cap| (cap.meter.as_str(), format!("{} of {}", cap.used, cap.limit))));
     rows.extend(allowance.concurrency.map(|limit| match running {
@@ -54,4 +53,23 @@ fn text(allowance: &Allowance, running: Option<u32>) -> String {
     }));
     rows.push(("lag", super::status::lag(&allowance.lag)));
     output::fields(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_budget_has_the_decimals_of_its_currency() {
+        for (currency, expected) in [("USD", "16.00 of 100.00 USD"), ("JPY", "16 of 100 JPY")] {
+            let allowance = json!({
+                "customer": "code", "month": "2026-12", "allowed": true, "reasons": [], "caps": [], "concurrency": 8,
+                "budget": { "currency": currency, "limit": "100", "used": "16", "hasUnpriced": false },
+                "lag": { "countedUntil": 1_000, "maxMs": 5, "events": 0 },
+            });
+            let text = text(&serde_json::from_value(allowance).unwrap(), None);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }
