@@ -162,7 +162,7 @@ impl From<InvoiceView> for InvoiceSummary {
     fn from(InvoiceView { number, status, invoice }: InvoiceView) -> Self {
         let Invoice { customer, month, currency, total, lines, unpriced, .. } = invoice;
         let events = lines.iter().map(|line| line.events).sum();
-        let has_unpriced = unpriced.iter().any(|usage| usage.is_outstanding());
+        let has_unpriced = unpriced.iter().any(Unpriced::is_outstanding);
         Self { number, customer, month, status, currency, total, events, has_unpriced }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Controller, Raised, Reconciling, Round};
 use tercet_core::alerts::{self, ALERT, Severity};
-use tercet_core::billing::rating::PriceBook;
+use tercet_core::billing::rating::{self, PriceBook};
 use tercet_core::billing::{self, Month, Progress, invoices};
 use tercet_core::records::Broken;
 
@@ -67,7 +67,7 @@ impl Search {
             for month in &self.months {
                 let draft = round.replica.read(|view| invoices::draft(view.records, &self.book, name, *month))?;
                 // Usage that corrections have cancelled needs no price.
-                if draft.unpriced.iter().any(|usage| usage.is_outstanding()) {
+                if draft.unpriced.iter().any(rating::Unpriced::is_outstanding) {
                     return Ok(Some(true));
                 }
             }

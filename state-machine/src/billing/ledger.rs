@@ -90,8 +90,8 @@ impl Ledger {
 }
 
 /// The rows of an invoice and of its costs.
-pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Result<Option<(Vec<u8>, Vec<u8>)>, Broken> {
-    Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| (stored.invoice, stored.costs)))
+pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Result<Option<[Vec<u8>; 2]>, Broken> {
+    Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| [stored.invoice, stored.costs]))
 }
 
 /// Proves an invoice against the ledger's root after a counted cut. `None` if it was not in the ledger by then.

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use tercet_api::metering::{Allowance, BudgetUse, CapUse, MAX_PAGE, MalformedEvents, MeterStatus, Metering, UsageLag};
 use tercet_core::accounts::Right;
 use tercet_core::audit;
-use tercet_core::billing::rating::PriceBook;
+use tercet_core::billing::rating::{PriceBook, Unpriced};
 use tercet_core::billing::{self, CUSTOMER, CustomerSpec, MAX_METERS, METER, MeterSpec, Month, NOW, Progress, Work};
 use tercet_core::records::Broken;
 use tercet_core::register::link::Place;
@@ -155,7 +155,7 @@ fn used(context: &Context, view: &View<'_>, name: &str, customer: &CustomerSpec)
         let rated = billing::invoices::usage(records, &*context.prices.current(view)?, name, month)?;
         let budget: &mut BudgetUse = answer.budget.insert(BudgetUse::default());
         (budget.currency, budget.limit) = (billing::settings(records, NOW)?.currency, limit);
-        (budget.used, budget.has_unpriced) = (rated.revenue, rated.unpriced.iter().any(|usage| usage.is_outstanding()));
+        (budget.used, budget.has_unpriced) = (rated.revenue, rated.unpriced.iter().any(Unpriced::is_outstanding));
     }
     Ok(answer)
 }

@@ -89,7 +89,7 @@ pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
 
 /// A closed invoice with its costs. `None` if the month is open, or if nothing was charged.
 pub fn closed(records: &dyn Records, customer: &str, month: Month) -> Result<Option<Invoice>, Broken> {
-    let Some((invoice, costs)) = ledger::rows(records, month, customer)? else { return Ok(None) };
+    let Some([invoice, costs]) = ledger::rows(records, month, customer)? else { return Ok(None) };
     let mut invoice = Invoice::from_row(&invoice).map_err(Broken)?;
     let costs: Vec<_> =
         serde_json::from_slice(&costs).map_err(|error| Broken(format!("an invoice's costs: {error}")))?;

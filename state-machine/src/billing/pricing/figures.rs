@@ -2,7 +2,7 @@
 
 use super::adjustment::{Factors, ONE};
 use crate::billing::economics::{Item, Outcome, ScenarioSpec, Totals};
-use crate::billing::rating::{Line, LineKind, PriceBook, Used, rate};
+use crate::billing::rating::{Line, LineKind, PriceBook, Unpriced, Used, rate};
 use crate::billing::{CustomerSpec, Day, Money, Quantity, mul_div};
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ impl Figures {
             name: name.into(),
             customer,
             factor_ppm,
-            has_unpriced_usage: rated.unpriced.iter().any(|usage| usage.is_outstanding()),
+            has_unpriced_usage: rated.unpriced.iter().any(Unpriced::is_outstanding),
             jobs: jobs.values().map(|days| days.values().sum()).max().unwrap_or(0),
             jobs_of_busiest_day: jobs.values().flat_map(BTreeMap::values).copied().max().unwrap_or(0),
             volatility_ppm: volatility_ppm(book, &rated.lines, day).unwrap_or(MAX_VOLATILITY_PPM as u32),

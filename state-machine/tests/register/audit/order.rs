@@ -74,7 +74,7 @@ fn rule_1_the_register_refuses_a_cut_that_goes_back_or_too_far() {
     let spoilers: [fn(&mut Cut, &Cut); 6] = [
         |cut, first| cut.heads[0].size = first.heads[0].size + MAX_ADVANCE + 1,
         |cut, first| cut.heads[0].size = first.heads[0].size - 1,
-        |cut, _| drop(cut.heads.pop()),
+        |cut, _| cut.heads.truncate(cut.heads.len() - 1),
         |cut, _| cut.number += 1,
         |cut, _| cut.previous = Hash([1; 32]),
         |cut, first| cut.size = first.size - 1,

@@ -7,6 +7,7 @@ use crate::session::Globals;
 use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use tercet_core::billing::rating::Unpriced;
 use tercet_core::billing::{BILL, BillSpec, Money, Month};
 
 const BAR_WIDTH: i128 = 24;
@@ -98,7 +99,7 @@ async fn usage(cluster: &Cluster<'_>, month: Option<Month>) -> Result<Vec<UsageC
                 add(cost, line.cost.unwrap_or_default());
                 *is_incomplete |= line.is_cost_missing;
             }
-            if report.unpriced.iter().any(|usage| usage.is_outstanding()) {
+            if report.unpriced.iter().any(Unpriced::is_outstanding) {
                 providers.entry(None).or_default().1 = true;
             }
         }

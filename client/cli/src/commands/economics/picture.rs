@@ -5,7 +5,7 @@ use tercet_core::billing::Money;
 use tercet_core::billing::economics::{MARGIN_FLOOR_PPM, Outcome};
 use tercet_core::quote::escape;
 use tercet_economics::figures::{chance, margin, money, percent, points};
-use tercet_economics::{Analysis, Comparison, Range};
+use tercet_economics::{Analysis, Comparison, Driver, Range};
 
 /// The characters of a bar that stands for all revenue.
 const REVENUE_WIDTH: i64 = 40;
@@ -81,7 +81,7 @@ fn latency(analysis: &Analysis, top: usize) -> String {
 }
 
 fn drivers(analysis: &Analysis) -> String {
-    let Some(largest) = analysis.drivers.first().map(|driver| driver.largest_ppm()) else { return String::new() };
+    let Some(largest) = analysis.drivers.first().map(Driver::largest_ppm) else { return String::new() };
     let rows = analysis.drivers.iter().map(|it| {
         let width = (it.largest_ppm() as f64 / largest as f64 * DRIVER_WIDTH as f64).ceil() as i64;
         vec![it.input.clone(), points(it.lower_ppm), points(it.higher_ppm), cells("█", width)]

@@ -78,7 +78,7 @@ async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Op
 fn undo(mut now: Spec, changed: &Spec, before: &Spec) -> Spec {
     let table = |spec: &Spec, name: &str| spec.get(name).and_then(|it| it.as_object().cloned()).unwrap_or_default();
     for name in changed.keys().chain(before.keys()).filter(|name| changed.get(*name) != before.get(*name)) {
-        let restored = match changed.get(name).or(before.get(name)).is_some_and(|it| it.is_object()) {
+        let restored = match changed.get(name).or(before.get(name)).is_some_and(serde_json::Value::is_object) {
             true => Some(undo(table(&now, name), &table(changed, name), &table(before, name)))
                 .filter(|table| !table.is_empty())
                 .map(Into::into),

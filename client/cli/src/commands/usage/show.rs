@@ -6,6 +6,7 @@ use crate::output::{self, Colour, grouped, paint};
 use crate::session::Globals;
 use clap::Args;
 use tercet_api::billing::{UsageReport, UsageReports};
+use tercet_core::billing::rating::Unpriced;
 use tercet_core::billing::{Malformed, Money, Month};
 
 #[derive(Debug, Args)]
@@ -53,7 +54,7 @@ fn one(report: &UsageReport) -> String {
             ("cost", cost),
             ("margin", margin(report)),
         ]));
-    } else if !report.unpriced.iter().any(|usage| usage.is_outstanding()) {
+    } else if !report.unpriced.iter().any(Unpriced::is_outstanding) {
         parts.push(format!("no usage is counted for {month}; name another month with --month"));
     }
     parts.extend(lines::unpriced("Unpriced, and not in the totals:", &report.unpriced));

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tercet_api::billing::{InvoiceStatus, InvoiceView, Invoices};
 use tercet_api::schemas::Bytes;
 use tercet_core::audit::{self, bundle::Subject, snapshot};
-use tercet_core::billing::rating::{Line, PriceBook};
+use tercet_core::billing::rating::{Line, PriceBook, Unpriced};
 use tercet_core::billing::{self, Month, invoices, ledger};
 use tercet_core::records::{Broken, Records};
 use tercet_core::rejection::Code;
@@ -176,7 +176,7 @@ fn find(
 }
 
 fn is_empty(found: &InvoiceView) -> bool {
-    found.invoice.lines.is_empty() && !found.invoice.unpriced.iter().any(|usage| usage.is_outstanding())
+    found.invoice.lines.is_empty() && !found.invoice.unpriced.iter().any(Unpriced::is_outstanding)
 }
 
 /// Refuses a name that was never declared, or that the caller may not read.

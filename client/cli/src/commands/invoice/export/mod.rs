@@ -11,7 +11,7 @@ use crate::session::Globals;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
-use tercet_core::billing::rating::{Line, LineKind};
+use tercet_core::billing::rating::{Line, LineKind, Unpriced};
 use tercet_core::billing::{Dimensions, Money, Month, customer_name};
 use tercet_core::quote::word;
 
@@ -113,7 +113,7 @@ fn tell(view: &InvoiceView, command: &Export, format: Format) {
     if view.status != InvoiceStatus::Final {
         tercet::tell!("note: the invoice's status is {}, so it may still change", view.status.as_str());
     }
-    if invoice.unpriced.iter().any(|it| it.is_outstanding()) {
+    if invoice.unpriced.iter().any(Unpriced::is_outstanding) {
         tercet::tell!(
             "warning: some usage has no price and is not charged; see `tercet invoice show {} --month {}`",
             invoice.customer,
