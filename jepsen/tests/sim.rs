@@ -23,9 +23,9 @@ fn seeds_hold_every_invariant_and_run_twice_alike() {
 
 #[test]
 fn a_campaign_fails_if_too_few_seeds_exercise_an_invariant() {
-    // Seed 2 has no queues.
+    // Seed 2 has no audit log, whose invariants are the first of the optional ones.
     let (good, told, errors) = jepsen(&["sim", "--seeds", "2", "--sim-time", "20s", "--min-exercised", "1"]);
-    assert!(!good && errors.contains("0 seeds exercised \"every message that a queue accepted"), "{told}\n{errors}");
+    assert!(!good && errors.contains("0 seeds exercised \"honest clouds have the same audit log"), "{told}\n{errors}");
 }
 
 #[test]
