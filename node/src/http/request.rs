@@ -105,7 +105,7 @@ async fn collect(
 }
 
 /// Every body is read here, so none is taken for text that is not.
-fn expect_plain(headers: &HeaderMap) -> Result<(), Problem> {
+pub fn expect_plain(headers: &HeaderMap) -> Result<(), Problem> {
     let codings = headers.get_all(header::CONTENT_ENCODING).iter();
     let mut codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
     let Some(coding) = codings.find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity")) else {

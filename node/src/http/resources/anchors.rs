@@ -3,12 +3,12 @@
 use super::decisions::SourceSearch;
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{Params, Search};
+use crate::http::request::{Params, Search, expect_plain};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use std::sync::Arc;
 use tercet_anchor::{Anchor, FILE, transaction_id};
 use tercet_api::anchors::{AnchorAttempt, AnchorStatus, Anchors, EventAnchors};
@@ -63,8 +63,10 @@ pub async fn send(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Params((number, method)): Params<(String, String)>,
+    headers: HeaderMap,
 ) -> Result<StatusCode, Problem> {
     expect_administrator(&caller)?;
+    expect_plain(&headers)?;
     let method: Method = method.parse().map_err(Problem::invalid)?;
     let number: u64 = number.parse().map_err(|_| Problem::invalid("name the snapshot by its number"))?;
     let Some(snapshot) = context.api.replica.read(|view| snapshot::get(view.records, number))? else {

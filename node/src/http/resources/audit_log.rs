@@ -2,13 +2,14 @@
 
 use crate::audit::{REQUEST_LIFE, contains, request_cut};
 use crate::http::error::Problem;
-use crate::http::request::{Params, Search};
+use crate::http::request::{Params, Search, expect_plain};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::http::{Context, Stopping};
 use crate::raft::View;
 use axum::Json;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,6 +128,7 @@ pub async fn cut(
     State(context): State<Arc<Context>>,
     caller: Caller,
     stopping: Stopping,
+    headers: HeaderMap,
 ) -> Result<Json<CutMade>, Problem> {
     if let Caller::Account(known) = &caller
         && !known.1.rights.values().any(|right| *right >= Right::Operator)
@@ -134,6 +136,7 @@ pub async fn cut(
         let detail = format!("account {} is not an operator of any tenant; `tercet whoami` lists its rights", known.0);
         return Err(Problem::new(Code::Forbidden, detail));
     }
+    expect_plain(&headers)?;
     context.must_lead()?;
     must_be_on(&context)?;
     let shared = &context.api.federation.shared;

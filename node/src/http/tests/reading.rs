@@ -49,7 +49,11 @@ async fn no_route_takes_a_compressed_body_for_text() {
     let clouds = Clouds::one().await;
     clouds.put_tenant("gcp-1", &open_tenant("open", "auto")).await;
     let compressed = |method: &Method, path: &str, coding: &str| {
-        let kind = if path == "/v1/evidence" { "application/vnd.tercet.evidence" } else { "application/json" };
+        let kind = match path {
+            "/v1/evidence" => "application/vnd.tercet.evidence",
+            "/v1/tenants/{tenant}/audit/bundles" => "application/vnd.tercet.certificate",
+            _ => "application/json",
+        };
         let path = path.replace("{tenant}", "open").replace(['{', '}'], "");
         let request = request(method.as_str(), &path).header("content-type", kind).header("content-encoding", coding);
         request.body(Body::from(r#"{"id":"e"}"#)).unwrap()
