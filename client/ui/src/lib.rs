@@ -1,0 +1,1 @@
+//! The dashboard of Tercet: pages that are rendered from all three clouds.
