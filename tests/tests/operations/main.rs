@@ -1,0 +1,1 @@
+//! Running a cluster for years, with real processes: membership, key rotation, backups, erasure and `tercet doctor`.
