@@ -12,6 +12,7 @@ mod bench;
 mod completions;
 mod cost;
 mod delete;
+mod demo;
 mod device;
 mod diff;
 mod drill;
@@ -111,6 +112,8 @@ enum Command {
     Verify(verify::Verify),
     /// Show the status of every cloud and node
     Status(status::Status),
+    /// Run a sample shop on three local clouds, and open the dashboard
+    Demo(demo::Demo),
     /// Stream changes as they happen
     Watch(watch::Watch),
     /// Run a command only if a given candidate holds a role
@@ -132,6 +135,9 @@ enum Command {
     /// Supervise a command while a role is held
     #[command(hide = true)]
     KeepChild(keep::Keep),
+    /// Serve one replica of the demo's shop
+    #[command(hide = true)]
+    DemoReplica(demo::Replica),
 }
 
 /// Behind the nouns, which stand in the order of their names.
@@ -174,6 +180,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Whoami(command) => whoami::run(globals, &command).await,
         Command::Verify(command) => verify::run(globals, &command),
         Command::Status(_) => status::run(globals).await,
+        Command::Demo(command) => demo::run(globals, &command).await,
+        Command::DemoReplica(command) => demo::replica(command).await,
         Command::Watch(command) => watch::run(globals, command).await,
         Command::Guard(command) => guard::run(globals, &command).await,
         Command::Completions(command) => completions::run(&command),

@@ -7,7 +7,7 @@ mod list;
 mod run;
 mod show;
 
-pub use run::stopping;
+pub use run::{stopped, stopping};
 
 use crate::everywhere::{self, Told};
 use crate::exit::{Failure, NO_QUORUM, REFUSED};
