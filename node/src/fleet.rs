@@ -128,6 +128,16 @@ impl Reports {
         Ok(Self(all))
     }
 
+    /// Whether both tell the same of every device, apart from the time since its latest heartbeat.
+    pub fn say_the_same(&self, other: &Self) -> bool {
+        let same = |(one, other): (&Heard, &Heard)| {
+            let Heard { status, silence: _, details, runs_roles, standing, placed } = one;
+            (status, details, runs_roles, standing, placed)
+                == (&other.status, &other.details, &other.runs_roles, &other.standing, &other.placed)
+        };
+        self.0.keys().eq(other.0.keys()) && self.0.values().zip(other.0.values()).all(same)
+    }
+
     /// `None` for a device without an agent.
     pub fn status(&self, device: &DeviceId) -> Option<Status> {
         self.0.get(device).map(|heard| heard.status)

@@ -2,14 +2,14 @@
 //! diversity score over time. Probes and reported requests both raise alerts; only probes decide credits.
 
 use super::{Controller, Desired, Raised, Reconciling, Round};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet_core::command::Command;
 use tercet_core::records::Broken;
 use tercet_core::services::kind::{CREDIT, PLACEMENT, SERVICE};
 use tercet_core::services::measured::reported::Requests;
 use tercet_core::services::measured::{self, Course, DAY_MS, MAX_LATE_MINUTES, MINUTE_MS};
-use tercet_core::services::{Burn, CreditSpec, LAG_MS, Month};
+use tercet_core::services::{Burn, CreditSpec, LAG_MS, Month, ServiceSpec};
 use tercet_core::time::WallMillis;
 use tokio::time::Instant;
 
@@ -24,6 +24,8 @@ const PAGE: usize = 256;
 #[derive(Default)]
 pub struct Compliance {
     at: Option<Instant>,
+    /// The register's height at which all diversity scores were found recorded.
+    scored: Option<u64>,
     alerts: Vec<Raised>,
     credits: BTreeMap<String, BTreeMap<String, u8>>,
 }
@@ -43,11 +45,22 @@ impl Compliance {
         let mut commands = Vec::new();
         let has_news = round.changed.iter().any(|id| id.kind == SERVICE || id.kind == PLACEMENT);
         if has_news || self.at.is_none_or(|at| at.elapsed() >= EVERY) {
-            *self = Self { at: Some(Instant::now()), ..Self::default() };
-            commands = forgotten(round)?;
-            for name in round.objects.fleet.services.keys() {
-                commands.extend(self.judge(round, name)?);
-                tokio::task::yield_now().await;
+            *self = Self { at: Some(Instant::now()), scored: self.scored.filter(|_| !has_news), ..Self::default() };
+            let (objects, courses, reporting) = (round.objects, courses(round)?, reporting(round)?);
+            for (name, course) in &courses {
+                match objects.fleet.services.get(name).filter(|spec| spec.image.is_some() || course.since.is_none()) {
+                    // It is gone, or nobody will count for it any more.
+                    None => commands.push(measured::Command::Forget { service: name.clone() }),
+                    Some(service) if course.since.is_some() || reporting.contains(name) => {
+                        self.judge(round, service, course)?;
+                        tokio::task::yield_now().await;
+                    }
+                    Some(_) => {}
+                }
+            }
+            if self.scored != Some(objects.height) || !commands.is_empty() {
+                commands.extend(new_scores(round, &courses).await);
+                self.scored = commands.is_empty().then_some(objects.height);
             }
         }
         round.alerts.extend(self.alerts.iter().cloned());
@@ -59,11 +72,9 @@ impl Compliance {
         Ok(())
     }
 
-    fn judge(&mut self, round: &Round<'_>, name: &str) -> Result<Option<measured::Command>, Broken> {
-        let (fleet, before) = (&round.objects.fleet, |ms| WallMillis(round.now.0.saturating_sub(ms)));
-        let service = &fleet.services[name];
-        let (Ok(tier), Ok(requirements)) = (fleet.tier(service), fleet.requirements(service)) else { return Ok(None) };
-        let course = round.replica.read(|view| Course::of(view.records, name))?;
+    fn judge(&mut self, round: &Round<'_>, service: &ServiceSpec, course: &Course) -> Result<(), Broken> {
+        let (name, before) = (&course.service, |ms| WallMillis(round.now.0.saturating_sub(ms)));
+        let Ok(tier) = round.objects.fleet.tier(service) else { return Ok(()) };
         for (promise, burn) in round.replica.read(|view| course.burning(view.records, &tier, before(LAG_MS)))? {
             let what = promise.as_str();
             self.alerts.push(burn_alert(name, what, &format!("the {what} budget"), burn));
@@ -81,9 +92,7 @@ impl Compliance {
         {
             self.credits.entry(format!("{tenant}/{}", month.name)).or_default().insert(short.into(), percent);
         }
-        let score = fleet.placements.get(name).map(|placed| requirements.judge(&fleet.named(placed)).score.total);
-        let news = score.filter(|score| course.scores.last().is_none_or(|(_, last)| last != score));
-        Ok(news.map(|score| measured::Command::Score { service: name.into(), at: round.now, score }))
+        Ok(())
     }
 }
 
@@ -97,17 +106,41 @@ fn burn_alert(service: &str, what: &str, budget: &str, burn: Burn) -> Raised {
     Raised::new(service, what, severity, says).after(GRACE)
 }
 
-/// What is kept of services that are gone, or of which nobody will count any more.
-fn forgotten(round: &Round<'_>) -> Result<Vec<measured::Command>, Broken> {
-    let (mut commands, mut after) = (Vec::new(), None::<String>);
+fn courses(round: &Round<'_>) -> Result<BTreeMap<String, Course>, Broken> {
+    let mut all = BTreeMap::<String, Course>::new();
     loop {
-        let page = round.replica.read(|view| Course::page(view.records, after.as_deref(), PAGE))?;
-        let Some(last) = page.last() else { return Ok(commands) };
-        after = Some(last.service.clone());
-        for Course { service, since, .. } in page {
-            if round.objects.fleet.services.get(&service).is_none_or(|spec| spec.image.is_none() && since.is_some()) {
-                commands.push(measured::Command::Forget { service });
-            }
+        let after = all.keys().next_back().map(String::as_str);
+        let page = round.replica.read(|view| Course::page(view.records, after, PAGE))?;
+        if page.is_empty() {
+            return Ok(all);
+        }
+        all.extend(page.into_iter().map(|course| (course.service.clone(), course)));
+    }
+}
+
+/// The services that have reported requests.
+fn reporting(round: &Round<'_>) -> Result<BTreeSet<String>, Broken> {
+    let mut all = BTreeSet::<String>::new();
+    while let Some(name) =
+        round.replica.read(|view| Requests::next_service(view.records, all.last().map(String::as_str)))?
+    {
+        all.insert(name);
+    }
+    Ok(all)
+}
+
+/// The diversity scores that differ from the latest recorded ones.
+async fn new_scores(round: &Round<'_>, courses: &BTreeMap<String, Course>) -> Vec<measured::Command> {
+    let (fleet, mut news) = (&round.objects.fleet, Vec::new());
+    for (at, (name, placed)) in fleet.placements.iter().enumerate() {
+        let Some(Ok(requirements)) = fleet.services.get(name).map(|it| fleet.requirements(it)) else { continue };
+        let score = requirements.judge(&fleet.named(placed)).score.total;
+        if courses.get(name).and_then(|course| course.scores.last()).is_none_or(|(_, last)| *last != score) {
+            news.push(measured::Command::Score { service: name.clone(), at: round.now, score });
+        }
+        if at % PAGE == PAGE - 1 {
+            tokio::task::yield_now().await;
         }
     }
+    news
 }

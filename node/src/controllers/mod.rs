@@ -79,6 +79,8 @@ struct Round<'a> {
     reports: &'a Reports,
     /// Since the round before; everything, in the first one.
     changed: &'a [ObjectId],
+    /// No object, no device's report and no rollout's result has changed since the round before, so earlier results still hold.
+    is_unchanged: bool,
     now: WallMillis,
     /// Objects as they should be. Each takes effect once two clouds want the same.
     desired: Vec<Desired>,
@@ -86,8 +88,8 @@ struct Round<'a> {
     alerts: Vec<Raised>,
     /// Commands for this cloud's own Raft log.
     commands: Vec<Command>,
-    /// By service, for those that have a rollout.
-    rollouts: BTreeMap<String, rollouts::Current>,
+    /// By service, for those that have a rollout. It is kept from round to round.
+    rollouts: &'a mut BTreeMap<String, rollouts::Current>,
     /// By endpoint, for those that answered this cloud's latest probe.
     answers: BTreeMap<String, probes::Answered>,
     /// Whether a controller needs the next round even if no object changes.
@@ -143,10 +145,12 @@ impl Controllers {
         let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
+        let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
             let has_evidence = agreed.borrow_and_update().evidence > 0;
             let changed = objects.follow(&self.replica).await?;
             let reports = Reports::of(&self.replica, &objects.fleet)?;
+            let is_unchanged = changed.is_empty() && earlier_reports.take().is_some_and(|it| reports.say_the_same(&it));
             let mut round = Round {
                 replica: &self.replica,
                 federation: &self.federation,
@@ -154,11 +158,12 @@ impl Controllers {
                 objects: &objects,
                 reports: &reports,
                 changed: &changed,
+                is_unchanged,
                 now: self.env.wall.now(),
                 desired: Vec::new(),
                 alerts: Vec::new(),
                 commands: Vec::new(),
-                rollouts: BTreeMap::new(),
+                rollouts: &mut rollouts,
                 answers: BTreeMap::new(),
                 is_active: false,
             };
@@ -173,6 +178,7 @@ impl Controllers {
             let commands = std::mem::take(&mut round.commands);
             let held_back = motions::hold_back(&mut round).await?;
             let moved = motions.due(round)?;
+            earlier_reports = Some(reports);
             let mut blocked = None;
             for command in moved.into_iter().chain(commands) {
                 // What is still wanted is proposed again, by this leader or the next.

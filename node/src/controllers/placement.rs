@@ -36,6 +36,8 @@ pub struct Placement {
     failed: FailedSearches,
     /// Since when each service has waited for another cloud to choose the same new devices.
     waiting: BTreeMap<String, Instant>,
+    /// What the latest look at all services added to its round.
+    found: (Vec<Desired>, Vec<Raised>),
 }
 
 /// What steps depend on, beside the objects.
@@ -62,8 +64,21 @@ impl Controller for Placement {
 
 impl Placement {
     async fn place(&mut self, round: &mut Round<'_>) {
-        let (objects, fleet) = (round.objects, &round.objects.fleet);
+        let fleet = &round.objects.fleet;
         round.is_active |= !fleet.devices.is_empty();
+        // Only moves and choices that wait depend on the time.
+        if round.is_unchanged && fleet.moves.is_empty() && self.waiting.is_empty() {
+            round.desired.extend_from_slice(&self.found.0);
+            round.alerts.extend_from_slice(&self.found.1);
+            return;
+        }
+        let (desired, alerts) = (round.desired.len(), round.alerts.len());
+        self.place_all(round).await;
+        self.found = (round.desired[desired..].to_vec(), round.alerts[alerts..].to_vec());
+    }
+
+    async fn place_all(&mut self, round: &mut Round<'_>) {
+        let (objects, fleet) = (round.objects, &round.objects.fleet);
         raise_silent(round);
         let disputed = self.waiting.iter().filter(|(_, since)| since.elapsed() >= DISPUTED_AFTER);
         let inputs = Inputs {

@@ -26,6 +26,9 @@ fn choose_homes(round: &mut Round<'_>) -> Result<(), Broken> {
             true => Health::Down,
             false => objects.traffic.health(&Subject::Cloud(cloud.clone())),
         };
+        if view.state.genesis().clouds().all(|it| health(it) == Health::Up) && objects.of(HOME).next().is_none() {
+            return Ok(());
+        }
         let best = view.state.genesis().clouds().filter(|it| health(it) != Health::Down).min_by_key(|it| health(it));
         for (name, queue) in view.state.queues().declared() {
             let (name, own, home) = (name.to_string(), &queue.spec.home, &queue.home);

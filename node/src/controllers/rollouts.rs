@@ -33,6 +33,10 @@ pub struct Rollouts {
     published: Published,
     started: Instant,
     services: BTreeMap<String, Service>,
+    /// Services that are looked at in every round. The others wait for a change.
+    unsteady: BTreeSet<String>,
+    /// Rollouts without a service.
+    orphans: Vec<String>,
 }
 
 /// A service that has an image.
@@ -64,21 +68,29 @@ impl Controller for Rollouts {
         for service in self.services.values_mut() {
             (service.timers, service.removed) = Default::default();
         }
+        self.unsteady = self.services.keys().cloned().collect();
     }
 }
 
 impl Rollouts {
     pub fn new(published: Published) -> Self {
-        Self { published, started: Instant::now(), services: BTreeMap::new() }
+        let (services, unsteady, orphans) = Default::default();
+        Self { published, started: Instant::now(), services, unsteady, orphans }
     }
 
     fn reconcile_all(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
         self.follow_changes(round)?;
         let objects = round.objects;
-        for id in objects.of(ROLLOUT).filter(|id| !self.services.contains_key(&id.name)) {
-            round.desired.push(Desired::delete(ROLLOUT, &id.name, "the service is gone, or has no image"));
+        if !round.is_unchanged {
+            round.rollouts.clear();
+            self.unsteady = self.services.keys().cloned().collect();
+            let names = objects.of(ROLLOUT).map(|id| &id.name);
+            self.orphans = names.filter(|name| !self.services.contains_key(*name)).cloned().collect();
         }
-        if self.services.is_empty() {
+        for name in &self.orphans {
+            round.desired.push(Desired::delete(ROLLOUT, name, "the service is gone, or has no image"));
+        }
+        if self.unsteady.is_empty() {
             return Ok(());
         }
         let mut hosts = BTreeMap::<&str, Vec<(&str, &str)>>::new();
@@ -94,15 +106,16 @@ impl Rollouts {
         let heights = Heights { own, reachable: if has_all_clouds { sealed } else { own } };
         let now_ms = self.started.elapsed().as_millis() as u64;
         let rules = round.replica.read(|view| view.state.register().learnt_rules(view.records))?;
-        for (name, service) in &mut self.services {
+        self.unsteady.retain(|name| {
+            let Some(service) = self.services.get_mut(name) else { return false };
             // A service that no agent runs is no reason to switch an upgraded cluster to newer rules.
             let mut placed = objects.fleet.placements.get(name).into_iter().flatten();
             if rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device)) {
-                continue;
+                return true;
             }
             let hosts = hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
-            service.reconcile(round, name, &Routed { hosts, heights, published: &self.published }, now_ms);
-        }
+            !service.reconcile(round, name, &Routed { hosts, heights, published: &self.published }, now_ms)
+        });
         Ok(())
     }
 
@@ -129,7 +142,8 @@ impl Rollouts {
 }
 
 impl Service {
-    fn reconcile(&mut self, round: &mut Round<'_>, name: &str, routed: &Routed<'_>, now_ms: u64) {
+    /// Returns whether the service is steady.
+    fn reconcile(&mut self, round: &mut Round<'_>, name: &str, routed: &Routed<'_>, now_ms: u64) -> bool {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
         let mut inputs = Inputs::new(&self.wanted, now_ms, placed.cloned().collect());
@@ -151,7 +165,7 @@ impl Service {
             } else if objects.has(ROLLOUT, name) {
                 round.desired.push(Desired::delete(ROLLOUT, name, "its service was deleted"));
             }
-            return;
+            return false;
         };
         // Volumes do not move, and a person's choice of device stands.
         let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
@@ -164,7 +178,9 @@ impl Service {
             round.desired.push(Desired::put(ROLLOUT, name, &decision.next, decision.why));
         }
         raise_alerts(round, name, &rollout, decision.all_fail);
+        round.is_unchanged &= round.rollouts.get(name).is_some_and(|before| before.avoid == decision.avoid);
         round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid: decision.avoid });
+        decision.is_steady
     }
 }
 

@@ -79,6 +79,13 @@ impl Requests {
         Ok(!DAYS.starting(records, &[service.as_bytes(), &[0]].concat(), None, 1)?.is_empty())
     }
 
+    /// The first service that has reported anything, in the order of names, behind `after`.
+    pub fn next_service(records: &dyn Records, after: Option<&str>) -> Result<Option<String>, Broken> {
+        let after = after.map(|service| key(service, u64::MAX));
+        let first = DAYS.starting(records, &[], after.as_deref(), 1)?.pop();
+        Ok(first.and_then(|(key, _)| String::from_utf8(key.split(|byte| *byte == 0).next()?.to_vec()).ok()))
+    }
+
     /// The minute in which `end` lies, and so many before it.
     pub fn of_minutes(records: &dyn Records, service: &str, minutes: u64, end: WallMillis) -> Result<Self, Broken> {
         let (mut sum, last) = (Self::default(), end.0 / MINUTE_MS);

@@ -32,6 +32,8 @@ pub struct Decision {
     pub avoid: BTreeSet<DeviceId>,
     /// Every live replica keeps failing, so a move would not help.
     pub all_fail: bool,
+    /// Nothing is under way and no timer matters, so the same inputs will give the same decision at any later time.
+    pub is_steady: bool,
 }
 
 impl RolloutSpec {
@@ -47,7 +49,7 @@ impl RolloutSpec {
         Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new() }
     }
 
-    /// Call it at least once a second, always with the same timers.
+    /// Call it at least once a second unless the last decision was steady, and always with the same timers.
     pub fn decide(&self, inputs: &Inputs<'_>, timers: &mut Timers) -> Decision {
         let (views, unchanged_ms) = timers.observe(self, inputs);
         let mut step = Step { now: self, next: self.clone(), inputs, views: &views, unchanged_ms, why: Vec::new() };
@@ -63,7 +65,8 @@ impl RolloutSpec {
             }
         }
         let (avoid, all_fail) = step.moves();
-        Decision { next: step.next, why: step.why.join("; "), avoid, all_fail }
+        let is_steady = step.is_steady();
+        Decision { next: step.next, why: step.why.join("; "), avoid, all_fail, is_steady }
     }
 }
 
@@ -296,6 +299,17 @@ impl<'a> Step<'a> {
         avoid.extend(self.live().filter(|(device, view)| needs_spare(device, view)).map(|(device, _)| device.clone()));
         let all_fail = self.live().next().is_some() && self.live().all(|(device, _)| failing.contains(device));
         (avoid, all_fail && !helps)
+    }
+
+    fn is_steady(&self) -> bool {
+        let now = self.now;
+        let rests = |(device, view): (&DeviceId, &View)| {
+            let is_current = self.inputs.placed.contains(device) && !now.is_outdated(device);
+            let serves = now.stage(device) == Some(Stage::Serving) && matches!(view.dns, Dns::Listed | Dns::Unrouted);
+            is_current && serves && view.failing_ms.is_none()
+        };
+        let is_stable = now.stable.is_some() && !now.is_trial() && now.failure.is_none() && now.failing.is_empty();
+        is_stable && self.next == *now && self.views.iter().all(rests)
     }
 
     /// The placed replicas whose agents report.
