@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tercet_core::ids::Hash;
 use tercet_core::records::Broken;
 use tercet_core::transparency::{
-    Frontier, Nodes, consistency_proof, empty_root, inclusion_proof, leaf_hash, node_hash, root_at,
+    Frontier, Nodes, Paths, consistency_proof, empty_root, inclusion_proof, leaf_hash, node_hash, root_at,
     root_from_inclusion, verify_consistency,
 };
 use tlog_tiles::tlog;
@@ -174,5 +174,23 @@ fn the_largest_sizes_neither_overflow_nor_panic() {
         assert!(root_from_inclusion(leaf(0), size - 1, size, &proof).is_some());
         let _ = consistency_proof(&Imagined, size - 1, size).unwrap();
         assert!(!verify_consistency(size - 1, size, &leaf(0), &leaf(1), &[]));
+    }
+}
+
+#[test]
+fn remembered_paths_give_the_same_roots_for_right_and_wrong_proofs() {
+    let (log, mut paths) = (log(MAX_SIZE), Paths::default());
+    for size in 1..=MAX_SIZE {
+        for index in (0..size).chain([size / 2, 0]) {
+            let proof = inclusion_proof(&log, index, size).unwrap();
+            let mut changed = proof.clone();
+            changed.iter_mut().skip(index as usize % 4).take(1).for_each(|hash| hash.0[0] ^= 1);
+            for (other, at, path) in
+                [(leaf(index), index, &changed), (leaf(size), index, &proof), (leaf(index), index + 1, &proof)]
+            {
+                assert_eq!(paths.root(leaf(index), index, size, &proof), Some(log.roots[size as usize]));
+                assert_eq!(paths.root(other, at, size, path), root_from_inclusion(other, at, size, path));
+            }
+        }
     }
 }

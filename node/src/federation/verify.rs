@@ -15,8 +15,8 @@ use tercet_core::register;
 use tercet_core::register::motion::Motion;
 use tercet_core::rejection::{Code, Rejection};
 use tercet_core::tenants::Tenant;
-use tercet_core::transparency::SignedNote;
-use tercet_core::wire::Writer;
+use tercet_core::transparency::{Paths, SignedNote};
+use tercet_core::wire::{Writer, sha256};
 
 /// Work between two yields, in bodies read and hashed; verifying a signature is as much as several of them.
 const SLICE: usize = 4 * BODIES_PER_SIGNATURE;
@@ -47,11 +47,15 @@ pub(super) struct Verifier {
     notes: BTreeMap<CloudId, SignedNote>,
     seen: BTreeSet<Hash>,
     seen_order: VecDeque<Hash>,
+    /// The key, signature and message that were found valid last.
+    latest: Vec<u8>,
+    paths: Paths,
 }
 
 impl Verifier {
     pub fn new() -> Self {
-        Self { notes: BTreeMap::new(), seen: BTreeSet::new(), seen_order: VecDeque::new() }
+        let (notes, seen, seen_order, latest, paths) = Default::default();
+        Self { notes, seen, seen_order, latest, paths }
     }
 
     pub async fn chunk(&mut self, shared: &Shared, mut chunk: LogChunk) -> Result<Checked, Broken> {
@@ -136,18 +140,22 @@ impl Verifier {
         }
         let hash = body.content.hash();
         let Some(signature) = &body.signature else { return tenant.unsigned };
-        let Some(message) = signature.message(&shared.fed, &hash) else { return false };
+        let Some(message) = signature.message_along(&mut self.paths, &shared.fed, &hash) else { return false };
         let exact =
-            Writer::default().raw(&signature.key().to_bytes()).raw(&signature.signature().0).lp(&message).hash();
-        if self.seen.contains(&exact) {
+            Writer::default().raw(&signature.key().to_bytes()).raw(&signature.signature().0).lp(&message).finish();
+        if exact == self.latest {
             return true;
         }
-        *done += BODIES_PER_SIGNATURE;
-        let valid = signature.key().verify(&message, signature.signature()).is_ok();
-        if valid {
-            self.remember(exact);
+        let digest = sha256(&exact);
+        if !self.seen.contains(&digest) {
+            *done += BODIES_PER_SIGNATURE;
+            if signature.key().verify(&message, signature.signature()).is_err() {
+                return false;
+            }
+            self.remember(digest);
         }
-        valid
+        self.latest = exact;
+        true
     }
 
     fn remember(&mut self, exact: Hash) {

@@ -3,7 +3,7 @@
 use crate::base::ids::{FedId, Hash};
 use crate::base::records::Broken;
 use crate::base::signature::{PublicKey, Signature, SignatureError, SigningKey};
-use crate::base::transparency::{Frontier, Nodes, inclusion_proof, leaf_hash, root_from_inclusion};
+use crate::base::transparency::{Frontier, Nodes, Paths, inclusion_proof, leaf_hash};
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,6 +65,11 @@ impl TenantSignature {
     /// The message that the signature must cover for this content; `None` if the path is malformed.
     /// Items of one batch share one message, so a verifier may remember it.
     pub fn message(&self, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
+        self.message_along(&mut Paths::default(), fed, content)
+    }
+
+    /// The same, and faster for the items of a batch in their order.
+    pub fn message_along(&self, paths: &mut Paths, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
         match self {
             Self::Single { .. } => Some(single_message(fed, content)),
             Self::Batch { index, size, path, .. } => {
@@ -72,7 +77,7 @@ impl TenantSignature {
                     return None;
                 }
                 let leaf = leaf_hash(&content.0);
-                root_from_inclusion(leaf, *index, *size, path).map(|root| batch_message(fed, *size, &root))
+                paths.root(leaf, *index, *size, path).map(|root| batch_message(fed, *size, &root))
             }
         }
     }

@@ -5,8 +5,11 @@ use crate::base::attributes::settled_time;
 use crate::base::ids::{CloudId, EventKey, FedId, Hash, Tag, TenantId};
 use crate::base::quote::shown;
 use crate::base::time::WallMillis;
-use crate::base::wire::{Writer, domain, hmac_sha256};
+use crate::base::wire::{Writer, domain};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+use std::cell::RefCell;
 
 /// The largest payload, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 256 << 10;
@@ -159,15 +162,26 @@ impl std::fmt::Debug for TenantSecret {
 
 impl TenantSecret {
     pub fn key_salt(&self, key: &EventKey) -> Hash {
-        hmac_sha256(&self.0, &Writer::default().lp(b"k").lp(key.source().as_bytes()).lp(key.id().as_bytes()).finish())
+        self.salt(Writer::new("k").lp(key.source().as_bytes()).lp(key.id().as_bytes()))
     }
 
     pub fn content_salt(&self, content: &Hash) -> Hash {
-        hmac_sha256(&self.0, &Writer::default().lp(b"c").raw(&content.0).finish())
+        self.salt(Writer::new("c").raw(&content.0))
     }
 
     pub fn envelope_salt(&self, envelope: &Hash) -> Hash {
-        hmac_sha256(&self.0, &Writer::default().lp(b"e").raw(&envelope.0).finish())
+        self.salt(Writer::new("e").raw(&envelope.0))
+    }
+
+    /// HMAC-SHA-256 under this secret. Half of its work depends on the key alone, so each thread keeps that half for the latest key.
+    fn salt(&self, message: Writer) -> Hash {
+        thread_local!(static KEYED: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) });
+        let mac = KEYED.with_borrow_mut(|keyed| {
+            keyed.take_if(|(key, _)| *key != self.0);
+            let new = || (self.0, Hmac::new_from_slice(&self.0).expect("HMAC takes a key of any length"));
+            keyed.get_or_insert_with(new).1.clone()
+        });
+        Hash(mac.chain_update(message.finish()).finalize().into_bytes().into())
     }
 
     pub fn tag(&self, fed: &FedId, tenant: &TenantId, key: &EventKey) -> Tag {

@@ -33,6 +33,8 @@ pub fn routes() -> Routes {
 }
 
 type Parsed = Result<(Content, Option<TenantSignature>), Problem>;
+/// The same with the content's hash.
+type Hashed = Result<(Hash, Content, Option<TenantSignature>), Problem>;
 
 /// Submits up to 1024 events as one command.
 #[utoipa::path(
@@ -61,19 +63,20 @@ pub async fn submit_batch(
     let turn = context.admission.turn().await;
     let (events, signature) = read_batch(&tenant, &headers, &bytes)?;
     drop(bytes);
+    let events = events.into_iter().map(|event| event.map(|(content, signature)| (content.hash(), content, signature)));
     let events = match signature {
         Some(signature) => sign_each(events, &signature)?,
-        None => events,
+        None => events.collect(),
     };
-    let keys: Vec<_> = events.iter().flatten().map(|(content, _)| &content.key).collect();
+    let keys: Vec<_> = events.iter().flatten().map(|(_, content, _)| &content.key).collect();
     let mut over_quota = context.over_quota(&known, &keys)?.into_iter();
     let mut verifier = Verifier::new(context.fed, &known);
-    let (mut items, mut results) = (Vec::new(), Vec::new());
+    let (mut items, mut said, mut results) = (Vec::new(), Vec::new(), Vec::new());
     for event in events {
-        let checked = event.and_then(|(content, signature)| {
+        let checked = event.and_then(|(hash, content, signature)| {
             over_quota.next().flatten().map_or(Ok(()), Err)?;
-            let hash = content.hash();
             verifier.check(&hash, signature.as_ref())?;
+            said.push(hash);
             Ok((Spelled::new(&content, hash), Submission { content, signature }))
         });
         match checked {
@@ -90,7 +93,6 @@ pub async fn submit_batch(
     if !items.is_empty() {
         // Where some were refused here, the same request may bring more the next time: it must not find the old answer.
         let all_are_sent = items.len() == results.len();
-        let said: Vec<Hash> = items.iter().map(|item| item.content.hash()).collect();
         let request_id = context.request_id(&headers, ("events", &tenant), said)?.filter(|_| all_are_sent);
         let submitted = context.submits.submit_alone(request_id, items).await;
         receipts = submitted.map_err(|error| context.refused(error))?.into_iter();
@@ -189,10 +191,10 @@ fn read_item(tenant: &TenantId, item: Value<'_>) -> Parsed {
 }
 
 /// Derives each event's own signature (its path to the root) from the batch's.
-fn sign_each(events: Vec<Parsed>, signature: &BatchSignature) -> Result<Vec<Parsed>, Problem> {
-    let mut contents = Vec::with_capacity(events.len());
-    for (at, event) in events.into_iter().enumerate() {
-        let (content, own) = event.map_err(|mut problem| {
+fn sign_each(events: impl Iterator<Item = Hashed>, signature: &BatchSignature) -> Result<Vec<Hashed>, Problem> {
+    let (mut hashes, mut contents) = (Vec::new(), Vec::new());
+    for (at, event) in events.enumerate() {
+        let (hash, content, own) = event.map_err(|mut problem| {
             // Without this event the root that was signed cannot be computed.
             problem.detail = format!("event {at} of the signed batch: {}", problem.detail);
             problem
@@ -202,9 +204,10 @@ fn sign_each(events: Vec<Parsed>, signature: &BatchSignature) -> Result<Vec<Pars
                 "event {at} has its own signature in addition to the batch signature; send only one of them"
             )));
         }
+        hashes.push(hash);
         contents.push(content);
     }
-    let hashes: Vec<Hash> = contents.iter().map(Content::hash).collect();
     let signatures = TenantSignature::of_batch(&hashes, &signature.key, &signature.signature);
-    Ok(contents.into_iter().zip(signatures).map(|(content, signature)| Ok((content, Some(signature)))).collect())
+    let signed = hashes.iter().zip(contents).zip(signatures);
+    Ok(signed.map(|((hash, content), signature)| Ok((*hash, content, Some(signature)))).collect())
 }

@@ -32,6 +32,7 @@ use tercet_core::rejection::{Code, Rejection};
 use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::state;
 use tercet_core::tenants::{Tenant, TenantSignature};
+use tercet_core::transparency::Paths;
 use utoipa::IntoParams;
 
 /// The largest body of a single submission: a payload in base64, or JSON with every character
@@ -186,11 +187,12 @@ pub struct Verifier<'a> {
     fed: FedId,
     tenant: &'a Tenant,
     verified: Option<(PublicKey, Signature, Vec<u8>)>,
+    paths: Paths,
 }
 
 impl<'a> Verifier<'a> {
     pub fn new(fed: FedId, tenant: &'a Tenant) -> Self {
-        Self { fed, tenant, verified: None }
+        Self { fed, tenant, verified: None, paths: Paths::default() }
     }
 
     pub fn check(&mut self, content: &Hash, signature: Option<&TenantSignature>) -> Result<(), Problem> {
@@ -206,7 +208,7 @@ impl<'a> Verifier<'a> {
         };
         let (key, bytes) = (*signature.key(), *signature.signature());
         self.check_key(&key)?;
-        let message = signature.message(&self.fed, content);
+        let message = signature.message_along(&mut self.paths, &self.fed, content);
         let message = message.ok_or_else(|| bad("the path of the batch signature does not fit its index and size"))?;
         if self.verified.as_ref().is_some_and(|known| (&known.0, &known.1, &known.2) == (&key, &bytes, &message)) {
             return Ok(());

@@ -104,19 +104,54 @@ pub fn inclusion_proof(nodes: &dyn Nodes, index: u64, size: u64) -> Result<Vec<H
 
 /// The root that a proof leads to, `None` if the proof has not exactly the right length.
 pub fn root_from_inclusion(leaf: Hash, index: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
+    climb(leaf, index, size, proof, |_, left, right| node_hash(left, right))
+}
+
+/// Follows the inclusion proofs of neighbouring leaves. They share most of their inner nodes, which are hashed only once.
+#[derive(Debug, Default)]
+pub struct Paths {
+    /// For each step of a proof, the children that were hashed last, and their parent.
+    steps: Vec<([Hash; 2], Hash)>,
+}
+
+impl Paths {
+    /// Returns exactly what [`root_from_inclusion`] does.
+    pub fn root(&mut self, leaf: Hash, index: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
+        climb(leaf, index, size, proof, |step, left, right| {
+            let children = [*left, *right];
+            if self.steps.get(step).is_none_or(|(known, _)| *known != children) {
+                let hashed = (children, node_hash(left, right));
+                match self.steps.get_mut(step) {
+                    Some(known) => *known = hashed,
+                    None => self.steps.push(hashed),
+                }
+            }
+            self.steps[step].1
+        })
+    }
+}
+
+/// `parent` hashes two children at the given step of the proof.
+fn climb(
+    leaf: Hash,
+    index: u64,
+    size: u64,
+    proof: &[Hash],
+    mut parent: impl FnMut(usize, &Hash, &Hash) -> Hash,
+) -> Option<Hash> {
     if index >= size {
         return None;
     }
     let (mut node, mut last, mut root) = (index, size - 1, leaf);
-    for sibling in proof {
+    for (step, sibling) in proof.iter().enumerate() {
         if last == 0 {
             return None;
         }
         if node & 1 == 1 || node == last {
-            root = node_hash(sibling, &root);
+            root = parent(step, sibling, &root);
             skip_missing_siblings(&mut node, &mut last);
         } else {
-            root = node_hash(&root, sibling);
+            root = parent(step, &root, sibling);
         }
         node >>= 1;
         last >>= 1;
