@@ -34,12 +34,15 @@ impl Etcd {
     pub fn start(delays: Option<[Duration; 3]>) -> Self {
         let folder = tempfile::Builder::new().prefix("tercet-etcd-").tempdir().expect("a writable folder");
         let reaper = Reaper::of(folder.path());
-        let port = || TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a port").port();
-        let ports: Vec<(u16, u16)> = (0..3).map(|_| (port(), port())).collect();
+        // The ports stay bound until the links have theirs, so that none is given out twice.
+        let bound = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+        let port = |at: usize| bound[at].local_addr().expect("a bound port").port();
+        let ports: Vec<(u16, u16)> = (0..3).map(|at| (port(at), port(at + 3))).collect();
         let link = |(delay, (peer, _)): (Duration, &(u16, u16))| {
             Proxy::delayed(([127, 0, 0, 1], *peer).into(), Duration::ZERO, delay)
         };
         let links: Vec<Proxy> = delays.into_iter().flatten().zip(&ports).map(link).collect();
+        drop(bound);
         let advertised = |n: usize| links.get(n).map_or(ports[n].0, |link| link.address.port());
         let peers: Vec<String> = (0..3).map(|n| format!("n{n}=http://127.0.0.1:{}", advertised(n))).collect();
         let nodes = ports.iter().enumerate().map(|(n, (peer, client))| {
@@ -54,11 +57,17 @@ impl Etcd {
                 command.args([option, &format!("http://127.0.0.1:{port}")]);
             }
             command.args(["--initial-cluster", &peers.join(","), "--logger", "zap", "--log-level", "error"]);
+            command.args(["--max-txn-ops", "1024", "--max-request-bytes", "67108864"]);
             Process::start(command)
         });
-        let nodes: Vec<Process> = nodes.collect();
+        let mut nodes: Vec<Process> = nodes.collect();
         let urls: Vec<String> = ports.iter().map(|(_, client)| format!("http://127.0.0.1:{client}")).collect();
-        eventually("etcd has a leader", START_LIMIT, || ctl(&urls, &["endpoint", "health"]));
+        eventually("etcd has a leader", START_LIMIT, || {
+            for node in &mut nodes {
+                assert!(node.has_ended().is_none(), "a member of etcd has ended:\n{}", node.output());
+            }
+            ctl(&urls, &["endpoint", "health"])
+        });
         Self { nodes, urls, _links: links, _folder: folder, _reaper: reaper }
     }
 

@@ -1,7 +1,7 @@
-//! The load on etcd: puts of new keys, through its own client.
+//! The load on etcd: puts of new keys, singly or in transactions, through its own client.
 
-use anyhow::{Context, Result};
-use etcd_client::{Client, ConnectOptions};
+use anyhow::{Context, Result, bail};
+use etcd_client::{Client, ConnectOptions, Txn, TxnOp};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::load::{self, Load, Measured, Progress};
@@ -27,11 +27,11 @@ impl Etcd {
             }
             etcd
         };
-        let started = tokio::task::spawn_blocking(start).await;
-        Ok(Self(started.context("etcd does not start")?))
+        Ok(Self(tokio::task::spawn_blocking(move || crate::started("etcd", start)).await??))
     }
 
-    /// Puts of new keys, spread over the nodes as clients of Tercet are over the clouds.
+    /// Puts of new keys, spread over the nodes as clients of Tercet are over the clouds. A load with a weight above one puts
+    /// so many keys in each transaction.
     pub async fn puts(&self, load: Load, value_bytes: usize, run: &'static str) -> Result<Measured> {
         self.puts_at(None, load, value_bytes, run).await
     }
@@ -56,10 +56,20 @@ impl Etcd {
             let value = value.clone();
             async move {
                 let key = format!("bench-{run}-{client}-{round}");
-                kv.put(key, value.as_slice(), None).await.map(|_| ()).map_err(|error| error.to_string())
+                let put = |at| TxnOp::put(format!("{key}-{at}"), value.as_slice(), None);
+                let done = match load.weight {
+                    1 => kv.put(key.as_str(), value.as_slice(), None).await.map(drop),
+                    puts => kv.txn(Txn::new().and_then((0..puts).map(put).collect::<Vec<_>>())).await.map(drop),
+                };
+                done.map_err(|error| error.to_string())
             }
         };
-        Ok(load::run(load, &Arc::new(Progress::default()), put).await)
+        let measured = load::run(load, &Arc::new(Progress::default()), put).await;
+        // A peer that fails would flatter the ratio.
+        match &measured.last_error {
+            Some(error) => bail!("etcd refused a request: {error}"),
+            None => Ok(measured),
+        }
     }
 
     pub fn usage(&self) -> Vec<Usage> {

@@ -1,8 +1,9 @@
 //! Ledger growth: submits batches at full load until the ledger holds a given number of events, then restarts.
 
+use crate::report::Report;
 use crate::table::Row;
 use crate::tercet::{self, Events};
-use crate::{BATCHES, Cli, Point};
+use crate::{BATCHES, Cli, Point, started};
 use anyhow::{Context, Result};
 use std::path::Path;
 use std::time::Instant;
@@ -20,22 +21,22 @@ pub struct Grown {
     stretch_s: u64,
 }
 
-pub fn measure(cli: &Cli, events: u64) -> Result<(Grown, Vec<Row>)> {
-    let mut cluster = Cluster::small();
+pub fn measure(cli: &Cli, events: u64, report: &mut Report) -> Result<()> {
+    let mut cluster = started("Tercet", Cluster::small)?;
     let payload_bytes = cli.payload_bytes;
-    let load =
-        Events { clients: BATCHES.0, batch: BATCHES.1, payload_bytes, seconds: STRETCH_S, rate: None, sealed: false };
+    let load = Events { seconds: STRETCH_S, ..Events::full(cli, BATCHES) };
     let grown = fill(&cluster, load, events)?;
-    let mut rows = grown.rows();
+    report.extend(grown.rows());
     let folders = ["aws-1", "azure-1", "gcp-1"].map(|node| cluster.data_dir().join("nodes").join(node));
     let fullest = folders.iter().max_by_key(|folder| size(folder)).expect("there are three");
     let [all, log] = [fullest.clone(), fullest.join("raft")]
         .map(|folder| size(&folder) as f64 / (grown.held * payload_bytes as u64) as f64);
-    rows.push(restart(&mut cluster));
-    let measured = format!("{all:.1}, of it {log:.1} the Raft log, which only clouds of several nodes purge");
+    report.add(restart(&mut cluster));
+    let measured = format!("{all:.1}, of it {log:.1} the Raft log");
     let disk = Row::plain("disk of a node for each byte of payload", measured, "3 after purging");
-    rows.push(disk.judged(all - log <= 3.0));
-    Ok((grown, rows))
+    report.add(disk.judged(all - log <= 3.0));
+    report.growth = grown.course;
+    Ok(())
 }
 
 /// Full load until the ledger holds so many events.

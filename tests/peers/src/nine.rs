@@ -1,11 +1,10 @@
-//! Three clouds of three nodes: full load, idle, a leader that is killed, a member that lost its disk.
+//! Three clouds of three nodes: idle, a leader that is killed, a member that lost its disk.
 
+use crate::report::Report;
 use crate::table::Row;
 use crate::tercet::{self, Events};
-use crate::{BATCHES, CLIENTS, Cli, Peer, progress, rejoin};
+use crate::{BATCHES, Cli, progress, rejoin, started};
 use anyhow::Result;
-use serde_json::Value;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet_tests::{Cluster, eventually};
 
@@ -18,34 +17,16 @@ const BACK: Duration = Duration::from_secs(60);
 /// Before idle nodes are measured.
 const SETTLE: Duration = Duration::from_secs(3);
 
-pub fn measure(cli: &Cli, peer: &Peer, rows: &mut Vec<Row>, raw: &mut BTreeMap<&'static str, Value>) -> Result<()> {
-    let mut cluster = Cluster::large();
-    let seconds = cli.duration.as_secs().max(4);
+pub fn measure(cli: &Cli, report: &mut Report) -> Result<()> {
+    let mut cluster = started("Tercet", Cluster::large)?;
     progress("Tercet, nine idle nodes");
     std::thread::sleep(SETTLE);
-    let idle = idle_cores(&cluster, cli.duration.min(Duration::from_secs(20)));
-    let payload_bytes = cli.payload_bytes;
-    let events = Events { clients: BATCHES.0, batch: BATCHES.1, payload_bytes, seconds, rate: None, sealed: false };
-    progress("Tercet, nine nodes, full load in batches");
-    let batched = tercet::bench(&cluster, events, None)?;
-    progress("Tercet, nine nodes, full load of single events");
-    let single = tercet::bench(&cluster, Events { clients: CLIENTS, batch: 1, ..events }, None)?;
-    rows.push(Row::ratio(
-        "final_events_per_s_batched_nine_nodes",
-        format!("FINAL events/s in batches of {}, 3 clouds of 3 nodes", BATCHES.1),
-        (batched.per_second(), peer.full, "/s"),
-        2.0,
-    ));
-    rows.push(Row::ratio(
-        "final_events_per_s_single_nine_nodes",
-        format!("FINAL events/s one by one, {CLIENTS} clients, 3 clouds of 3 nodes"),
-        (single.per_second(), peer.full, "/s"),
-        2.0,
-    ));
-    rows.push(Row::plain("nine idle nodes", format!("{:.1} % of one core", idle * 100.0), "3 %").judged(idle <= 0.03));
-    rows.push(rejoin::measure(&mut cluster, events)?);
+    let idle = tercet::cores_used(&cluster, cli.duration.min(Duration::from_secs(20)));
+    let events = Events::full(cli, BATCHES);
+    report.add(Row::plain("nine idle nodes", format!("{:.1} % of one core", idle * 100.0), "3 %").judged(idle <= 0.03));
+    report.add(rejoin::measure(&mut cluster, events)?);
     let what = format!("leader killed: the longest of {LEADER_KILLS} times without FINAL at that cloud");
-    rows.push(without_final(&mut cluster, events, "default timers", 3.0)?.named(&what));
+    report.add(without_final(&mut cluster, events, "default timers", 3.0)?.named(&what));
     cluster.stop();
     let file = cluster.data_dir().join("cluster.toml");
     let mut table: toml::Table = std::fs::read_to_string(&file)?.parse()?;
@@ -56,9 +37,7 @@ pub fn measure(cli: &Cli, peer: &Peer, rows: &mut Vec<Row>, raw: &mut BTreeMap<&
     std::fs::write(&file, table.to_string())?;
     cluster.start_until("Ready after");
     let fast = without_final(&mut cluster, events, "fast timers", 1.0)?;
-    rows.push(fast.named("the same with the fast timers of cluster.toml"));
-    raw.insert("batchedNine", batched.0);
-    raw.insert("singleNine", single.0);
+    report.add(fast.named("the same with the fast timers of cluster.toml"));
     Ok(())
 }
 
@@ -88,15 +67,4 @@ fn without_final(cluster: &mut Cluster, events: Events, timers: &str, goal_s: f6
     let (longest, median) = (times[LEADER_KILLS - 1], times[LEADER_KILLS / 2]);
     let measured = format!("{longest:.2} s (half of them: at most {median:.2} s)");
     Ok(Row::plain("", measured, &format!("{goal_s} s")).judged(longest <= goal_s))
-}
-
-/// Cores that all nodes of the cluster use while nobody asks for anything.
-fn idle_cores(cluster: &Cluster, time: Duration) -> f64 {
-    let clouds = tercet_tests::CLOUDS.into_iter();
-    let pids: Vec<u32> = clouds.flat_map(|cloud| cluster.nodes(cloud)).map(|node| cluster.pid(&node) as u32).collect();
-    let total =
-        || pids.iter().filter_map(|pid| ::tercet::usage::Usage::of(*pid)).map(|usage| usage.cpu_ms).sum::<u64>();
-    let before = total();
-    std::thread::sleep(time);
-    (total() - before) as f64 / 1000.0 / time.as_secs_f64()
 }

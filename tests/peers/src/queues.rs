@@ -2,8 +2,9 @@
 //! deduplication ID, and clients wait for the confirmation of every publish and acknowledgement.
 
 use crate::nats::Nats;
+use crate::report::Report;
 use crate::table::Row;
-use crate::{BATCHES, CLIENTS, Cli, progress};
+use crate::{BATCHES, CLIENTS, Cli, progress, started};
 use anyhow::{Result, ensure};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -31,33 +32,35 @@ struct Rates {
     consumed: f64,
 }
 
-pub fn measure(cli: &Cli, runtime: &Runtime) -> Result<Vec<Row>> {
+pub fn measure(cli: &Cli, runtime: &Runtime, report: &mut Report) -> Result<()> {
     let loads =
         [(format!("in batches of {}", BATCHES.1), BATCHES), (format!("one by one, {CLIENTS} clients"), (CLIENTS, 1))];
     // JetStream answers when two of three disks have a message. So does a home of three nodes, and so do three clouds of one.
     let ours = [
-        ("at-least-once", [3, 1, 1], 1.0, ["at_least_once_batched", "at_least_once_single"]),
-        ("global-quorum", [1, 1, 1], 0.5, ["global_quorum_batched", "global_quorum_single"]),
+        ("at-least-once", [3, 1, 1], [1.0, 1.0], ["at_least_once_batched", "at_least_once_single"]),
+        ("global-quorum", [1, 1, 1], [0.7, 0.5], ["global_quorum_batched", "global_quorum_single"]),
     ];
-    let mut rows = Vec::new();
     for (at, (how, load)) in loads.into_iter().enumerate() {
         progress(&format!("JetStream, {how}"));
-        let theirs = runtime.block_on(async { rates(cli, Nats::start().await?, load).await })?;
-        for (guarantee, nodes, goal, keys) in ours {
+        let theirs = {
+            let nats = started("NATS", || runtime.block_on(Nats::start()).expect("NATS starts"))?;
+            runtime.block_on(rates(cli, nats, load))?
+        };
+        for (guarantee, nodes, goals, keys) in ours {
             progress(&format!("Tercet, {guarantee}, {how}"));
-            let cluster = Cluster::with_nodes(nodes);
+            let cluster = started("Tercet", || Cluster::with_nodes(nodes))?;
             let ours = runtime.block_on(rates(cli, declare(&cluster, guarantee, runtime)?, load))?;
             let both = |it: &Rates| 1.0 / (1.0 / it.published + 1.0 / it.consumed);
-            let what = format!("{guarantee} beside JetStream, {how}");
-            let mut row = Row::ratio(keys[at], what, (both(&ours), both(&theirs), "/s"), goal);
+            let what = format!("Queue, {guarantee}, {how}, against JetStream");
+            let mut row = Row::ratio(keys[at], what, (both(&ours), both(&theirs), "/s"), goals[at]);
             row.measured += &format!(
                 " (published {:.0} against {:.0}, consumed {:.0} against {:.0})",
                 ours.published, theirs.published, ours.consumed, theirs.consumed
             );
-            rows.push(row);
+            report.add(row);
         }
     }
-    Ok(rows)
+    Ok(())
 }
 
 async fn rates(cli: &Cli, broker: impl Broker, (clients, batch): (u32, u32)) -> Result<Rates> {

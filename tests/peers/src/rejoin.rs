@@ -1,8 +1,9 @@
 //! A member that lost its disk rejoins under full client load.
 
+use crate::report::Report;
 use crate::table::Row;
 use crate::tercet::{self, Events};
-use crate::{BATCHES, grow, progress};
+use crate::{BATCHES, grow, progress, started};
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
 use tercet_tests::Cluster;
@@ -16,8 +17,8 @@ const SMALL_PAYLOAD_BYTES: usize = 32;
 const FIVE_NODES: [usize; 3] = [1, 1, 3];
 
 /// A ledger of so many events in five nodes: how it grows, how a member comes back to it that lost its disk, and how all start.
-pub fn large(events: u64) -> Result<Vec<Row>> {
-    let mut cluster = Cluster::with_nodes(FIVE_NODES);
+pub fn large(events: u64, report: &mut Report) -> Result<()> {
+    let mut cluster = started("Tercet", || Cluster::with_nodes(FIVE_NODES))?;
     let load = Events {
         clients: BATCHES.0,
         batch: BATCHES.1,
@@ -26,10 +27,10 @@ pub fn large(events: u64) -> Result<Vec<Row>> {
         rate: None,
         sealed: false,
     };
-    let mut rows = grow::fill(&cluster, load, events)?.rows();
-    rows.push(measure(&mut cluster, load)?);
-    rows.push(grow::restart(&mut cluster));
-    Ok(rows)
+    report.extend(grow::fill(&cluster, load, events)?.rows());
+    report.add(measure(&mut cluster, load)?);
+    report.add(grow::restart(&mut cluster));
+    Ok(())
 }
 
 /// Full load while a member of three that lost its disk comes back, against the load just before.

@@ -48,7 +48,7 @@ pub fn measure(cli: &Cli, runtime: &tokio::runtime::Runtime) -> Result<Vec<Row>>
 
 /// The medians at each place, in milliseconds: until FINAL, and until SEALED.
 fn tercet_p50s(cli: &Cli, seconds: u64) -> Result<(Vec<f64>, Vec<f64>)> {
-    let mut cluster = Cluster::small();
+    let mut cluster = crate::started("Tercet", Cluster::small)?;
     cluster.stop();
     let data = cluster.data_dir();
     let table: toml::Table = std::fs::read_to_string(data.join("cluster.toml"))?.parse()?;

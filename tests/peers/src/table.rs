@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::path::Path;
 
-const BEGIN: &str = "<!-- peers:begin, written by `tercet bench peers --grow 1000000 --write docs` -->";
+const BEGIN: &str = "<!-- peers:begin, written by `tercet bench peers --write docs` -->";
+pub const HEADER: &str = "| measurement | result | ratio | goal | met |\n|---|---|---|---|---|";
 const END: &str = "<!-- peers:end -->";
 
 pub struct Row {
@@ -47,6 +48,13 @@ impl Row {
         Self { goal: format!("at most {goal}"), met, ..Self::against(key, what, measured) }
     }
 
+    pub fn markdown(&self) -> String {
+        let Self { what, measured, ratio, goal, met, .. } = self;
+        let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+        let met = met.map_or("-", |met| if met { "yes" } else { "no" });
+        format!("| {what} | {measured} | {ratio} | {goal} | {met} |")
+    }
+
     pub fn json(&self) -> Value {
         json!({ "key": self.key, "what": self.what, "measured": self.measured, "ratio": self.ratio, "goal": self.goal,
             "met": self.met })
@@ -57,18 +65,8 @@ fn figure(value: f64) -> String {
     if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }
 
-pub fn markdown(rows: &[Row]) -> String {
-    let mut out = "| what | measured | ratio | goal | met |\n|---|---|---|---|---|\n".to_owned();
-    for Row { what, measured, ratio, goal, met, .. } in rows {
-        let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
-        let met = met.map_or("-", |met| if met { "yes" } else { "no" });
-        out.push_str(&format!("| {what} | {measured} | {ratio} | {goal} | {met} |\n"));
-    }
-    out
-}
-
 /// What it ran on.
-pub fn machine(peers: &str) -> String {
+pub fn machine(peers: &[String]) -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let model = read("/proc/cpuinfo");
     let model =
@@ -78,9 +76,10 @@ pub fn machine(peers: &str) -> String {
     let kib = memory.lines().next().and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).unwrap_or(0);
     let kernel = read("/proc/sys/kernel/osrelease");
     format!(
-        "{cores} cores ({model}), {} GiB, Linux {}, everything on that machine; {peers}, Tercet {}.",
+        "{cores} cores ({model}), {} GiB, Linux {}, everything on that machine; {}Tercet {}.",
         kib >> 20,
         kernel.trim(),
+        peers.iter().map(|peer| format!("{peer}, ")).collect::<String>(),
         env!("CARGO_PKG_VERSION")
     )
 }
@@ -108,7 +107,8 @@ fn read(path: &Path) -> Result<(String, usize, usize)> {
 /// Rewrites what stands between the marks.
 pub fn write(path: &Path, machine: &str, rows: &[Row]) -> Result<()> {
     let (text, begin, end) = read(path)?;
-    let table = format!("{BEGIN}\n\n{machine}\n\n{}\n", markdown(rows));
+    let rows: String = rows.iter().map(|row| row.markdown() + "\n").collect();
+    let table = format!("{BEGIN}\n\n{machine}\n\n{HEADER}\n{rows}\n");
     std::fs::write(path, [&text[..begin], &table, &text[end..]].concat())?;
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The load on Tercet: `tercetd up` in a temporary directory, and `tercet bench events` against it.
 
+use crate::Cli;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::process::{Child, Command, Stdio};
@@ -15,6 +16,14 @@ pub struct Events {
     pub seconds: u64,
     pub rate: Option<u64>,
     pub sealed: bool,
+}
+
+impl Events {
+    /// So many clients with so many events per request, as fast as they can, until FINAL.
+    pub fn full(cli: &Cli, (clients, batch): (u32, u32)) -> Self {
+        let (payload_bytes, seconds) = (cli.payload_bytes, cli.duration.as_secs());
+        Self { clients, batch, payload_bytes, seconds, rate: None, sealed: false }
+    }
 }
 
 /// What it measured.
@@ -103,4 +112,15 @@ fn finish(running: Child) -> Result<Bench> {
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "`tercet bench events` ended with {}: {error}", output.status);
     Ok(Bench(serde_json::from_slice(&output.stdout)?))
+}
+
+/// Cores that all nodes of the cluster use over this time.
+pub fn cores_used(cluster: &Cluster, time: Duration) -> f64 {
+    let clouds = tercet_tests::CLOUDS.into_iter();
+    let pids: Vec<u32> = clouds.flat_map(|cloud| cluster.nodes(cloud)).map(|node| cluster.pid(&node) as u32).collect();
+    let total =
+        || pids.iter().filter_map(|pid| ::tercet::usage::Usage::of(*pid)).map(|usage| usage.cpu_ms).sum::<u64>();
+    let before = total();
+    std::thread::sleep(time);
+    (total() - before) as f64 / 1000.0 / time.as_secs_f64()
 }

@@ -14,8 +14,8 @@ const PROGRAM: &str = "tercet-peers";
 #[command(
     disable_help_flag = true,
     after_help = "Examples:
-  tercet bench peers --duration 20s -o json
-  tercet bench peers --duration 20s --grow 1000000 --write docs
+  tercet bench peers
+  tercet bench peers --part events --duration 20s -o json
   tercet bench peers --help"
 )]
 pub struct Peers {
