@@ -23,6 +23,7 @@ mod compliance;
 pub mod contents;
 pub mod context;
 mod credentials;
+mod dashboard;
 pub mod descendants;
 mod dry_runs;
 pub mod duration;

@@ -1,6 +1,7 @@
 //! Queue client: publish, receive and acknowledge, as `examples/jobs.rs` shows. Every call is safe to repeat, and fails over to another
 //! cloud if one does not answer.
 
+mod counted;
 mod publish;
 
 pub use publish::{Accepted, Outgoing, Publishing};

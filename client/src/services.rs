@@ -107,9 +107,22 @@ impl Client {
         Page: DeserializeOwned,
         All: IntoIterator + Extend<All::Item>,
     {
-        let (mut all, mut next) = parts(self.send(route, &Call::get(&["v1", of])).await?.json()?);
+        self.pages_at(route, &["v1", of], parts).await
+    }
+
+    pub(crate) async fn pages_at<Page, All>(
+        &self,
+        route: &Route,
+        path: &[&str],
+        parts: fn(Page) -> (All, Option<String>),
+    ) -> Result<All, Error>
+    where
+        Page: DeserializeOwned,
+        All: IntoIterator + Extend<All::Item>,
+    {
+        let (mut all, mut next) = parts(self.send(route, &Call::get(path)).await?.json()?);
         while let Some(after) = next {
-            let page = parts(self.send(route, &Call::get(&["v1", of]).query("after", after)).await?.json()?);
+            let page = parts(self.send(route, &Call::get(path).query("after", after)).await?.json()?);
             all.extend(page.0);
             next = page.1;
         }

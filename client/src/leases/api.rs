@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde::Deserialize;
 use std::time::Duration;
 pub use tercet_api::agents::Agent as AgentView;
-use tercet_api::agents::{AgentRequest, Agents, Leader};
+use tercet_api::agents::{AgentRequest, Agents, Leader, Leaders, ListedLeader};
 use tercet_api::leases::{
     ClaimRequest, GrantRequest, LeaseAnswer, LeaseHistory, LeaseRequest, Leases, ReleaseRequest, VoteAnswer,
 };
@@ -135,6 +135,11 @@ impl Client {
     /// Who stands for a lease, as the first cloud that answers knows it.
     pub async fn leader(&self, tenant: &TenantId, lease: &LeaseId) -> Result<LeaderView, Error> {
         self.leader_within(tenant, lease, self.patience()).await
+    }
+
+    /// The holder and the candidates of every lease that the token may see, as one cloud knows them.
+    pub async fn leaders(&self, route: &Route) -> Result<Vec<ListedLeader>, Error> {
+        self.pages_at(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
     }
 
     pub async fn leader_within(

@@ -2,13 +2,14 @@
 //! `tercet_core::agents::Report`.
 
 #[cfg(feature = "schemas")]
-use crate::schemas::{AgentStatus, Name, SecretHex, StandingFor};
+use crate::schemas::{AgentStatus, Name, ScopeName, SecretHex, StandingFor};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::agents::{
     Agent as Registered, AgentSecret, Candidate, DEFAULT_STALE_MS, MAX_STANDING, Standing, Status,
 };
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
+use tercet_core::leases::Scope;
 use tercet_core::services::standing_name;
 use tercet_core::wire::sha256;
 
@@ -102,6 +103,44 @@ pub struct Leader {
     /// In election order.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<crate::schemas::Candidate>))]
     pub candidates: Vec<Candidate>,
+}
+
+/// The answer of `GET /federation/leader`: one lease if `lease` is given, otherwise a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum LeaderAnswer {
+    One(Leader),
+    List(Leaders),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Leaders {
+    /// By tenant and lease.
+    pub leaders: Vec<ListedLeader>,
+    /// There may be more: ask again with `after` set to this.
+    pub next: Option<String>,
+}
+
+/// A lease in a list of leaders.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ListedLeader {
+    #[serde(flatten)]
+    pub summary: Leader,
+    /// The clouds whose votes a holder needs.
+    #[cfg_attr(feature = "schemas", schema(value_type = ScopeName))]
+    pub scope: Scope,
+}
+
+impl ListedLeader {
+    pub fn new(summary: Leader, scope: Scope) -> Self {
+        Self { summary, scope }
+    }
 }
 
 impl From<&Registered> for AgentRequest {

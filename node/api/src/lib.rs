@@ -13,6 +13,7 @@ pub mod audit_log;
 pub mod billing;
 pub mod clouds;
 pub mod compliance;
+pub mod dashboard;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;

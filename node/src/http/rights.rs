@@ -40,12 +40,15 @@ pub enum Access {
     TenantAdmin,
     /// Viewers of the tenant in `?tenant=`; without that parameter, administrators.
     QueryViewer,
+    /// Like `QueryViewer`. Without `?tenant=` and `?lease=`, any account: the handler then lists only what the [`Caller`] may see.
+    LeaderViewer,
 }
 
 /// The handler checks the other parameters.
 #[derive(serde::Deserialize)]
 struct TenantSearch {
     tenant: Option<TenantId>,
+    lease: Option<String>,
 }
 
 /// What a route's answer holds.
@@ -102,8 +105,13 @@ impl Policy {
             None => return (parts.uri.path().split('/').nth(1) == Some("v1")).then_some(Demand::Account),
             Some(Access::Public) => return None,
             Some(Access::Account) => return Some(Demand::Account),
-            Some(Access::QueryViewer) => {
-                let tenant = Query::<TenantSearch>::try_from_uri(&parts.uri).ok().and_then(|search| search.0.tenant);
+            Some(access @ (Access::QueryViewer | Access::LeaderViewer)) => {
+                let search = Query::<TenantSearch>::try_from_uri(&parts.uri).ok().map(|search| search.0);
+                if access == Access::LeaderViewer && matches!(search, Some(TenantSearch { tenant: None, lease: None }))
+                {
+                    return Some(Demand::Account);
+                }
+                let tenant = search.and_then(|search| search.tenant);
                 return Some(tenant.map_or(Demand::AllTenants, |tenant| Demand::Tenant(tenant, Right::Viewer)));
             }
             Some(Access::Viewer) => Right::Viewer,

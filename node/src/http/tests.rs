@@ -5,6 +5,7 @@ mod agents;
 mod audit_log;
 mod compliance;
 mod contents;
+mod dashboard;
 mod declaring;
 mod deployments;
 mod device_status;

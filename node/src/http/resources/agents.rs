@@ -16,8 +16,9 @@ use axum::http::HeaderMap;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tercet_api::agents::{Agent, AgentAnswer, AgentRequest, Agents, Leader};
+use tercet_api::agents::{Agent, AgentAnswer, AgentRequest, Agents, Leader, LeaderAnswer, Leaders, ListedLeader};
 use tercet_api::schemas::{IdempotencyKey, Name, Report as ReportForm};
+use tercet_core::accounts::Right;
 use tercet_core::agents::{self, AgentRecord, REPORT_WINDOW_MS, Report, Standing};
 use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
@@ -29,25 +30,32 @@ use utoipa::IntoParams;
 
 /// The largest body: a report that stands for the most leases.
 pub const MAX_AGENT_BODY_BYTES: usize = 16 << 10;
+/// A page of leaders ends with the tenant that brings it to this many, or after this many tenants with leases.
+const LEADERS_PER_PAGE: usize = 1_000;
+const TENANTS_PER_PAGE: usize = 100;
 
 pub fn routes() -> Routes {
     routes![
         put(TenantAdmin): [KeyReused, TooLarge],
         list(Viewer, LocalState),
         report(Public): [BadSignature, ReplayedReport, StaleReport, UnknownAgent],
-        leader(QueryViewer, LocalState): [UnknownLease],
+        leader(LeaderViewer, LocalState): [UnknownLease],
     ]
 }
 
-/// `?tenant=&lease=`
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct LeaderSearch {
-    #[param(value_type = Name)]
-    tenant: TenantId,
-    #[param(value_type = Name)]
-    lease: LeaseId,
+    /// Only this tenant's leases. Default: those of all tenants that the caller may read.
+    #[param(value_type = Option<Name>)]
+    tenant: Option<TenantId>,
+    /// Return this lease of `tenant` instead of a list.
+    #[param(value_type = Option<Name>)]
+    lease: Option<LeaseId>,
+    /// The `next` value of the previous page.
+    #[param(value_type = Option<Name>)]
+    after: Option<TenantId>,
 }
 
 fn view(record: AgentRecord, now: Millis) -> Agent {
@@ -164,7 +172,7 @@ pub async fn report(
         known => {
             // Only callers who may read the tenant learn which agents exist.
             let caller = crate::http::auth::optional_caller(&context, &headers)?;
-            if !caller.is_some_and(|caller| caller.may(&tenant, tercet_core::accounts::Right::Viewer)) {
+            if !caller.is_some_and(|caller| caller.may(&tenant, Right::Viewer)) {
                 let detail =
                     format!("tenant {tenant} has no agent {id} with this secret; check the names and the secret file");
                 return Err(Problem::new(Code::BadSignature, detail));
@@ -188,29 +196,69 @@ pub async fn report(
     Ok(Json(AgentAnswer { agent: view(record, now) }))
 }
 
-/// Returns a lease's holder, and the candidate that would be elected if the lease were free.
+/// Returns a lease's holder, and the candidate that would be elected if the lease were free. Without `lease`, it lists the same for
+/// every lease that the caller may see.
 #[utoipa::path(
     get, path = "/federation/leader", tag = "agents",
     params(LeaderSearch),
     responses(
-        (status = 200, body = Leader),
+        (status = 200, body = LeaderAnswer),
     ),
 )]
 pub async fn leader(
     State(context): State<Arc<Context>>,
-    Search(LeaderSearch { tenant, lease }): Search<LeaderSearch>,
-) -> Result<Json<Leader>, Problem> {
-    let answer = context.api.federation.look_at_lease(tenant, lease, None).await;
-    let status = match answer.map_err(|error| context.refused(error))? {
-        LeaseAnswer::Status(status) => *status,
-        LeaseAnswer::Refused(rejection) => return Err(rejection.into()),
-        _ => {
-            return Err(Problem::new(Code::Internal, "the cloud's leader sent an unexpected reply; retry the request"));
+    caller: Caller,
+    Search(search): Search<LeaderSearch>,
+) -> Result<Json<LeaderAnswer>, Problem> {
+    let (tenant, lease) = match search {
+        LeaderSearch { tenant, lease: None, after } => {
+            return Ok(Json(LeaderAnswer::List(leaders(&context, &caller, tenant, after).await?)));
         }
+        LeaderSearch { tenant: Some(tenant), lease: Some(lease), after: None } => (tenant, lease),
+        _ => return Err(Problem::invalid("`lease` needs `tenant` and takes no `after`, as in ?tenant=shop&lease=db")),
     };
-    let LeaseStatus { lease, look, election, holds } = status;
+    let answer = context.api.federation.look_at_lease(tenant, lease, None).await;
+    match answer.map_err(|error| context.refused(error))? {
+        LeaseAnswer::Status(status) => Ok(Json(LeaderAnswer::One(leader_of(*status)))),
+        LeaseAnswer::Refused(rejection) => Err(rejection.into()),
+        _ => Err(Problem::new(Code::Internal, "the cloud's leader sent an unexpected reply; retry the request")),
+    }
+}
+
+async fn leaders(
+    context: &Context,
+    caller: &Caller,
+    only: Option<TenantId>,
+    after: Option<TenantId>,
+) -> Result<Leaders, Problem> {
+    let replica = &context.api.replica;
+    let mut tenants = match only {
+        Some(tenant) => vec![context.tenant(&tenant).await?.id],
+        None => replica.read(|view| Ok(view.state.tenants().into_iter().map(|tenant| tenant.id.clone()).collect()))?,
+    };
+    tenants.retain(|tenant| Some(tenant) > after.as_ref() && caller.may(tenant, Right::Viewer));
+    let (mut page, mut asked) = (Leaders::default(), 0);
+    for tenant in tenants {
+        // Asking the Raft leader takes a round trip, and most tenants have no lease.
+        if replica.read(|view| view.state.leases(view.records, &tenant))?.is_empty() {
+            continue;
+        }
+        if page.leaders.len() >= LEADERS_PER_PAGE || asked >= TENANTS_PER_PAGE {
+            page.next = page.leaders.last().map(|last| last.summary.tenant.to_string());
+            break;
+        }
+        asked += 1;
+        for status in context.api.federation.list_leases(tenant).await.map_err(|error| context.refused(error))? {
+            let scope = status.lease.spec.scope.clone();
+            page.leaders.push(ListedLeader::new(leader_of(status), scope));
+        }
+    }
+    Ok(page)
+}
+
+fn leader_of(LeaseStatus { lease, look, election, holds }: LeaseStatus) -> Leader {
     let held = lease.vote.as_ref().filter(|_| holds);
-    Ok(Json(Leader {
+    Leader {
         leader: held.map(|vote| vote.claim.holder.clone()),
         fencing_token: held.map(|vote| vote.claim.token),
         cloud: look.cloud,
@@ -221,5 +269,5 @@ pub async fn leader(
         candidates: election.candidates,
         tenant: lease.spec.tenant,
         lease: lease.spec.lease,
-    }))
+    }
 }

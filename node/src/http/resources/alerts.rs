@@ -123,7 +123,7 @@ pub fn about(context: &Context, subject: &str) -> Result<Vec<Alert>, Broken> {
     named(context, next.into_iter().map(|(id, _)| id.name).filter(|name| name.starts_with(&first.name)).collect())
 }
 
-fn named(context: &Context, names: Vec<String>) -> Result<Vec<Alert>, Broken> {
+pub fn named(context: &Context, names: Vec<String>) -> Result<Vec<Alert>, Broken> {
     let now = context.api.env.wall.now();
     names
         .into_iter()

@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod clouds;
 pub mod compliance;
 pub mod contents;
+pub mod dashboard;
 pub mod decisions;
 pub mod deployments;
 pub mod device_status;
@@ -55,6 +56,7 @@ pub fn routes() -> Routes {
         .and(clouds::routes())
         .and(compliance::routes())
         .and(contents::routes())
+        .and(dashboard::routes())
         .and(decisions::routes())
         .and(deployments::routes())
         .and(device_status::routes())

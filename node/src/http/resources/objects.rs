@@ -111,8 +111,19 @@ impl AfterSearch {
         kind: &str,
         shows: impl Fn(&ObjectId) -> bool,
     ) -> Result<(Vec<String>, Option<String>), Broken> {
+        self.page_of(DEFAULT_OBJECTS, context, kind, shows)
+    }
+
+    /// Like [`AfterSearch::page`], with at least `size` names unless they are the last.
+    pub fn page_of(
+        self,
+        size: usize,
+        context: &Context,
+        kind: &str,
+        shows: impl Fn(&ObjectId) -> bool,
+    ) -> Result<(Vec<String>, Option<String>), Broken> {
         let (mut names, mut after) = (Vec::new(), self.after.map(|name| ObjectId::new(kind, name)));
-        while names.len() < DEFAULT_OBJECTS {
+        while names.len() < size {
             let read = |view: View<'_>| register::objects(view.records, Some(kind), after.as_ref(), DEFAULT_OBJECTS);
             let page = context.api.replica.read(read)?;
             let Some((last, _)) = page.last() else { return Ok((names, None)) };

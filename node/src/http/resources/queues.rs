@@ -37,6 +37,7 @@ use utoipa::IntoParams;
 /// The most requests that wait for messages at one node, and streams of them.
 pub const MAX_CONSUMERS: usize = 512;
 const DEFAULT_PEEK: usize = 100;
+const QUEUES_PER_PAGE: usize = 1_000;
 /// So long the home is asked for its figures, until those of this cloud will do.
 const COUNTING: Duration = Duration::from_secs(2);
 /// So long this node may lag behind the one that said that a queue is declared.
@@ -91,7 +92,7 @@ pub async fn list(
     caller: Caller,
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<Queues>, Problem> {
-    let (names, next) = search.page(&context, QUEUE, |id| caller.sees(id))?;
+    let (names, next) = search.page_of(QUEUES_PER_PAGE, &context, QUEUE, |id| caller.sees(id))?;
     let mut queues = Vec::new();
     for name in names.iter().filter_map(|name| name.parse().ok()) {
         let declared = context.api.replica.read(|view| Ok(view.state.queues().declared().get(&name).cloned()))?;

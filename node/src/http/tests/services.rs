@@ -27,7 +27,7 @@ const DEVICES: [(&str, &str, &str); 4] =
     [("a", "amd", "NY"), ("b", "intel", "MN"), ("c", "arm", "WA"), ("d", "intel", "TX")];
 
 /// A Gold service on a, b and c, and a dearer device beside them.
-async fn placed() -> Clouds {
+pub async fn placed() -> Clouds {
     let clouds = Clouds::administered().await;
     let secret = secret_content(&SECRET).key.id().to_owned();
     let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 9, "secret": secret, "unsigned": true });
@@ -48,7 +48,7 @@ async fn placed() -> Clouds {
 }
 
 /// For so many seconds these devices report to all clouds, and the service runs on those.
-async fn play(clouds: &Clouds, seconds: u64, alive: &str, running: &str) {
+pub async fn play(clouds: &Clouds, seconds: u64, alive: &str, running: &str) {
     for _ in 0..seconds {
         for cloud in CLOUDS {
             report(clouds, cloud, alive, running).await;

@@ -5,13 +5,10 @@ use crate::exit::Failure;
 use crate::output::{self, Colour, grouped, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
-use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde_json::json;
 use std::time::Duration;
 use tercet::queues::{QueueStats, Stage};
 
-/// So many homes are asked at once.
-const AT_ONCE: usize = 32;
 const COLUMNS: [Stage; 6] =
     [Stage::Ready, Stage::InFlight, Stage::Waiting, Stage::Delayed, Stage::Dead, Stage::Acknowledged];
 
@@ -35,12 +32,7 @@ pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
     }
     let mut all = client.queues(&route).await?;
     all.retain(|it| command.tenant.tenant.as_ref().is_none_or(|tenant| it.name.starts_with(&format!("{tenant}/"))));
-    // Only its home knows what is in flight.
-    let counted = iter(all).map(async |stats| match stats.name.parse() {
-        Ok(name) if stats.counted_at != stats.home => client.queue_stats(&route, &name).await,
-        _ => Ok(stats),
-    });
-    let all: Vec<QueueStats> = counted.buffered(AT_ONCE).try_collect().await?;
+    let all = client.count_at_homes(&route, all).await;
     if globals.is_json() {
         return output::json(&json!({ "queues": all }));
     }
