@@ -75,3 +75,19 @@ impl Error {
         }
     }
 }
+
+/// Why an operation of several calls, such as a handover, did not succeed. Each text is a whole message for the user.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum OperationError {
+    #[error(transparent)]
+    Call(#[from] Error),
+    /// The state of the cluster does not allow it, and nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    TimedOut(String),
+    /// Anything else, such as an interrupt or an object that this version cannot read.
+    #[error("{0}")]
+    Failed(String),
+}

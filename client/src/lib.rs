@@ -11,10 +11,13 @@ macro_rules! tell {
     ($($arg:tt)*) => { $crate::terminal::tell(&::std::format!($($arg)*)) };
 }
 
+mod accounts;
 pub mod agent;
 mod anchors;
 mod audit_log;
 mod batcher;
+#[cfg(feature = "economics")]
+pub mod books;
 pub mod certificates;
 pub mod cgroup;
 pub mod client;
@@ -40,7 +43,7 @@ pub mod logs;
 mod metering;
 pub mod objects;
 pub mod picker;
-mod pricing;
+pub mod pricing;
 pub mod program;
 pub mod queues;
 pub mod secrets;

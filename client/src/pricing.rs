@@ -1,4 +1,8 @@
-//! Reads the optimizer's proposals and the history of prices. Both need a cluster administrator.
+//! Reads the optimizer's proposals and the history of prices, and plans decisions. All of it needs a cluster administrator.
+
+mod decision;
+
+pub use decision::{Decision, Update, spec_or_default};
 
 use crate::client::{Client, Route};
 use crate::error::Error;
@@ -14,6 +18,21 @@ impl Client {
         after: Option<&str>,
     ) -> Result<PricingProposals, Error> {
         self.send(route, &call("proposals", customer, after)).await?.json()
+    }
+
+    /// Like [`Client::pricing_proposals`], with all pages.
+    pub async fn all_pricing_proposals(
+        &self,
+        route: &Route,
+        customer: Option<&str>,
+    ) -> Result<PricingProposals, Error> {
+        let mut all = self.pricing_proposals(route, customer, None).await?;
+        while let Some(after) = all.next.take() {
+            let page = self.pricing_proposals(route, None, Some(&after)).await?;
+            all.customers.extend(page.customers);
+            (all.next, all.unavailable) = (page.next, page.unavailable);
+        }
+        Ok(all)
     }
 
     /// The price changes and decisions of one customer, or of the page of customers after `after`.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use tercet::Error;
-use tercet::error::{Outcome, Problem};
+use tercet::error::{OperationError, Outcome, Problem};
 use tercet_core::ids::EventKey;
 use tercet_core::quote::option;
 
@@ -98,6 +98,17 @@ impl From<Error> for Failure {
             _ => None,
         };
         Self { problem, ..Self::new(code, message) }
+    }
+}
+
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Self {
+        match error {
+            OperationError::Call(error) => error.into(),
+            OperationError::Refused(why) => Self::new(REFUSED, why),
+            OperationError::TimedOut(why) => Self::new(TIMED_OUT, why),
+            other => Self::new(OTHER, other.to_string()),
+        }
     }
 }
 

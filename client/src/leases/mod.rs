@@ -8,8 +8,12 @@ mod api;
 mod candidate;
 mod clock;
 mod fenced;
+mod handover;
+mod views;
 
 pub use api::{AgentView, LeaderView, LeaseView, VoteView};
 pub use candidate::{Candidate, Held, Lost, Waiting};
 pub use clock::boottime;
 pub use fenced::{FencedResource, NotAdmitted};
+pub use handover::{Handover, HandoverReport, expect_caught_up};
+pub use views::{Holder, Views};

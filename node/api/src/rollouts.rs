@@ -62,6 +62,29 @@ pub struct RolloutReplica {
     pub state: String,
 }
 
+impl Rollout {
+    /// Which version is wanted, and how far the service is from it, for people.
+    pub fn summary(&self) -> String {
+        let Self { state, wanted_version: wanted, stable_version, reason, replicas, .. } = self;
+        let (stable, reason) = (stable_version.unwrap_or_default(), reason.as_deref().unwrap_or_default());
+        let done = replicas.iter().filter(|it| !it.is_outdated && it.stage == Stage::Serving).count();
+        match state {
+            RolloutState::Pending if replicas.is_empty() => format!("version {wanted} waits for its devices"),
+            RolloutState::Pending => format!("version {wanted} waits for two clouds to start its rollout"),
+            RolloutState::Complete if replicas.is_empty() => {
+                format!("version {wanted} has no image, so nothing is started")
+            }
+            RolloutState::Complete => {
+                format!("version {wanted} is rolled out to {done} of {} replicas", replicas.len())
+            }
+            RolloutState::Reverting => format!("version {wanted} failed ({reason}); reverting to version {stable}"),
+            RolloutState::Reverted => format!("version {wanted} failed ({reason}); reverted to version {stable}"),
+            RolloutState::Failed => format!("version {wanted} failed ({reason}); there is no version to revert to"),
+            _ => format!("rolling out version {wanted}, {done} of {} replicas done", replicas.len()),
+        }
+    }
+}
+
 impl RolloutState {
     pub fn as_str(self) -> &'static str {
         ["pending", "rolling", "complete", "reverting", "reverted", "failed"][self as usize]
@@ -71,5 +94,18 @@ impl RolloutState {
 impl RolloutReplica {
     pub fn new(device: DeviceId, version: u64, is_outdated: bool, stage: Stage, state: String) -> Self {
         Self { device, version, is_outdated, stage, state }
+    }
+
+    /// What the replica is doing, for people.
+    pub fn activity(&self) -> &str {
+        let Self { is_outdated, stage, state, .. } = self;
+        match (stage, state.as_str()) {
+            (Stage::Leaving, _) => "out of DNS, waiting for the TTL",
+            (Stage::Serving, "runs") if *is_outdated => "serving, to be replaced",
+            (Stage::Serving, "runs") => "serving",
+            (_, "runs") => "healthy, not in service yet",
+            (_, "starts") => "starting",
+            (_, state) => state,
+        }
     }
 }

@@ -1,12 +1,13 @@
 //! `tercet guard`: runs a command only on the holder of a role.
 
-use crate::commands::role::{Views, parse_holder, parse_lease};
+use crate::commands::role::{parse_holder, parse_lease};
 use crate::exit::{Failure, NOT_LEADER};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use tercet::leases::Views;
 use tercet_core::ids::{HolderId, LeaseId};
 
 #[derive(Debug, Args)]
@@ -36,7 +37,7 @@ pub async fn run(globals: &Globals, guard: &Guard) -> Result<(), Failure> {
     let tenant = guard.tenant.tenant(&context)?;
     let views = Views::ask(&client, &tenant, &guard.name).await?;
     if let Some(unknown) = views.unknown(client.clouds().len()) {
-        return Err(unknown);
+        return Err(unknown.into());
     }
     let token = match views.holder(client.clouds().len()) {
         Some((holder, token)) if *holder == guard.candidate => token,

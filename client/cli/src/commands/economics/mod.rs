@@ -1,7 +1,6 @@
 //! `tercet economics`. `simulate.rs` has the options, `books.rs` reads a month from a cluster, `offline.rs` reads it from files, and
 //! `picture.rs` draws the result.
 
-mod books;
 mod offline;
 mod picture;
 mod simulate;

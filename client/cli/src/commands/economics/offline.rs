@@ -1,7 +1,6 @@
 //! Reads a month from files: the objects that `tercet apply` takes, and one `[[usage]]` with the totals of each customer. The totals
 //! are rated by the same code as invoices.
 
-use super::books::{Builder, Objects};
 use crate::declared::file::{Entry, Wrong};
 use crate::declared::kinds::stored;
 use crate::declared::sources::{Sources, place};
@@ -10,6 +9,7 @@ use crate::output::text;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use tercet::books::{Builder, Objects};
 use tercet_api::kinds::units::parse_duration;
 use tercet_core::billing::pricing::Factors;
 use tercet_core::billing::rating::{PriceBook, Used, rate};

@@ -1,15 +1,14 @@
 //! `tercet economics simulate`.
 
-use super::books::{self, Objects};
 use super::{offline, picture};
 use crate::commands::event::import::bar;
-use crate::declared::Cluster;
-use crate::exit::Failure;
+use crate::exit::{Failure, REFUSED};
 use crate::output::{self, grouped};
 use crate::session::{Globals, parse_duration};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use tercet::books::{self, Objects};
 use tercet_core::billing::economics::{ALL, Change, Item, ScenarioSpec, Totals};
 use tercet_core::billing::{Money, Month, Quantity};
 use tercet_core::quote::{shown, word};
@@ -110,10 +109,16 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
     let (books, scenario) = if let Some(books) = command.numbers.books()? {
         (books, command.scenario.over(&Objects::default())?)
     } else if command.files.is_empty() {
-        let cluster = Cluster::of(globals)?;
-        let objects = Objects::of_cluster(&cluster).await?;
+        let ((context, client), route) = (globals.asking()?, globals.reading());
+        if let Some((account, _)) = client.limited_account(&route, &context.token()?).await? {
+            return Err(Failure::new(
+                REFUSED,
+                format!("only a cluster administrator may read costs, and {account} is none"),
+            ));
+        }
+        let objects = Objects::of_cluster(&client, &route).await?;
         let scenario = command.scenario.over(&objects)?;
-        (books::of_cluster(&cluster, &objects, command.month, &scenario).await?, scenario)
+        (books::of_cluster(&client, &route, &objects, command.month, &scenario).await?, scenario)
     } else {
         let (objects, books) = offline::read(&command.files, command.month)?;
         (books, command.scenario.over(&objects)?)

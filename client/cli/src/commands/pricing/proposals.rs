@@ -27,12 +27,7 @@ pub struct Proposals {
 
 pub async fn run(globals: &Globals, Proposals { customer }: &Proposals) -> Result<(), Failure> {
     let ((_, client), route) = (globals.asking()?, globals.reading());
-    let mut all = client.pricing_proposals(&route, customer.as_deref(), None).await?;
-    while let Some(after) = all.next.take() {
-        let page = client.pricing_proposals(&route, None, Some(&after)).await?;
-        all.customers.extend(page.customers);
-        (all.next, all.unavailable) = (page.next, page.unavailable);
-    }
+    let all = client.all_pricing_proposals(&route, customer.as_deref()).await?;
     if globals.is_json() { output::json(&all) } else { output::print(&text(&all)) }
 }
 

@@ -1,13 +1,14 @@
 //! `tercet pricing rollback`. It adds a change that restores the earlier terms, so the history and past days' prices stay.
 
-use super::decide::{decision, put, read, reprice};
+use super::decide;
 use super::history::{self, short_id};
-use crate::declared::plan::{Step, spec_of};
+use crate::declared::plan::spec_of;
 use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
 use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
+use tercet::pricing::{Update, spec_or_default};
 use tercet_api::kinds::Spec;
 use tercet_api::objects::MAX_OBJECTS;
 use tercet_api::pricing::PricingEntry;
@@ -48,8 +49,8 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     let (step, text) = match entry.previous_ppm {
         Some(factor_ppm) => {
             let stored = cluster.object(&ObjectId::new(ADJUSTMENT, &entry.customer)).await?;
-            let previous_ppm = read::<AdjustmentSpec>(stored.as_ref())?.factor_ppm();
-            let step = reprice(&entry.customer, stored, factor_ppm, history.tomorrow)?;
+            let previous_ppm = spec_or_default::<AdjustmentSpec>(stored.as_ref())?.factor_ppm();
+            let step = Update::reprice(&entry.customer, stored, factor_ppm, history.tomorrow)?;
             ((previous_ppm != factor_ppm).then_some(step), Action::Factor { previous_ppm, factor_ppm }.to_string())
         }
         None => (earlier_terms(&cluster, entry).await?, format!("undo {}", entry.change)),
@@ -57,11 +58,12 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     let step = step.ok_or_else(|| refuse("the terms are already as they were before that change"))?;
     let reason = format!("takes back change {}", short_id(entry));
     let spec = json!({ "verdict": Verdict::RolledBack, "change": text, "reason": reason });
-    let steps = vec![step, decision(&cluster, &entry.customer, &entry.topic, &spec).await?];
+    let record = cluster.client.decision_record(&globals.reading(), &entry.customer, &entry.topic, &spec).await?;
+    let steps = [step, record].map(decide::step).into();
     carry_out(&cluster, change, Plan { steps, after, ..Plan::default() }).await
 }
 
-async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Option<Step>, Failure> {
+async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Option<Update>, Failure> {
     let id = ObjectId::new(CUSTOMER, &entry.customer);
     let versions = cluster.client.object_history(&cluster.globals.reading(), &id, MAX_OBJECTS).await?;
     let found = versions
@@ -71,7 +73,7 @@ async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Op
     let (now, changed, before) =
         found.ok_or_else(|| Failure::new(REFUSED, format!("that change is not in the history of {id}")))?;
     let restored = undo(now.clone(), &changed, &before);
-    Ok((restored != now).then(|| put(id, versions.into_iter().next(), &restored)))
+    Ok((restored != now).then(|| Update::new(id, versions.into_iter().next(), &restored)))
 }
 
 /// Restores the members in which `changed` differs from `before`. Later edits of other members stay.

@@ -1,6 +1,6 @@
 //! `tercet role list`.
 
-use super::{Views, gather};
+use super::Views;
 use crate::exit::Failure;
 use crate::output;
 use crate::session::{Globals, TenantArgs};
@@ -23,15 +23,16 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let tenant = command.tenant.tenant(&context)?;
     let mut roles: BTreeMap<LeaseId, Views> = BTreeMap::new();
     let (mut why, mut answered) = (None, 0);
-    let answers = gather(
-        &client,
-        |cloud| client.leases(cloud, &tenant),
+    let answers = client.gather(
+        |cloud| {
+            let (client, tenant) = (&client, &tenant);
+            async move { client.leases(&cloud, tenant).await }
+        },
         |cloud, answer| {
             match answer {
                 Ok(listed) => {
                     for view in listed {
-                        let none = || Views { views: Vec::new(), silent: BTreeMap::new() };
-                        roles.entry(view.name.clone()).or_insert_with(none).views.push(view);
+                        roles.entry(view.name.clone()).or_default().views.push(view);
                     }
                     answered += 1;
                 }

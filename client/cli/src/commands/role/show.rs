@@ -28,7 +28,7 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let tenant = command.tenant.tenant(&context)?;
     let views = Views::ask(&client, &tenant, &command.name).await?;
-    views.complain();
+    super::complain(&views);
     let holder = views.holder(client.clouds().len());
     let of_holder = |view: &&LeaseView| holder.is_some() && view.fencing_token == holder.map(|(_, token)| token);
     let best = views.views.iter().filter(of_holder).max_by_key(|view| view.renew_time.clone());
@@ -36,7 +36,7 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let transitions = views.views.iter().map(|view| view.lease_transitions).max().unwrap_or(0);
     let acquired = views.views.iter().filter(of_holder).find_map(|view| view.acquire_time.clone());
     let renewed = best.and_then(|view| view.renew_time.clone());
-    let unknown = views.unknown(client.clouds().len());
+    let unknown = views.unknown(client.clouds().len()).map(Failure::from);
     if globals.is_json() {
         let silent: Vec<_> = views.silent.keys().collect();
         output::json(&json!({

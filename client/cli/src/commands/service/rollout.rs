@@ -10,7 +10,6 @@ use std::time::Duration;
 use tercet::client::Route;
 use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
 use tercet_core::services::kind::SERVICE;
-use tercet_core::services::rollout::Stage;
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL: Duration = Duration::from_millis(500);
@@ -99,35 +98,9 @@ async fn obstacle(cluster: &Cluster<'_>, name: &str) -> Option<String> {
 /// A line for each replica, then the summary.
 fn lines(rollout: &Rollout) -> Vec<String> {
     let replicas = rollout.replicas.iter().filter(|_| rollout.state != RolloutState::Pending).map(replica);
-    replicas.chain([format!("{}: {}", rollout.name, summary(rollout))]).collect()
+    replicas.chain([format!("{}: {}", rollout.name, rollout.summary())]).collect()
 }
 
-fn replica(RolloutReplica { device, version, is_outdated, stage, state, .. }: &RolloutReplica) -> String {
-    let doing = match (stage, state.as_str()) {
-        (Stage::Leaving, _) => "out of DNS, waiting for the TTL",
-        (Stage::Serving, "runs") if *is_outdated => "serving, to be replaced",
-        (Stage::Serving, "runs") => "serving",
-        (_, "runs") => "healthy, not in service yet",
-        (_, "starts") => "starting",
-        (_, state) => state,
-    };
-    format!("{device}: version {version}, {doing}")
-}
-
-/// Which version is wanted, and how far the service is from it.
-pub fn summary(Rollout { state, wanted_version: wanted, stable_version, reason, replicas, .. }: &Rollout) -> String {
-    let (stable, reason) = (stable_version.unwrap_or_default(), reason.as_deref().unwrap_or_default());
-    let done = replicas.iter().filter(|it| !it.is_outdated && it.stage == Stage::Serving).count();
-    match state {
-        RolloutState::Pending if replicas.is_empty() => format!("version {wanted} waits for its devices"),
-        RolloutState::Pending => format!("version {wanted} waits for two clouds to start its rollout"),
-        RolloutState::Complete if replicas.is_empty() => {
-            format!("version {wanted} has no image, so nothing is started")
-        }
-        RolloutState::Complete => format!("version {wanted} is rolled out to {done} of {} replicas", replicas.len()),
-        RolloutState::Reverting => format!("version {wanted} failed ({reason}); reverting to version {stable}"),
-        RolloutState::Reverted => format!("version {wanted} failed ({reason}); reverted to version {stable}"),
-        RolloutState::Failed => format!("version {wanted} failed ({reason}); there is no version to revert to"),
-        _ => format!("rolling out version {wanted}, {done} of {} replicas done", replicas.len()),
-    }
+fn replica(replica: &RolloutReplica) -> String {
+    format!("{}: version {}, {}", replica.device, replica.version, replica.activity())
 }

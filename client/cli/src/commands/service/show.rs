@@ -1,6 +1,6 @@
 //! `tercet service show`.
 
-use super::{picture, rollout};
+use super::picture;
 use crate::commands::alert;
 use crate::declared::Cluster;
 use crate::declared::kinds::SERVICE;
@@ -49,7 +49,7 @@ pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let rollouts = iter(&services).map(|it| cluster.client.rollout(&route, &it.summary.name)).buffered(AT_ONCE);
     let rollouts: Vec<_> = rollouts.collect().await;
     let pages = services.iter().zip(rollouts).map(|(service, progress)| {
-        let progress = progress.map(|it| escape(&rollout::summary(&it)).to_string()).unwrap_or_default();
+        let progress = progress.map(|it| escape(&it.summary()).to_string()).unwrap_or_default();
         let definition = service.definition.as_ref().filter(|_| command.service.is_some());
         let parts = [page(&service.summary), progress, replicas(service), definition.map(fields).unwrap_or_default()];
         let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();

@@ -1,7 +1,9 @@
-//! Collects a month's totals and the declared objects that a simulation refers to.
+//! Collects a month's totals and the declared objects that a what-if simulation refers to.
+//!
+//! Use an administrator's token. Nodes give others only their own customers and no costs, which would look like a full margin.
 
-use crate::declared::Cluster;
-use crate::exit::{Failure, OTHER, REFUSED};
+use crate::client::{Client, Route};
+use crate::error::{Error, OperationError};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -12,19 +14,17 @@ use tercet_core::quote::shown;
 use tercet_core::services::kind::TIER;
 use tercet_core::services::{Standard, TierDefinition};
 use tercet_core::traffic::{ENDPOINT, EndpointSpec, Policy, ROUTE, RouteDefinition};
-use tercet_core::wire::sha256;
 use tercet_economics::{Books, Endpoint};
 
 /// Specs by kind and name.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Objects(BTreeMap<String, BTreeMap<String, Value>>);
 
 impl Objects {
-    pub async fn of_cluster(cluster: &Cluster<'_>) -> Result<Self, Failure> {
-        check_administrator(cluster).await?;
+    pub async fn of_cluster(client: &Client, route: &Route) -> Result<Self, OperationError> {
         let mut objects = Self::default();
         for kind in [BILLING, PRICE, CUSTOMER, TIER, SCENARIO, ENDPOINT, ROUTE] {
-            for object in cluster.client.objects(&cluster.globals.reading(), Some(kind), false).await?.objects {
+            for object in client.objects(route, Some(kind), false).await?.objects {
                 objects.insert(object.kind, object.name, object.spec.unwrap_or_default());
             }
         }
@@ -35,31 +35,34 @@ impl Objects {
         self.0.entry(kind).or_default().insert(name, spec);
     }
 
-    pub fn of<T: DeserializeOwned>(&self, kind: &str) -> Result<BTreeMap<String, T>, Failure> {
+    pub fn of<T: DeserializeOwned>(&self, kind: &str) -> Result<BTreeMap<String, T>, OperationError> {
         let read = |(name, spec): (&String, &Value)| match T::deserialize(spec) {
             Ok(spec) => Ok((name.clone(), spec)),
-            Err(error) => Err(Failure::new(OTHER, format!("cannot read {kind} {name}: {error}; upgrade this program"))),
+            Err(error) => {
+                Err(OperationError::Failed(format!("cannot read {kind} {name}: {error}; upgrade this program")))
+            }
         };
         self.0.get(kind).into_iter().flatten().map(read).collect()
     }
 
-    pub fn settings(&self) -> Result<BillingSpec, Failure> {
+    pub fn settings(&self) -> Result<BillingSpec, OperationError> {
         Ok(self.of(BILLING)?.remove(SETTINGS).unwrap_or_default())
     }
 
-    pub fn scenario(&self, name: &str) -> Result<ScenarioSpec, Failure> {
+    pub fn scenario(&self, name: &str) -> Result<ScenarioSpec, OperationError> {
         let mut scenarios = self.of(SCENARIO)?;
         scenarios.remove(&name.to_lowercase()).ok_or_else(|| {
             let advice = match scenarios.into_keys().collect::<Vec<_>>().join(", ") {
                 none if none.is_empty() => "see `tercet explain scenario`".into(),
                 names => format!("use one of {names}"),
             };
-            Failure::usage(format!("no scenario {} is declared; {advice}", shown(name)))
+            Error::Invalid(format!("no scenario {} is declared; {advice}", shown(name))).into()
         })
     }
 }
 
 /// [`Books`], while customers are added.
+#[derive(Debug)]
 pub struct Builder {
     pub books: Books,
     pub tiers: BTreeMap<String, TierDefinition>,
@@ -67,7 +70,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    pub fn new(objects: &Objects, month: Option<Month>) -> Result<Self, Failure> {
+    pub fn new(objects: &Objects, month: Option<Month>) -> Result<Self, OperationError> {
         let (mut books, settings) = (Books::default(), objects.settings()?);
         (books.month, books.prices, books.customers) = (month, objects.of(PRICE)?, objects.of(CUSTOMER)?);
         books.currency.clone_from(&settings.currency);
@@ -107,16 +110,18 @@ impl Builder {
     }
 }
 
+/// The usage of a month, by default the current one. Latencies are measured only if the scenario changes one.
 pub async fn of_cluster(
-    cluster: &Cluster<'_>,
+    client: &Client,
+    route: &Route,
     objects: &Objects,
     mut month: Option<Month>,
     scenario: &ScenarioSpec,
-) -> Result<Books, Failure> {
-    let (mut builder, mut after, route) = (Builder::new(objects, month)?, None, cluster.globals.reading());
+) -> Result<Books, OperationError> {
+    let (mut builder, mut after) = (Builder::new(objects, month)?, None);
     let mut has_malformed = false;
     loop {
-        let page = cluster.client.usage_reports(&route, month, after.as_deref()).await?;
+        let page = client.usage_reports(route, month, after.as_deref()).await?;
         for report in page.reports {
             builder.add(&report.customer, &report.lines, report.credits, &report.unpriced, None);
             has_malformed |= !report.malformed.is_empty();
@@ -131,7 +136,7 @@ pub async fn of_cluster(
     if let Some(month) = month.filter(|_| books.gaps.is_empty() && books.totals.iter().all(|it| it.items.is_empty())) {
         books.gaps.push(format!("No usage is counted in {month}; name another month with --month."));
     }
-    let metering = cluster.client.metering(&route).await?;
+    let metering = client.metering(route).await?;
     if metering.paused_at.is_some() || metering.is_backlogged {
         books.gaps.insert(0, "Metering is behind, so recent usage is missing; see `tercet usage status`.".into());
     }
@@ -139,33 +144,23 @@ pub async fn of_cluster(
         books.gaps.insert(0, "Some usage events are malformed; `tercet usage status` lists them.".into());
     }
     if !scenario.latency.is_empty() {
-        measure(cluster, &mut books).await?;
+        measure(client, route, &mut books).await?;
     }
     Ok(books)
 }
 
-/// Nodes give others only their own customers and no costs, which would look like a month without usage or with a full margin.
-async fn check_administrator(cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let (accounts, hash) = (cluster.accounts().await?, sha256(cluster.context.token()?.as_bytes()));
-    match accounts.iter().find(|known| known.account.tokens.values().any(|token| token.hash == hash)) {
-        Some(known) if !cluster.administrators().await?.contains(&known.id) => {
-            Err(Failure::new(REFUSED, format!("only a cluster administrator may read costs, and {} is none", known.id)))
-        }
-        // The cluster token belongs to no account.
-        _ => Ok(()),
-    }
-}
-
 /// A customer's latency is that of its tenant's service that is closest to its target, by the probes of the last 30 days. Probes decide
 /// SLA credits, and reported requests do not.
-async fn measure(cluster: &Cluster<'_>, books: &mut Books) -> Result<(), Failure> {
-    let route = cluster.globals.reading();
-    let services = cluster.client.services(&route).await?;
+async fn measure(client: &Client, route: &Route, books: &mut Books) -> Result<(), OperationError> {
+    let services = client.services(route).await?;
     for totals in &mut books.totals {
         let Some(tenant) = books.customers.get(&totals.name).and_then(|spec| spec.tenant.as_ref()) else { continue };
         let mut measured = Vec::new();
-        for service in services.iter().filter(|it| it.name.split('/').next() == Some(tenant.as_str())) {
-            let found = cluster.client.compliance(&route, &service.name).await?;
+        for service in &services {
+            if service.name.split('/').next() != Some(tenant.as_str()) {
+                continue;
+            }
+            let found = client.compliance(route, &service.name).await?;
             let p95_ms = found.windows.iter().rev().find_map(|window| window.p95_ms);
             measured.extend(p95_ms.map(|ms| (u32::from(ms), found.guarantees.p95_ms)));
         }

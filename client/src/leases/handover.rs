@@ -1,0 +1,221 @@
+//! Hands a role to another agent. The successor becomes the preferred holder, the holder releases the role to it, and the earlier
+//! preference is restored.
+
+use super::Views;
+use crate::client::{Client, Route};
+use crate::error::Error;
+use crate::error::OperationError::{self, Failed, Refused, TimedOut};
+use futures::future::join_all;
+use std::time::Duration;
+use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
+use tercet_core::leases::{Asked, Spec};
+use tokio::time::Instant;
+
+const LOOK: Duration = Duration::from_millis(200);
+/// How long a successor may take to reach the highest epoch. Epochs have no common unit, so "far behind" is measured in time.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// A handover that was possible when it was planned.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Handover {
+    /// The role's settings.
+    pub role: Spec,
+    pub from: Option<HolderId>,
+    pub to: HolderId,
+}
+
+/// How a handover ended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HandoverReport {
+    /// The successor's fencing token, and how long it took until the successor led.
+    pub result: Result<(u64, Duration), OperationError>,
+    /// The preferred holder afterwards. If the role had one, it is the successor, because the former one would take the role back.
+    pub preferred: Option<HolderId>,
+    /// The clouds that were not told of the handover.
+    pub missed: Vec<(CloudId, Error)>,
+    /// The clouds that may still prefer another holder than `preferred`, each with that holder.
+    pub not_restored: Vec<(CloudId, HolderId, Error)>,
+}
+
+impl Handover {
+    /// How long a handover may usually take.
+    pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Checks that `to` is a ready agent and, unless `force` is set, that it has caught up. Nothing is changed.
+    pub async fn plan(
+        client: &Client,
+        tenant: &TenantId,
+        name: &LeaseId,
+        to: &HolderId,
+        force: bool,
+    ) -> Result<Self, OperationError> {
+        let views = Views::ask(client, tenant, name).await?;
+        let holder = views.holder(client.clouds().len()).map(|(holder, _)| holder.clone());
+        let before = views.changed(|_| {})?;
+        if holder.as_ref() == Some(to) {
+            return Err(Refused(format!("{to} already holds role {name}; there is nothing to hand over")));
+        }
+        if before.frozen {
+            let why = format!(
+                "role {name} is frozen, so it cannot change hands; run `tercet role thaw {name} --tenant {tenant}` first"
+            );
+            return Err(Refused(why));
+        }
+        let standing = client.leader(tenant, name).await?;
+        let agents = client.agents(&Route::Any, tenant).await?;
+        let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
+        let kept = holder.as_ref().filter(keeps).map(|holder| {
+        format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
+    });
+        let ready =
+            standing.candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready);
+        match ready {
+            Some(true) => {}
+            Some(false) => {
+                let why = agents.iter().find(|agent| agent.agent == *to).and_then(|agent| agent.unready.get(name));
+                let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
+                return Err(Refused(format!(
+                    "agent {to} is not ready to take over role {name}{why}; see `tercet agent list`"
+                )));
+            }
+            None => {
+                let known: Vec<String> =
+                    standing.candidates.iter().map(|candidate| candidate.agent.to_string()).collect();
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                let kept = kept.map_or_else(String::new, |kept| format!("; {kept}"));
+                return Err(Refused(format!("{to} is not a live agent of role {name} (live agents: {known}){kept}")));
+            }
+        }
+        if let Some(kept) = kept {
+            return Err(Refused(kept));
+        }
+        if !force {
+            expect_caught_up(client, tenant, name, to).await?;
+        }
+        Ok(Self { role: before, from: holder, to: to.clone() })
+    }
+
+    /// The role's settings during the handover.
+    pub fn wanted(&self) -> Spec {
+        Spec { preferred: Some(self.to.clone()), ..self.role.clone() }
+    }
+
+    /// Waits until the successor leads, the time is over or `interrupt` ends. Do not drop this future: it restores the preference last.
+    pub async fn run(
+        &self,
+        client: &Client,
+        asked: &Asked,
+        timeout: Duration,
+        interrupt: impl Future<Output = ()>,
+    ) -> HandoverReport {
+        let (to, begun, mut missed) = (&self.to, Instant::now(), Vec::new());
+        let moving = async {
+            // Without one cloud the request arrives all the same: the holder asks one that answers.
+            missed = client.put_lease_at_majority(&self.wanted(), asked).await?;
+            Ok::<_, OperationError>((self.wait(client, timeout).await?, begun.elapsed()))
+        };
+        let result = tokio::select! {
+            moved = moving => moved,
+            () = interrupt => Err(Failed("interrupted; the handover is cancelled".into())),
+        };
+        let (now, then) = match &self.role.preferred {
+            Some(was) if result.is_ok() && was != to => (was, Some(to)),
+            was => (to, was.as_ref()),
+        };
+        let over = &Asked { why: Some(format!("the handover to {to} is over")), ..asked.clone() };
+        let mut restoring = Vec::new();
+        for cloud in client.clouds() {
+            restoring.push(async move {
+                let error = self.prefer_instead(client, &cloud.name, (now, then), over).await.err()?;
+                Some((cloud.name.clone(), now.clone(), error))
+            });
+        }
+        let not_restored = join_all(restoring).await.into_iter().flatten().collect();
+        HandoverReport { result, preferred: then.cloned(), missed, not_restored }
+    }
+
+    /// Returns the successor's fencing token once it leads.
+    async fn wait(&self, client: &Client, timeout: Duration) -> Result<u64, OperationError> {
+        let Self { role: Spec { tenant, lease: name, .. }, from, to } = self;
+        let (begun, mut won) = (Instant::now(), false);
+        loop {
+            let views = Views::ask(client, tenant, name).await?;
+            let token = views.holder(client.clouds().len()).and_then(|(holder, token)| (holder == to).then_some(token));
+            if let Some(token) = token
+                && leads(client, tenant, name, to, token).await?
+            {
+                return Ok(token);
+            }
+            if won && token.is_none() {
+                let why = format!("{to} acquired {name} but released it again; see that agent's output for the reason");
+                return Err(Failed(format!("{why}; the handover is cancelled")));
+            }
+            won = token.is_some();
+            if begun.elapsed() >= timeout {
+                let from = from.as_ref().map_or("nobody", HolderId::as_str);
+                let why = match won {
+                    true => format!("{to} holds {name} and was not promoted within {timeout:?}"),
+                    false => format!("{from} did not hand {name} over to {to} within {timeout:?}"),
+                };
+                return Err(TimedOut(format!("{why}; the handover is cancelled")));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Replaces the preferred holder if it is still `now`, and nothing else: the role may have been changed meanwhile.
+    async fn prefer_instead(
+        &self,
+        client: &Client,
+        cloud: &CloudId,
+        (now, then): (&HolderId, Option<&HolderId>),
+        asked: &Asked,
+    ) -> Result<(), Error> {
+        let view = client.lease(cloud, &self.role.tenant, &self.role.lease, None, client.patience()).await?;
+        if view.preferred_holder.as_ref() == Some(now) {
+            client.put_lease(cloud, &Spec { preferred: then.cloned(), ..view.spec() }, asked).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an agent that does not reach, within 5 s, the highest epoch that any candidate has now. The target is fixed at the
+/// start, because a replica of a busy leader always trails it a little.
+pub async fn expect_caught_up(
+    client: &Client,
+    tenant: &TenantId,
+    name: &LeaseId,
+    to: &HolderId,
+) -> Result<(), OperationError> {
+    let (begun, mut candidates) = (Instant::now(), client.leader(tenant, name).await?.candidates);
+    let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(()) };
+    while let Some(epoch) = candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch).map(|it| it.epoch) {
+        if begun.elapsed() >= CATCH_UP {
+            let why = format!(
+                "agent {to} is too far behind to lead role {name}: its epoch is {epoch}, and it did not reach the epoch of {} ({}) \
+                 within {CATCH_UP:?}; wait until it has caught up, or pass --force to accept the loss of what it lacks",
+                ahead.agent, ahead.epoch
+            );
+            return Err(Refused(why));
+        }
+        tokio::time::sleep(LOOK).await;
+        candidates = client.leader(tenant, name).await?.candidates;
+    }
+    Ok(())
+}
+
+/// Whether an agent says that it leads with this token: what starts with the role has started.
+async fn leads(
+    client: &Client,
+    tenant: &TenantId,
+    name: &LeaseId,
+    agent: &HolderId,
+    token: u64,
+) -> Result<bool, Error> {
+    let agents = client.agents(&Route::Any, tenant).await?;
+    let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
+    let mut owned = standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
+    Ok(owned.any(|owned| owned.token == token))
+}

@@ -1,0 +1,129 @@
+//! Turns a verdict on a proposal into the objects to write. They belong in one change of the register, with one certificate.
+
+use crate::client::{Client, Route};
+use crate::error::{Error, OperationError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tercet_api::objects::Object;
+use tercet_api::pricing::PricingProposal;
+use tercet_core::billing::pricing::{ADJUSTMENT, Action, AdjustmentSpec, DECISION, Step, Verdict, topic};
+use tercet_core::billing::{CUSTOMER, CustomerSpec, Day};
+use tercet_core::declared::ObjectId;
+use tercet_core::quote::shown;
+
+/// A verdict that is ready to be signed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Decision {
+    pub customer: String,
+    pub proposal: PricingProposal,
+    pub updates: Vec<Update>,
+}
+
+/// The next version of an object.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Update {
+    pub id: ObjectId,
+    /// The version that it replaces.
+    pub before: Option<Object>,
+    pub spec: Value,
+}
+
+impl Update {
+    pub fn new(id: ObjectId, before: Option<Object>, spec: &impl Serialize) -> Self {
+        Self { id, before, spec: json!(spec) }
+    }
+
+    /// Adds a step to a customer's adjustment, on the first day that is possible.
+    pub fn reprice(
+        customer: &str,
+        stored: Option<Object>,
+        factor_ppm: u32,
+        tomorrow: Day,
+    ) -> Result<Self, OperationError> {
+        let spec: AdjustmentSpec = spec_or_default(stored.as_ref())?;
+        let from = spec.steps.last().map_or(tomorrow, |last| last.from.max(tomorrow));
+        Ok(Self::new(ObjectId::new(ADJUSTMENT, customer), stored, &spec.with(Step::new(from, factor_ppm, false))))
+    }
+}
+
+impl Client {
+    /// Plans a verdict on the proposal `id`, or on `CUSTOMER.TOPIC`. A whole id is refused if the proposal has changed since.
+    pub async fn plan_decision(&self, route: &Route, id: &str, verdict: Verdict) -> Result<Decision, OperationError> {
+        let id = id.trim().to_lowercase();
+        let (customer, topic) = parse(&id).ok_or_else(|| {
+            Error::Invalid(format!(
+                "{} is not a proposal; `tercet pricing proposals` lists ids like code.tier",
+                shown(&id)
+            ))
+        })?;
+        // The objects are read first: if one changes after that, the register refuses the decision.
+        let adjustment = self.object(route, &ObjectId::new(ADJUSTMENT, customer)).await?;
+        let declared = self.object(route, &ObjectId::new(CUSTOMER, customer)).await?;
+        let all = self.pricing_proposals(route, Some(customer), None).await?;
+        let proposal =
+            all.customers.into_iter().flat_map(|it| it.proposals).find(|it| it.topic == topic).ok_or_else(|| {
+                let why = all.unavailable.unwrap_or_else(|| format!("see `tercet pricing proposals {customer}`"));
+                OperationError::Refused(format!("there is no proposal {customer}.{topic}; {why}"))
+            })?;
+        if id != proposal.id && id != format!("{customer}.{topic}") {
+            let message = format!("the proposal has changed; it is now {}: {}", proposal.id, proposal.change);
+            return Err(OperationError::Refused(message));
+        }
+        let mut updates = match (&proposal.action, verdict) {
+            (Action::Factor { factor_ppm, .. }, Verdict::Approved) => {
+                vec![Update::reprice(customer, adjustment, *factor_ppm, all.tomorrow)?]
+            }
+            (action, Verdict::Approved) => {
+                let mut spec: CustomerSpec = spec_or_default(declared.as_ref())?;
+                action.apply(&mut spec);
+                vec![Update::new(ObjectId::new(CUSTOMER, customer), declared, &spec)]
+            }
+            _ => Vec::new(),
+        };
+        let spec = json!({ "verdict": verdict, "change": proposal.change, "reason": proposal.reason, "snapshot": all.snapshot });
+        updates.push(self.decision_record(route, customer, topic, &spec).await?);
+        Ok(Decision { customer: customer.into(), proposal, updates })
+    }
+
+    /// The record of a decision. It is a new version even if it says the same, because a rejection lasts from the time of its version.
+    pub async fn decision_record(
+        &self,
+        route: &Route,
+        customer: &str,
+        topic: &str,
+        spec: &Value,
+    ) -> Result<Update, Error> {
+        let id = ObjectId::new(DECISION, format!("{customer}.{topic}"));
+        let stored = self.object(route, &id).await?;
+        Ok(Update::new(id, stored, spec))
+    }
+}
+
+/// An object's spec, or the default where there is no such object.
+pub fn spec_or_default<T: DeserializeOwned + Default>(object: Option<&Object>) -> Result<T, OperationError> {
+    let spec = object.and_then(|object| object.spec.clone()).map(serde_json::from_value).transpose();
+    spec.map(Option::unwrap_or_default)
+        .map_err(|error| OperationError::Failed(format!("cannot read a stored object: {error}; upgrade tercet")))
+}
+
+/// Customer and topic. A customer's name may contain dots.
+fn parse(id: &str) -> Option<(&str, &str)> {
+    let ids = [Some(id), id.rsplit_once('.').map(|(without_hash, _)| without_hash)];
+    ids.into_iter().flatten().filter_map(|id| id.rsplit_once('.')).find(|(_, it)| topic::ALL.contains(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_read_with_or_without_its_hash_whatever_the_customer_is_called() {
+        assert_eq!(parse("code.tier"), Some(("code", "tier")));
+        assert_eq!(parse("acme.com.price.5d41aa"), Some(("acme.com", "price")));
+        assert_eq!(parse("a.tier.cap"), Some(("a.tier", "cap")));
+        assert_eq!([parse("code"), parse("tier"), parse("code.5d41aa")], [None; 3]);
+    }
+}
