@@ -40,6 +40,7 @@ mod invoices;
 pub mod kept;
 pub mod leases;
 pub mod logs;
+pub mod loopback;
 mod metering;
 pub mod objects;
 pub mod picker;

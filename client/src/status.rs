@@ -197,7 +197,12 @@ impl CloudStatus {
 impl Client {
     /// Asks every node of every cloud at the same time.
     pub async fn cluster_status(&self) -> ClusterStatus {
-        let mut clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud))).await;
+        self.cluster_status_within(NODE_TIMEOUT).await
+    }
+
+    /// The same, where a node that takes longer than `timeout` counts as unreachable.
+    pub async fn cluster_status_within(&self, timeout: Duration) -> ClusterStatus {
+        let mut clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
         let clock = compare_clocks(clouds.iter_mut().flatten());
         let views: Vec<(CloudId, NodeStatus)> = self
             .clouds()
@@ -211,17 +216,17 @@ impl Client {
         ClusterStatus { fed_id, counts: counts(&clouds), clouds, clock }
     }
 
-    async fn ask_cloud<'a>(&self, cloud: &'a Cloud) -> Vec<Asked<'a>> {
+    async fn ask_cloud<'a>(&self, cloud: &'a Cloud, timeout: Duration) -> Vec<Asked<'a>> {
         join_all(cloud.nodes.iter().map(async |node| {
             let (status, ready) = (Call::get(&["v1", "status"]), Call::get(&["readyz"]));
             let id = node.id.as_str();
             let timed = async {
                 let (asked, begun) = (SystemTime::now(), Instant::now());
-                let status = self.transport().attempt_noting(id, &node.url, &status, NODE_TIMEOUT).await;
+                let status = self.transport().attempt_noting(id, &node.url, &status, timeout).await;
                 (status, asked, begun.elapsed())
             };
             let ((status, asked, took), ready) =
-                futures::join!(timed, self.transport().attempt(id, &node.url, &ready, NODE_TIMEOUT));
+                futures::join!(timed, self.transport().attempt(id, &node.url, &ready, timeout));
             let listens = !matches!(status, Err(Missed { failure: Failure::Unsent(_), untrusted: false }));
             let status = status.map_err(|missed| missed.failure);
             let answers = match &status {

@@ -19,6 +19,13 @@ pub struct ClusterAlerts {
     pub unanswered: Vec<CloudId>,
 }
 
+impl ClusterAlerts {
+    /// Merges the alerts that the clouds listed.
+    pub fn new(listed: Vec<Alert>, unanswered: Vec<CloudId>) -> Self {
+        Self { alerts: merge(listed), unanswered }
+    }
+}
+
 impl Client {
     /// Asks every cloud once, all at the same time.
     pub async fn cluster_alerts(&self) -> ClusterAlerts {
@@ -30,7 +37,7 @@ impl Client {
                 Err(_) => unanswered.push(cloud.name.clone()),
             }
         }
-        ClusterAlerts { alerts: merge(alerts), unanswered }
+        ClusterAlerts::new(alerts, unanswered)
     }
 
     async fn alerts_of(&self, cloud: &CloudId) -> Result<Vec<Alert>, Error> {

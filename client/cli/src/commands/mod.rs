@@ -41,6 +41,7 @@ mod status;
 mod tenant;
 mod tier;
 mod token;
+pub mod ui;
 mod usage;
 mod verify;
 mod watch;
@@ -114,6 +115,8 @@ enum Command {
     Status(status::Status),
     /// Run a sample shop on three local clouds, and open the dashboard
     Demo(demo::Demo),
+    /// Open the dashboard in a browser
+    Ui(ui::Ui),
     /// Stream changes as they happen
     Watch(watch::Watch),
     /// Run a command only if a given candidate holds a role
@@ -182,6 +185,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Status(_) => status::run(globals).await,
         Command::Demo(command) => demo::run(globals, &command).await,
         Command::DemoReplica(command) => demo::replica(command).await,
+        Command::Ui(command) => ui::run(globals, command).await,
         Command::Watch(command) => watch::run(globals, command).await,
         Command::Guard(command) => guard::run(globals, &command).await,
         Command::Completions(command) => completions::run(&command),

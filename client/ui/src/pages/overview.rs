@@ -1,0 +1,171 @@
+//! The Overview: one sentence of health, the three clouds with their links and nodes, the rate of events, and the open alerts.
+
+use crate::health::{Health, State};
+use crate::prelude::*;
+use tercet::status::{CloudStatus, ClusterStatus, NodeLine};
+
+/// A certificate that expires sooner is pointed out.
+const CERTIFICATE_DAYS: i64 = 30;
+/// The most alerts on this page.
+const MAX_ALERTS: usize = 5;
+
+pub async fn page(view: &View) -> Result<Page, Failure> {
+    let alerts = view.alerts().await.map(|all| all.alerts);
+    let Some(status) = view.status() else {
+        return Ok(Page::new("Overview", none("Waiting for the nodes to answer.")));
+    };
+    let health = Health::of(&status, alerts.as_deref().unwrap_or_default());
+    let series = [
+        Series { name: "Accepted".into(), points: view.observed.rates(|sample| sample.accepted) },
+        Series { name: "SEALED".into(), points: view.observed.rates(|sample| sample.sealed) },
+    ];
+    let open = match &alerts {
+        Ok(alerts) if alerts.is_empty() => none("No alert is active."),
+        Ok(alerts) => html! {
+            ul.feed {
+                @for alert in alerts.iter().take(MAX_ALERTS) {
+                    li {
+                        div.row {
+                            (severity(alert.severity))
+                            b { (link(Href::to("alerts").with("name", &alert.name), &alert.name)) }
+                            span.muted.small.end { (view.ago(alert.since)) }
+                        }
+                        p.muted { (prose(&alert.says)) }
+                    }
+                }
+            }
+        },
+        Err(failure) => none(prose(&failure.message)),
+    };
+    let all_alerts = match alerts.as_ref().map_or(0, Vec::len) {
+        count if count > MAX_ALERTS => format!("All {}", number(count as u64)),
+        _ => "All alerts".to_owned(),
+    };
+    let body = html! {
+        div #health .health.(health.tone.class()) role="status" {
+            svg viewBox="0 0 24 24" aria-hidden="true" {
+                path d=(if health.tone == Tone::Ok { "M6 12.5l4 4 8-9" } else { "M12 6v7.5M12 18v.1" }) {}
+            }
+            div {
+                p.sentence { (health.sentence) }
+                p {
+                    (prose(&health.consequence))
+                    @if status.clouds.iter().any(|cloud| cloud.flagged) {
+                        " " (link(Href::to("events").with("tab", "evidence"), "See the evidence"))
+                    }
+                }
+            }
+        }
+        (figures(&status, series[0].points.last().map(|(_, rate)| *rate)))
+        div.clouds { @for cloud in &status.clouds { (cloud_card(view, cloud, &status)) } }
+        div.grid.wide {
+            (card("Events per second", line_chart("Events per second", &series, rate)))
+            (card_with("Open alerts", link("alerts", all_alerts), open))
+        }
+    };
+    Ok(Page::new("Overview", body))
+}
+
+fn rate(value: f64) -> String {
+    if value < 10.0 && value.fract() != 0.0 { format!("{value:.1}") } else { number(value.round() as u64) }
+}
+
+fn figures(status: &ClusterStatus, per_second: Option<f64>) -> Markup {
+    let count = |name: &str| status.counts.get(name).map_or_else(|| "–".to_owned(), |count| number(*count));
+    let nodes = || status.clouds.iter().flat_map(|cloud| &cloud.nodes);
+    let latest = nodes().filter_map(|node| node.finality).map(|wait| wait.latest_ms).max().filter(|ms| *ms > 0);
+    let per_second = per_second.filter(|_| !status.counts.is_empty());
+    stats([
+        stat(
+            "Events per second",
+            per_second.map_or_else(|| "–".to_owned(), rate),
+            format!("{} in total", count("events")),
+        ),
+        stat("Time to FINAL", latest.map_or_else(|| "–".to_owned(), span), "of the latest event"),
+        stat(
+            "Waiting for SEALED",
+            count("final"),
+            format!("{} PENDING, {} QUARANTINED", count("pending"), count("quarantined")),
+        ),
+        stat(
+            "Nodes ready",
+            format!("{} of {}", nodes().filter(|node| node.ready).count(), nodes().count()),
+            "in three clouds",
+        ),
+    ])
+}
+
+fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Markup {
+    let (tone, state) = State::of(cloud, status).label();
+    let controls = view.app.options.controls.as_ref().filter(|_| view.may_act());
+    let controls = controls.map(|controls| controls.offers(&cloud.cloud)).unwrap_or_default();
+    let others = status.clouds.iter().filter(|other| other.cloud != cloud.cloud);
+    let rows = [
+        ("Leader".to_owned(), cloud.leader.as_ref().map_or_else(|| html! { span.muted { "none" } }, text)),
+        (
+            "Log entries".to_owned(),
+            cloud.size.map_or_else(|| html! { span.muted { "unknown" } }, |size| text(number(size))),
+        ),
+    ];
+    let links = others.map(|other| (format!("Link to {}", other.cloud), link_state(cloud, other)));
+    html! {
+        section.card.cloud.(tone.class()) id={ "cloud-" (cloud.cloud.as_str()) } {
+            header { h2 { (cloud.cloud.as_str()) } (badge(tone, state)) }
+            (facts(rows.into_iter().chain(links)))
+            ul.nodes { @for node in &cloud.nodes { (node_row(node)) } }
+            @if !controls.is_empty() {
+                footer.row {
+                    @for control in &controls {
+                        (view.action("control", &[("cloud", cloud.cloud.as_str()), ("id", &control.id)], &control.label))
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Whether `other` receives the log of `cloud`, and how much of it is left to audit.
+fn link_state(cloud: &CloudStatus, other: &CloudStatus) -> Markup {
+    let Some(mirror) = cloud.mirrors.iter().find(|mirror| mirror.by == other.cloud) else {
+        return html! { span.dot.neutral { "unknown" } };
+    };
+    let behind = cloud.size.unwrap_or(0).saturating_sub(mirror.audited.unwrap_or(0));
+    html! {
+        @if mirror.connected { span.dot.ok { "connected" } } @else { span.dot.bad { "disconnected" } }
+        @if behind > 0 { span.muted { ", " (number(behind)) " to audit" } }
+    }
+}
+
+fn node_row(node: &NodeLine) -> Markup {
+    let (tone, state) = match (node.reachable, node.ready) {
+        (true, true) => (Tone::Ok, node.role.as_deref().unwrap_or("ready")),
+        (true, false) => (Tone::Warn, "not ready"),
+        (false, _) => (Tone::Bad, if node.refusal.is_some() { "refuses" } else { "unreachable" }),
+    };
+    let expiry = node.certificates.iter().map(|it| it.days_left).min().filter(|days| *days < CERTIFICATE_DAYS);
+    let clock = node.clock.filter(|clock| clock.is_wrong());
+    html! {
+        li {
+            div.row {
+                span.dot.(tone.class()) { (node.id.as_str()) }
+                span.muted.small.mono { (text(node.address.trim_start_matches("https://"))) }
+                span.muted.small.end { (text(state)) }
+            }
+            @if let Some(why) = &node.why { p.muted.small { (prose(why)) } }
+            @if node.disk.is_some_and(|disk| disk.is_nearly_full()) { (badge(Tone::Warn, "disk nearly full")) " " }
+            @if let Some(clock) = clock { (badge(Tone::Warn, format!("clock off by {}", span(clock.ahead_ms.unsigned_abs())))) " " }
+            @if let Some(days) = expiry { (badge(Tone::Warn, format!("certificate expires in {days} days"))) }
+        }
+    }
+}
+
+/// The plan of an action that the embedding program offers.
+pub fn plan_control(view: &View) -> Result<Plan, Failure> {
+    let gone = || Failure::not_found("This action is not offered now.");
+    let (controls, id) = (view.app.options.controls.clone().ok_or_else(gone)?, view.required("id")?);
+    let cloud = view.clouds().into_iter().find(|cloud| view.param("cloud") == Some(cloud.as_str())).ok_or_else(gone)?;
+    let control = controls.offers(&cloud).into_iter().find(|control| control.id == id).ok_or_else(gone)?;
+    let (title, body, id) = (format!("{}: {cloud}", control.label), html! { p { (prose(&control.plan)) } }, control.id);
+    let run = move |_| async move { controls.run(&cloud, &id).await.map_err(Failure::unavailable) };
+    Ok(Plan::new(title, body, control.label, run).without_reason())
+}

@@ -1,0 +1,142 @@
+//! The three clouds' answers to one read, and the choice of the one that a page shows.
+
+use crate::health::Trust;
+use crate::page::Failure;
+use crate::sources::{Slot, is_refusal};
+use std::sync::Arc;
+use tercet::Error;
+use tercet_core::ids::CloudId;
+use tokio::time::Instant;
+
+pub struct Reads<T> {
+    answers: Vec<Answer<T>>,
+}
+
+struct Answer<T> {
+    cloud: CloudId,
+    trust: Trust,
+    value: Option<Arc<T>>,
+    error: Option<Error>,
+    is_current: bool,
+    at: Option<Instant>,
+}
+
+impl<T: Send + Sync + 'static> Reads<T> {
+    pub fn new(slots: impl Iterator<Item = (CloudId, Trust, Slot)>) -> Self {
+        let answer = |(cloud, trust, slot): (CloudId, Trust, Slot)| Answer {
+            cloud,
+            trust,
+            is_current: slot.is_current(),
+            value: slot.value.and_then(|value| value.downcast().ok()),
+            error: slot.error,
+            at: slot.answered,
+        };
+        Self { answers: slots.map(answer).collect() }
+    }
+}
+
+impl<T> Reads<T> {
+    /// The current answer of a healthy cloud, or else of any cloud, or else the last one known.
+    pub fn best(&self) -> Result<Arc<T>, Failure> {
+        self.best_by(|_| ())
+    }
+
+    /// The same, and of equally trusted answers the one with the largest key.
+    pub fn best_by<K: Ord>(&self, key: impl Fn(&T) -> K) -> Result<Arc<T>, Failure> {
+        self.choose(key).map(|(_, value)| value)
+    }
+
+    /// The best answer, with the cloud that gave it.
+    pub fn best_with_cloud(&self) -> Result<(&CloudId, Arc<T>), Failure> {
+        self.choose(|_| ())
+    }
+
+    /// Each cloud's current answer.
+    pub fn each(&self) -> impl Iterator<Item = (&CloudId, Option<&T>)> {
+        self.answers.iter().map(|it| (&it.cloud, it.value.as_deref().filter(|_| it.is_current)))
+    }
+
+    /// The current answers of the clouds that are not proven to lie.
+    pub fn credible(&self) -> impl Iterator<Item = &T> {
+        let credible = self.answers.iter().filter(|it| it.is_current && it.trust > Trust::Convicted);
+        credible.filter_map(|it| it.value.as_deref())
+    }
+
+    /// Whether [`best`](Self::best) fails because the clouds refuse with this code.
+    pub fn is_refused(&self, code: &str) -> bool {
+        self.best().is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
+    }
+
+    /// The code with which a cloud refuses now.
+    pub fn refusal_of(&self, cloud: &CloudId) -> Option<&str> {
+        self.answers.iter().find(|it| it.cloud == *cloud && it.is_current)?.error.as_ref()?.code()
+    }
+
+    /// The current answers of the most trusted clouds that have one, or else the latest answer.
+    fn preferred(&self) -> impl DoubleEndedIterator<Item = &Answer<T>> {
+        let rank = |it: &Answer<T>| {
+            let is_credible = it.at.is_some() && it.trust > Trust::Convicted;
+            (is_credible, it.is_current.then_some(it.trust), it.at.filter(|_| !it.is_current))
+        };
+        let best = self.answers.iter().map(rank).max();
+        self.answers.iter().filter(move |it| Some(rank(it)) == best)
+    }
+
+    fn choose<K: Ord>(&self, key: impl Fn(&T) -> K) -> Result<(&CloudId, Arc<T>), Failure> {
+        // Of equals the first cloud wins, so that a page does not alternate between clouds.
+        let values = self.preferred().rev().filter_map(|it| Some((&it.cloud, it.value.clone()?)));
+        values.max_by_key(|(_, value)| key(value)).ok_or_else(|| {
+            let errors = self.preferred().filter_map(|it| it.error.clone());
+            match errors.min_by_key(|error| !is_refusal(error)) {
+                Some(error) if is_refusal(&error) => error.into(),
+                Some(error) => Failure::unavailable(format!("No cloud answers. The last error: {error}")),
+                None => Failure::unavailable("No cloud has answered yet."),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reads(answers: [(Trust, bool, Option<u32>); 3]) -> Reads<u32> {
+        let forbidden = || Error::Refused(serde_json::from_str(r#"{"status":403,"code":"forbidden"}"#).unwrap());
+        let answer = |(name, (trust, is_current, value)): (&str, (Trust, bool, Option<u32>))| Answer {
+            cloud: CloudId::new(name).unwrap(),
+            trust,
+            value: value.map(Arc::new),
+            error: value.is_none().then(forbidden),
+            is_current,
+            at: Some(Instant::now()),
+        };
+        Reads { answers: ["aws", "azure", "gcp"].into_iter().zip(answers).map(answer).collect() }
+    }
+
+    #[test]
+    fn a_healthy_cloud_is_preferred_to_one_that_is_cut_off_or_silent() {
+        let reads = reads([
+            (Trust::Doubtful, true, Some(9)),
+            (Trust::Healthy, false, Some(8)),
+            (Trust::Healthy, true, Some(1)),
+        ]);
+        assert_eq!(*reads.best_by(|value| *value).unwrap(), 1);
+    }
+
+    #[test]
+    fn an_old_answer_is_preferred_to_that_of_a_convicted_cloud() {
+        let reads = reads([
+            (Trust::Convicted, true, Some(9)),
+            (Trust::Doubtful, false, Some(1)),
+            (Trust::Doubtful, false, Some(1)),
+        ]);
+        assert_eq!(*reads.best().unwrap(), 1);
+    }
+
+    #[test]
+    fn a_refusal_by_the_healthy_clouds_hides_what_a_cloud_that_is_cut_off_still_shows() {
+        let reads =
+            reads([(Trust::Doubtful, true, Some(9)), (Trust::Healthy, true, None), (Trust::Healthy, true, None)]);
+        assert!(reads.best().is_err() && reads.is_refused("forbidden"));
+    }
+}

@@ -1,0 +1,249 @@
+//! The cache between the pages and the clouds. A source is something that pages read, such as the list of queues. One task per source
+//! and cloud polls it for as long as some page reads it, so the load on the nodes does not depend on the number of tabs, and a cloud
+//! that hangs holds up only its own tasks.
+
+use crate::lock;
+use futures::future::BoxFuture;
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet::Error;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The most sources that are kept. The one that was read longest ago makes room.
+const MAX_SOURCES: usize = 512;
+/// Polling stops when no page has read a source for this long.
+const IDLE: Duration = Duration::from_secs(4);
+/// A source that nobody reads is dropped after this long. Until then it is shown, with its age, if no cloud answers.
+const KEPT: Duration = Duration::from_secs(3600);
+/// The pause after a read is at least this many times its duration, up to [`MAX_PAUSE`], so that large sources cost the nodes little.
+const PAUSE_FACTOR: u32 = 4;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The pause after a read that got no answer.
+const RETRY: Duration = Duration::from_secs(1);
+/// An answer stops being current when the next one is this late.
+const LATE: Duration = Duration::from_secs(2);
+/// How long a page waits for the other healthy clouds once the first one has answered.
+const GRACE: Duration = Duration::from_millis(100);
+/// How long a page waits for a new answer when it has an old one.
+const REFRESH_WAIT: Duration = Duration::from_millis(350);
+
+pub type Value = Arc<dyn Any + Send + Sync>;
+/// Reads a source at the cloud with this index.
+pub type Fetch = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync>;
+pub type Key = (String, TypeId);
+
+/// What one cloud last said about a source.
+#[derive(Clone, Default)]
+pub struct Slot {
+    pub value: Option<Value>,
+    /// Why the latest read brought no value.
+    pub error: Option<Error>,
+    /// When the cloud last answered, with a value or a refusal.
+    pub answered: Option<Instant>,
+    /// When the latest finished read began, and until when its result is current.
+    latest: Option<(Instant, Instant)>,
+    is_polled: bool,
+}
+
+impl Slot {
+    /// Whether the latest read brought a value or a refusal, and the next one is not overdue.
+    pub fn is_current(&self) -> bool {
+        self.latest.is_some_and(|(_, until)| Instant::now() < until) && self.error.as_ref().is_none_or(is_refusal)
+    }
+
+    fn is_settled(&self, since: Instant) -> bool {
+        self.latest.is_some_and(|(begun, until)| begun >= since && Instant::now() < until)
+    }
+}
+
+/// The cloud answered, and would say the same again.
+pub fn is_refusal(error: &Error) -> bool {
+    !error.is_retryable()
+}
+
+struct Source {
+    slots: watch::Sender<Vec<Slot>>,
+    read_at: Mutex<Instant>,
+}
+
+pub struct Sources {
+    sources: Mutex<HashMap<Key, Arc<Source>>>,
+    /// Reads that began earlier may lack the effect of the user's latest action.
+    changed_at: watch::Sender<Instant>,
+}
+
+impl Sources {
+    pub fn new() -> Self {
+        Self { sources: Mutex::default(), changed_at: watch::Sender::new(Instant::now()) }
+    }
+
+    /// Reads every source again now.
+    pub fn invalidate(&self) {
+        self.changed_at.send_replace(Instant::now());
+    }
+
+    /// What each cloud said. `expected` says for each cloud whether it is worth waiting for.
+    pub async fn read(
+        &self,
+        key: Key,
+        every: Duration,
+        fetch: Fetch,
+        expected: &[bool],
+        deadline: Instant,
+    ) -> Vec<Slot> {
+        let source = self.source(key, expected.len());
+        source.slots.send_if_modified(|slots| {
+            for (cloud, slot) in slots.iter_mut().enumerate().filter(|(_, slot)| !slot.is_polled) {
+                slot.is_polled = true;
+                tokio::spawn(poll(source.clone(), cloud, every, fetch.clone(), self.changed_at.subscribe()));
+            }
+            false
+        });
+        let (mut slots, since) = (source.slots.subscribe(), *self.changed_at.borrow());
+        let all = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || slot.is_settled(since));
+        let first = |slots: &Vec<Slot>| {
+            let has_answer = slots.iter().any(|slot| slot.is_settled(since) && slot.is_current());
+            has_answer || slots.iter().all(|slot| slot.is_settled(since))
+        };
+        let has_old = slots.borrow().iter().any(|slot| slot.value.is_some());
+        let is_hopeless = !expected.contains(&true);
+        let limit = if has_old || is_hopeless { deadline.min(Instant::now() + REFRESH_WAIT) } else { deadline };
+        if !first(&slots.borrow()) {
+            let is_answered = timeout_at(limit, slots.wait_for(first)).await.is_ok();
+            if is_answered {
+                let _ = timeout(GRACE, slots.wait_for(all)).await;
+            }
+        }
+        slots.borrow().clone()
+    }
+
+    fn source(&self, key: Key, clouds: usize) -> Arc<Source> {
+        let mut sources = lock(&self.sources);
+        if !sources.contains_key(&key) {
+            sources.retain(|_, source| lock(&source.read_at).elapsed() < KEPT);
+            if sources.len() >= MAX_SOURCES {
+                let oldest = sources.iter().min_by_key(|(_, source)| *lock(&source.read_at));
+                if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                    sources.remove(&oldest);
+                }
+            }
+        }
+        let source = sources.entry(key).or_insert_with(|| {
+            let slots = watch::Sender::new(vec![Slot::default(); clouds]);
+            Arc::new(Source { slots, read_at: Mutex::new(Instant::now()) })
+        });
+        *lock(&source.read_at) = Instant::now();
+        source.clone()
+    }
+}
+
+async fn poll(source: Arc<Source>, cloud: usize, every: Duration, fetch: Fetch, mut changed: watch::Receiver<Instant>) {
+    loop {
+        changed.mark_unchanged();
+        let begun = Instant::now();
+        let result = fetch(cloud).await;
+        let (now, took) = (Instant::now(), begun.elapsed());
+        let is_answer = result.as_ref().err().is_none_or(is_refusal);
+        let pause = if is_answer { every.max((took * PAUSE_FACTOR).min(MAX_PAUSE)) } else { RETRY };
+        source.slots.send_modify(|slots| {
+            let slot = &mut slots[cloud];
+            slot.latest = Some((begun, now + pause + took * 2 + LATE));
+            // A refusal drops the value: a token that was revoked must not keep showing data.
+            if is_answer {
+                (slot.value, slot.answered) = (result.as_ref().ok().cloned(), Some(now));
+            }
+            slot.error = result.err();
+        });
+        let is_closed = matches!(timeout(pause, changed.changed()).await, Ok(Err(_)));
+        let mut is_over = false;
+        source.slots.send_if_modified(|slots| {
+            is_over = is_closed || lock(&source.read_at).elapsed() > IDLE;
+            slots[cloud].is_polled = !is_over;
+            false
+        });
+        if is_over {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    use tokio::time::sleep;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Counts the reads of cloud 1, and answers with that count. Cloud 0 hangs, and cloud 2 is down.
+    fn clouds() -> (Fetch, Arc<AtomicUsize>) {
+        let reads = Arc::new(AtomicUsize::new(0));
+        let counted = reads.clone();
+        let fetch: Fetch = Arc::new(move |cloud| match cloud {
+            0 => Box::pin(std::future::pending()),
+            1 => Box::pin(std::future::ready(Ok(Arc::new(counted.fetch_add(1, Relaxed)) as Value))),
+            _ => Box::pin(std::future::ready(Err(Error::NoQuorum("down".into())))),
+        });
+        (fetch, reads)
+    }
+
+    async fn read(sources: &Sources, key: &str, fetch: &Fetch) -> Vec<Slot> {
+        let key = (key.to_owned(), TypeId::of::<usize>());
+        sources.read(key, SECOND, fetch.clone(), &[true; 3], Instant::now() + SECOND * 5).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hundred_tabs_cost_as_many_reads_as_one() {
+        let cost = async |tabs: usize| {
+            let (sources, (fetch, reads)) = (Sources::new(), clouds());
+            for _ in 0..10 {
+                futures::future::join_all((0..tabs).map(|_| read(&sources, "a", &fetch))).await;
+                sleep(SECOND).await;
+            }
+            reads.load(Relaxed)
+        };
+        assert_eq!(cost(100).await, cost(1).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cloud_that_hangs_costs_the_first_page_a_short_wait_and_later_ones_nothing() {
+        let (sources, (fetch, _), begun) = (Sources::new(), clouds(), Instant::now());
+        for _ in 0..3 {
+            let slots = read(&sources, "a", &fetch).await;
+            assert_eq!(slots.iter().map(Slot::is_current).collect::<Vec<_>>(), [false, true, false]);
+        }
+        assert_eq!(begun.elapsed(), GRACE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn polling_stops_when_nobody_reads_and_resumes_with_a_new_answer() {
+        let (sources, (fetch, reads)) = (Sources::new(), clouds());
+        read(&sources, "a", &fetch).await;
+        sleep(SECOND * 60).await;
+        let before = reads.load(Relaxed);
+        assert!(before <= 6, "{before}");
+        let slots = read(&sources, "a", &fetch).await;
+        assert_eq!(slots[1].value.as_ref().unwrap().downcast_ref(), Some(&before));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_page_after_an_action_shows_its_effect() {
+        let (sources, (fetch, _)) = (Sources::new(), clouds());
+        read(&sources, "a", &fetch).await;
+        sources.invalidate();
+        let slots = read(&sources, "a", &fetch).await;
+        assert_eq!(slots[1].value.as_ref().unwrap().downcast_ref(), Some(&1_usize));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_number_of_sources_is_bounded() {
+        let (sources, (fetch, _)) = (Sources::new(), clouds());
+        for key in 0..MAX_SOURCES + 5 {
+            read(&sources, &key.to_string(), &fetch).await;
+        }
+        assert_eq!(lock(&sources.sources).len(), MAX_SOURCES);
+    }
+}
