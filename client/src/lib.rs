@@ -50,6 +50,7 @@ pub mod queues;
 pub mod secrets;
 pub mod services;
 pub mod sign;
+mod signers;
 mod snapshots;
 pub mod status;
 pub mod tenants;

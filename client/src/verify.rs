@@ -5,7 +5,7 @@ mod armor;
 
 use serde::Serialize;
 use tercet_core::canonical::canonicalise;
-use tercet_core::certificate::{Certificate, TRUST_VERSION, TrustBundle, Verified};
+use tercet_core::certificate::{Certificate, TRUST_VERSION, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle, Verified};
 use tercet_core::evidence::Evidence;
 use tercet_core::ids::{CloudId, FedId, Hash};
 use tercet_core::leases::{Grant, NotGranted};
@@ -63,8 +63,9 @@ pub fn read_trust(json: &[u8], pinned: Option<&FedId>) -> Result<TrustBundle, Ve
             "it was rewritten: objects must stay objects, and keys and signatures lower-case hexadecimal".into()
         ));
     }
-    if trust.version != TRUST_VERSION {
-        return Err(bad(format!("it has version {}, this program reads {TRUST_VERSION}", trust.version)));
+    if !(TRUST_VERSION..=TRUST_VERSION_WITH_SIGNER_SETS).contains(&trust.version) {
+        let known = format!("{TRUST_VERSION} and {TRUST_VERSION_WITH_SIGNER_SETS}");
+        return Err(bad(format!("it has version {}, this program reads {known}", trust.version)));
     }
     trust.genesis.check().map_err(|error| bad(error.to_string()))?;
     for opening in &trust.openings {

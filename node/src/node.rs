@@ -7,7 +7,7 @@ use crate::dns::Published;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
-use crate::keys::{self, Certificates, NodeKeys, Shown};
+use crate::keys::{self, Certificates, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
 use crate::local_alerts::LocalAlerts;
 use crate::peer::tls::TlsNetwork;
 use crate::peer::{PeerClient, PeerServer};
@@ -59,12 +59,24 @@ impl Core {
         log: Arc<dyn Log>,
         env: Env,
     ) -> Result<Self> {
-        Self::start_with(directory, key, config, log, env, None).await
+        Self::start_with(directory, SigningKeys::in_memory(key), config, log, env, None).await
+    }
+
+    /// The same with keys that outlive the node too, as a rotation needs.
+    pub async fn start_with_keys(
+        directory: Arc<Directory>,
+        store: Arc<dyn KeyStore>,
+        config: ReplicaConfig,
+        log: Arc<dyn Log>,
+        env: Env,
+    ) -> Result<Self> {
+        let key = store.read(keys::SIGNING_KEY)?.context("the node has no signing key")?;
+        Self::start_with(directory, SigningKeys::new(key, store), config, log, env, None).await
     }
 
     async fn start_with(
         directory: Arc<Directory>,
-        key: SigningKey,
+        keys: SigningKeys,
         config: ReplicaConfig,
         log: Arc<dyn Log>,
         env: Env,
@@ -74,7 +86,7 @@ impl Core {
         let mates = config.members.clone();
         let peers = PeerClient::new(env.clone());
         let replica = Replica::start_on(config, log, env.clone(), peers.clone()).await?;
-        let federation = Federation::start(directory, node, key, replica.clone(), env.clone(), peers);
+        let federation = Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers);
         let mut methods = replica.methods();
         methods.extend(federation.methods());
         let same_cloud = Arc::new(move |peer: &NodeId| mates.contains(peer));
@@ -125,7 +137,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         let start = async move {
             let replica = replica_config(&config).await?;
             let log = open_log(replica.log_dir.clone()).await?;
-            Core::start_with(directory, keys.signing, replica, log, env, Some(config.root.join(DATABASES_DIR))).await
+            let signing = SigningKeys::new(keys.signing, Arc::new(KeyFolder(config.data_dir.clone())));
+            Core::start_with(directory, signing, replica, log, env, Some(config.root.join(DATABASES_DIR))).await
         };
         || Handle::current().block_on(start)
     });

@@ -199,6 +199,14 @@ planted! {
     BundlePathNotChecked, Core, "state-machine/src/audit/bundle/mod.rs", "a bundle's event is believed without its path to the log's root";
     OmissionEndsEarly, Core, "state-machine/src/audit/bundle/omission.rs", "a proof of omission need not reach the cut that has all votes of the certificate";
     BodiesNotRehashed, Core, "state-machine/src/audit/rehash.rs", "full verification believes the stored hash of a body";
+    // ---- signer sets ----
+    SignerSetNotChecked, Core, "state-machine/src/base/transparency/note.rs", "a note verifies under a signer set that no root key signed";
+    SignerKeyReused, Core, "state-machine/src/finality/epochs/signers.rs", "a signer set may keep a key of an earlier one";
+    RetiredSignersAccepted, Core, "state-machine/src/finality/mirrors/apply.rs", "a mirror takes new leaves under a signer set that its cloud has replaced";
+    OldSignerSetsDropped, Simulation, "state-machine/src/finality/epochs/signers.rs", "the trust bundle has only the latest signer sets";
+    SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
+    NextKeyNotStored, Simulation, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
+    NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

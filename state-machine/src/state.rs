@@ -76,6 +76,7 @@ impl State {
             state.ledger.restore(memory);
             state.replies = replies;
         }
+        state.ledger.signer_sets = epochs::load_signer_sets(records)?;
         let tenants = tenants::all(records)?.into_iter();
         state.ledger.tenants.extend(tenants.map(|tenant| (tenant.id.clone(), Arc::new(tenant))));
         state.domains = Domains::load(records)?;

@@ -8,6 +8,7 @@ mod exit;
 mod output;
 mod session;
 mod sheet;
+mod signers;
 mod stdin;
 
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 //! the clock, the requests and the waiting. An unresponsive cloud never delays a quorum of the others.
 
 use super::boottime;
-use crate::client::{Client, Patience};
+use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::lock;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -59,6 +59,8 @@ pub enum Waiting {
 struct Shared {
     client: Arc<Client>,
     trust: TrustBundle,
+    /// `trust`, and the keys that the clouds have added since.
+    learned: Mutex<TrustBundle>,
     campaign: Mutex<Campaign>,
     voters: Vec<CloudId>,
     duration: Duration,
@@ -106,6 +108,7 @@ impl Candidate {
         let campaign = Campaign::new(genesis, openings, spec, holder.clone(), SigningKey::from_seed(&seed));
         let shared = Shared {
             client,
+            learned: Mutex::new(trust.clone()),
             trust,
             voters: campaign.voters(),
             campaign: Mutex::new(campaign),
@@ -288,9 +291,11 @@ impl Shared {
                     Ok(vote) => {
                         let heard = shared.campaign().hear(vote.clone());
                         if let Err(Unusable::NotVoted(_)) = heard {
-                            shared.learn().await;
-                            // With the keys of a new epoch it may verify.
-                            let _ = shared.campaign().hear(vote);
+                            shared.learn(&cloud).await;
+                            // With the keys of a new epoch or signer set it may verify.
+                            if let Err(Unusable::NotVoted(error)) = shared.campaign().hear(vote) {
+                                tracing::warn!(%cloud, "a vote does not verify; check that the context is of this cluster: {error}");
+                            }
                         } else if let Some(release) = shared.released_meanwhile(&vote) {
                             // The release may have overtaken the claim.
                             let _ = shared.client.release_lease(&cloud, &release, TELL_TIMEOUT).await;
@@ -316,17 +321,16 @@ impl Shared {
         self.campaign().is_granted()
     }
 
-    /// Takes over the epochs that the clouds know, if they are of the same federation.
-    async fn learn(&self) {
-        let trust = match self.client.trust().await {
-            Ok(trust) if trust.genesis == self.trust.genesis && trust.check().is_ok() => trust,
-            Ok(_) => return tracing::warn!("the clouds present the keys of another cluster; check the context"),
-            Err(error) => return tracing::debug!(%error, "no trust bundle"),
-        };
-        // What one cloud does not know is not forgotten.
-        let mut openings = self.trust.openings.clone();
-        openings.extend(trust.openings.into_iter().filter(|opening| !self.trust.openings.contains(opening)));
-        self.campaign().learn(openings);
+    /// Takes over the epochs and signer sets that a cloud knows. It is asked itself, because the others may not know its newest yet.
+    async fn learn(&self, cloud: &CloudId) {
+        let mut trust = lock(&self.learned).clone();
+        if let Err(error) = self.client.refresh_trust(&Route::Prefer(cloud.clone()), &mut trust).await {
+            return tracing::debug!(%cloud, %error, "no trust bundle");
+        }
+        // Another cloud may have been asked meanwhile.
+        let mut learned = lock(&self.learned);
+        learned.merge(trust.openings);
+        self.campaign().learn(learned.openings.clone());
     }
 
     /// The release of this vote's tenure, if it was given back.

@@ -75,7 +75,7 @@ impl FencedResource {
         Ok(Self { highest, file, ..Self::new(trust, tenant, lease, scope) })
     }
 
-    /// The federation opened another epoch: whose votes verify from now on.
+    /// Takes a newer trust bundle, after a cloud opened an epoch or changed its signer set.
     pub fn learn(&mut self, trust: TrustBundle) {
         if trust.genesis == self.trust.genesis {
             self.trust = trust;

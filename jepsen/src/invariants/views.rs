@@ -159,7 +159,7 @@ fn proofs(state: &State, records: &dyn Records, before: Option<&CloudView>) -> R
     if state.evidence_ids().iter().all(|id| known.contains_key(id)) {
         return Ok(known.into_iter().filter(|(id, _)| state.has_evidence(id)).collect());
     }
-    let openings = state.openings();
+    let openings = state.trusted_keys();
     let mut proofs = BTreeMap::new();
     for evidence in state.evidence(records)? {
         let id = evidence.id();

@@ -23,6 +23,7 @@ use tercetd::config::{CloudEntry, Directory, NodeEntry};
 use tercetd::env::memory::SeededEntropy;
 use tercetd::env::{Env, WallClock};
 use tercetd::http::{self, Api};
+use tercetd::keys::MemoryKeys;
 use tercetd::node::Core;
 use tercetd::raft::{ReplicaConfig, Retention};
 use tercetd::storage::wal::Log;
@@ -96,7 +97,7 @@ pub struct Place {
     /// Failures of the disk that were known when the last process started.
     failures: u64,
     directory: Arc<Directory>,
-    key: SigningKey,
+    pub keys: Arc<MemoryKeys>,
     starts: u64,
     /// Held while a process starts. Two starts at once would each unmount the other's disk, and both would fail.
     starting: Arc<tokio::sync::Mutex<()>>,
@@ -250,7 +251,7 @@ impl Cluster {
         if self.running(seat).is_some() {
             return Ok(());
         }
-        let (env, config, mount, directory, key, start) = self.with(seat, |place| {
+        let (env, config, mount, directory, keys, start) = self.with(seat, |place| {
             place.starts += 1;
             place.failures = place.disk.losses().failures();
             let mount = place.disk.mount();
@@ -258,14 +259,14 @@ impl Cluster {
             let entropy = Arc::new(SeededEntropy::new(self.seed, &name));
             let env = Env { wall: place.wall.clone(), entropy, network: self.network.start(seat, &place.node) };
             let config = self.replica_config(place, mount.clone());
-            (env, config, mount, place.directory.clone(), place.key.clone(), place.starts)
+            (env, config, mount, place.directory.clone(), place.keys.clone(), place.starts)
         });
         let node = config.node.clone();
         let log: Arc<dyn Log> = match self.narrow.get() {
             Some(bytes_per_s) => Arc::new(Narrow::new(mount.clone(), *bytes_per_s)),
             None => Arc::new(mount.clone()),
         };
-        let started = Core::start_on(directory.clone(), key, config, log, env.clone()).await;
+        let started = Core::start_with_keys(directory.clone(), keys, config, log, env.clone()).await;
         let core = match started {
             Ok(core) => core,
             Err(error) => {
@@ -372,7 +373,7 @@ impl Cluster {
         for seat in self.seats_of(cloud) {
             self.with(&seat, |place| {
                 place.directory = current.clone();
-                place.key = node_key(&place.node, number);
+                place.keys = MemoryKeys::new(node_key(&place.node, number));
             });
         }
     }
@@ -387,7 +388,7 @@ impl Cluster {
                 let disk = Disk::new(&name, self.seed, self.timers.sync, self.trace.clone());
                 disk.restore(&place.disk.backup());
                 let mut twin = self::place(&place.node, &place.cloud, disk, &place.directory, self.seed);
-                twin.key = place.key.clone();
+                twin.keys = place.keys.copy();
                 twin
             });
             lock(&self.places).insert(name.clone(), twin);
@@ -411,7 +412,7 @@ fn place(node: &NodeId, cloud: &CloudId, disk: Disk, directory: &Arc<Directory>,
         running: None,
         failures: 0,
         directory: directory.clone(),
-        key: node_key(node, 0),
+        keys: MemoryKeys::new(node_key(node, 0)),
         starts: 0,
         starting: Arc::default(),
     }

@@ -386,7 +386,7 @@ impl Monitor {
         let Some(running) = self.cluster.running(seat) else { return };
         let valid = running.core.replica.read(|view| {
             let held = view.state.evidence(view.records)?;
-            let openings = view.state.openings();
+            let openings = view.state.trusted_keys();
             let proof = held.iter().find(|proof| proof.id() == *evidence);
             Ok(proof.is_some_and(|proof| proof.verify(view.state.genesis(), &openings).is_ok()))
         });

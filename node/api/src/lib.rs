@@ -34,6 +34,7 @@ pub mod rollouts;
 pub mod schemas;
 pub mod secrets;
 pub mod services;
+pub mod signers;
 pub mod snapshots;
 pub mod status;
 pub mod tenants;

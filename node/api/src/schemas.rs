@@ -347,6 +347,36 @@ pub struct Opening {
     pub root_signature: SignatureHex,
 }
 
+/// [`Trust`] with the field that version 2 adds. The API's description knows it by that name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Trust, description = "The public keys of a federation (docs/PROTOCOL.md, section 10).")]
+#[non_exhaustive]
+pub struct TrustWithSignerSets {
+    pub version: u32,
+    pub genesis: Genesis,
+    pub openings: Vec<Opening>,
+    /// Present from version 2 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signer_sets: Vec<SignerSet>,
+}
+
+/// The node keys that sign for a cloud, certified by its root key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SignerSet {
+    pub cloud: Name,
+    /// The number of the epoch.
+    pub epoch: u32,
+    /// 0 for the epoch's opening, then one more for each set.
+    pub serial: u32,
+    /// Pairs of a node's name and its key.
+    pub keys: Vec<Vec<String>>,
+    pub threshold: u32,
+    pub root_signature: SignatureHex,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tercet_core::epochs::Opening;
+use tercet_core::epochs::{Opening, OpeningError, SignerSet};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, FedId, NodeId};
 
@@ -61,7 +61,7 @@ impl Directory {
 
 /// The latest of a cloud's epochs that are listed.
 pub fn latest_opening<'a>(openings: &'a [Opening], cloud: &CloudId) -> Option<&'a Opening> {
-    openings.iter().filter(|opening| opening.cloud == *cloud).max_by_key(|opening| opening.number)
+    openings.iter().filter(|opening| opening.is_epoch() && opening.cloud == *cloud).max_by_key(|opening| opening.number)
 }
 
 /// A node's data folder says in this file whose it is.
@@ -114,7 +114,9 @@ impl Config {
         let keys = NodeKeys::load(&root, &data_dir)?;
         let openings_path = root.join(&file.federation.openings);
         for opening in &openings {
-            opening.check(&genesis).map_err(|e| ConfigError::BadOpening { path: openings_path.clone(), error: e })?;
+            let checked =
+                if opening.is_epoch() { opening.check(&genesis) } else { Err(OpeningError::TooMany(opening.number)) };
+            checked.map_err(|e| ConfigError::BadOpening { path: openings_path.clone(), error: e })?;
         }
         check_key(&openings, &cloud.name, node, &keys, &data_dir)?;
         let clouds = file.entries();
@@ -195,7 +197,7 @@ fn check_part(folder: &Path, expected: &Identity) -> Result<(), ConfigError> {
     }
 }
 
-/// The node's own key must be the one that its cloud's latest epoch certifies.
+/// The node's own key must be the one that its cloud's latest epoch certifies, or the signer set of that epoch which it switched to.
 fn check_key(
     openings: &[Opening],
     cloud: &CloudId,
@@ -206,6 +208,13 @@ fn check_key(
     let latest = latest_opening(openings, cloud).ok_or_else(|| ConfigError::NoOpening { cloud: cloud.clone() })?;
     if latest.key(node) == Some(&keys.signing.public()) {
         return Ok(());
+    }
+    let switched = data_dir.join(keys::SIGNER_SET);
+    if switched.exists() {
+        let set: SignerSet = read_json(&switched, "a signer set")?;
+        if set.epoch == latest.number && keys::fits_signer_set(data_dir, &keys.signing, &set, node)? {
+            return Ok(());
+        }
     }
     Err(ConfigError::WrongKey { path: data_dir.join(SIGNING_KEY), node: node.clone(), number: latest.number })
 }

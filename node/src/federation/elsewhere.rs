@@ -29,7 +29,7 @@ impl Federation {
     pub async fn elsewhere(&self, tag: Tag) -> Result<Elsewhere, Broken> {
         let (liars, openings) = self.shared.replica.read(|view| {
             let liars: Vec<_> = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud)).collect();
-            Ok((liars.into_iter().cloned().collect::<Vec<_>>(), view.state.openings()))
+            Ok((liars.into_iter().cloned().collect::<Vec<_>>(), view.state.trusted_keys()))
         })?;
         let links = self.shared.peer_status.links();
         let ask =

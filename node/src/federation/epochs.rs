@@ -88,17 +88,17 @@ pub(super) async fn open_own(shared: &Shared) {
     introduce(shared, shared.directory.openings.clone()).await;
 }
 
-/// The epochs that this cloud knows.
+/// The ids of the epochs and signer sets that this cloud knows.
 pub(super) fn known(shared: &Shared) -> Vec<EpochId> {
-    let openings = shared.replica.read(|view| Ok(view.state.openings())).unwrap_or_default();
+    let openings = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     openings.iter().map(|opening| opening.id(&shared.fed)).collect()
 }
 
 fn knows(shared: &Shared, epoch: &EpochId) -> bool {
-    known(shared).contains(epoch)
+    shared.replica.read(|view| Ok(view.state.opening_of(epoch).is_some())).unwrap_or(false)
 }
 
-async fn propose(shared: &Shared, cloud: &CloudId, number: u32, command: Command) {
+pub(super) async fn propose(shared: &Shared, cloud: &CloudId, number: u32, command: Command) {
     loop {
         match shared.replica.propose(None, command.clone()).await {
             Ok(committed) => {

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use std::time::Duration;
 use tercet_core::codec;
-use tercet_core::epochs::Opening;
+use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
 use tercet_core::events::PackedBody;
 use tercet_core::evidence::{Evidence, Statement};
+use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, EpochId, FedId, Hash, NodeId, Tag};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES};
 use tercet_core::queues::copies::{Has, Parcel};
@@ -38,6 +39,8 @@ pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// The most evidence and openings of one question and its answer.
 pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
+/// The same with signer sets, which travel in the form of openings. Nodes before 0.2.3 ignore them as invalid.
+pub(super) const MAX_TRUSTED_KEYS: usize = MAX_OPENINGS + CLOUDS * MAX_SIGNER_SETS as usize;
 /// The most evidence ids that are announced: the latest.
 pub(super) const MAX_ANNOUNCED: usize = 1024;
 

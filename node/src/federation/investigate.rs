@@ -71,7 +71,7 @@ async fn hunt(
         },
     };
     let (ours, head, opening) = shared.replica.read(|view| {
-        Ok((view.state.note(cloud).cloned(), view.state.head(cloud), view.state.opening(cloud).cloned()))
+        Ok((view.state.note(cloud).cloned(), view.state.head(cloud), view.state.signers_of(&theirs).cloned()))
     })?;
     let (Some(ours), Some(head), Some(opening)) = (ours, head, opening) else { return Ok(None) };
     let same_log = ours.body.origin == theirs.body.origin && ours.body.origin.cloud == *cloud;
@@ -136,10 +136,11 @@ async fn agree(shared: &Shared, cloud: &CloudId, size: u64, link: &Link) -> Resu
 /// Verifies evidence, found or received, and proposes it.
 pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
     let id = evidence.id();
-    let (held, openings) = match shared.replica.read(|view| Ok((view.state.has_evidence(&id), view.state.openings()))) {
-        Ok(read) => read,
-        Err(error) => return tracing::error!("evidence {id} was not looked at: {error}"),
-    };
+    let (held, openings) =
+        match shared.replica.read(|view| Ok((view.state.has_evidence(&id), view.state.trusted_keys()))) {
+            Ok(read) => read,
+            Err(error) => return tracing::error!("evidence {id} was not looked at: {error}"),
+        };
     if held {
         return;
     }

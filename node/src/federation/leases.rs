@@ -3,6 +3,7 @@
 
 use super::Shared;
 use super::peer_status::{Stats, lock};
+use super::rotation::own_key;
 use super::signers::{follow, gather};
 use crate::peer::Method;
 use crate::raft::leader::ForLeader;
@@ -15,10 +16,10 @@ use tercet_core::agents::{Election, elect};
 use tercet_core::codec;
 use tercet_core::command::{Command, Reply};
 use tercet_core::ids::{HolderId, LeaseId, NodeId, TenantId};
-use tercet_core::leases::{self, Claim, Lease, Look, SignedClaim, SignedVote, Waits};
+use tercet_core::leases::{self, Claim, Lease, Look, SignedClaim, SignedVote, Vote, Waits};
 use tercet_core::records::Broken;
 use tercet_core::rejection::Rejection;
-use tercet_core::signature::Signature;
+use tercet_core::signature::{Signature, SigningKey};
 use tokio::time::Instant;
 
 /// How long a follower waits for the leader's answer.
@@ -171,22 +172,41 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
             return Ok(LeaseAnswer::Refused(rejection));
         }
     };
-    let opening = shared.replica.read(|view| Ok(view.state.opening_of(&vote.epoch).cloned())).map_err(stopped)?;
-    let Some(opening) = opening else { return Ok(LeaseAnswer::Refused(Rejection::EpochNotOpen)) };
-    let message = vote.message(&shared.fed);
-    let valid = |node: &NodeId, signature: &Signature| {
-        opening.key(node).is_some_and(|key| key.verify(&message, signature).is_ok())
+    let Some(signatures) = sign_vote(shared, &vote, committed.index).await? else {
+        return Ok(LeaseAnswer::Refused(Rejection::EpochNotOpen));
     };
-    let request = AskVote { index: committed.index, claim };
-    let own = || shared.key.sign(&message);
-    let signatures = gather(shared, &opening, own, (Method::SignLease, &request), valid).await;
-    let signatures = signatures.map_err(|reason| {
-        tracing::debug!("a vote on a lease stays unsigned: {reason}");
-        // The candidate asks again with the same claim, and gets the same vote.
-        ProposeError::OutcomeUnknown
-    })?;
     Stats::add(&shared.peer_status.stats.lease_votes);
     Ok(LeaseAnswer::Voted(Box::new(SignedVote { vote, signatures })))
+}
+
+/// The signatures of the current signer set on a vote that was committed at `index`; `None` if the vote's epoch has ended.
+async fn sign_vote(shared: &Shared, vote: &Vote, index: u64) -> Result<Option<Vec<(NodeId, Signature)>>, ProposeError> {
+    let current = || {
+        shared.replica.read(|view| {
+            let is_open = view.state.opening(&shared.me) == view.state.opening_of(&vote.epoch);
+            Ok((view.state.signing_keys().filter(|_| is_open).cloned(), view.applied))
+        })
+    };
+    let message = vote.message(&shared.fed);
+    loop {
+        let (Some(keys), applied) = current().map_err(stopped)? else { return Ok(None) };
+        let valid = |node: &NodeId, signature: &Signature| {
+            keys.key(node).is_some_and(|key| key.verify(&message, signature).is_ok())
+        };
+        // A follower must have applied the signer set too.
+        let index = if keys.is_epoch() { index } else { index.max(applied) };
+        let request = AskVote { index, claim: vote.claim.clone() };
+        let own = |key: &SigningKey| key.sign(&message);
+        match gather(shared, &keys, own, (Method::SignLease, &request), valid).await {
+            Ok(signatures) => return Ok(Some(signatures)),
+            Err(_) if current().map_err(stopped)?.0.as_ref() != Some(&keys) => {}
+            Err(reason) => {
+                tracing::debug!("a vote on a lease stays unsigned: {reason}");
+                // The candidate asks again with the same claim, and gets the same vote.
+                return Err(ProposeError::OutcomeUnknown);
+            }
+        }
+    }
 }
 
 /// A follower's signature over the vote that its own replica holds (`Method::SignLease`).
@@ -196,7 +216,7 @@ pub(super) async fn sign(shared: Arc<Shared>, request: Bytes) -> Result<Bytes, S
     let lease = read(&shared, &claim.tenant, &claim.lease).map_err(|error| error.to_string())?;
     let vote = lease.and_then(|lease| lease.vote).filter(|vote| vote.claim == claim);
     let vote = vote.ok_or_else(|| format!("{} holds another vote on lease {}", shared.node, claim.lease))?;
-    Ok(codec::encode(&shared.key.sign(&vote.message(&shared.fed))).into())
+    Ok(codec::encode(&own_key(&shared).sign(&vote.message(&shared.fed))).into())
 }
 
 /// A new leader begins to measure: it has known the votes it finds from now on, and no sooner.

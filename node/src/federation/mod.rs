@@ -18,6 +18,7 @@ mod pull;
 mod register;
 mod relay;
 pub(crate) mod requests;
+pub(crate) mod rotation;
 mod serve;
 mod sign;
 mod signers;
@@ -34,16 +35,19 @@ pub use leases::{LeaseAnswer, LeaseStatus};
 pub(crate) use logs::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use peer_status::Stats;
 pub(crate) use peer_status::lock;
+pub use rotation::SignersError;
 pub(crate) use versions::all_know;
 
 use crate::config::{Directory, latest_opening};
 use crate::domains::{self, Domains};
 use crate::env::Env;
+use crate::keys::SigningKeys;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
 use leases::LeaseQuestion;
 use peer_status::PeerStatus;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::content::Content;
@@ -82,7 +86,9 @@ pub(crate) struct Shared {
     pub env: Env,
     pub domains: Domains,
     node: NodeId,
-    key: SigningKey,
+    keys: SigningKeys,
+    /// The [`Opening::number`] of the signer set that `keys` were last brought in line with.
+    switched_to: AtomicU32,
     peers: PeerClient,
     peer_status: PeerStatus,
     signed: watch::Sender<Option<Arc<SignedNote>>>,
@@ -149,6 +155,17 @@ impl Federation {
         env: Env,
         peers: PeerClient,
     ) -> Arc<Self> {
+        Self::start_with_keys(directory, node, SigningKeys::in_memory(key), replica, env, peers)
+    }
+
+    pub(crate) fn start_with_keys(
+        directory: Arc<Directory>,
+        node: NodeId,
+        keys: SigningKeys,
+        replica: Replica,
+        env: Env,
+        peers: PeerClient,
+    ) -> Arc<Self> {
         let fed = directory.genesis.fed_id();
         let me = directory.cloud_of(&node).expect("the configuration names this node").cloud.clone();
         let others: Vec<CloudId> = directory.genesis.clouds().filter(|cloud| **cloud != me).cloned().collect();
@@ -156,7 +173,8 @@ impl Federation {
             fed,
             me,
             node,
-            key,
+            keys,
+            switched_to: AtomicU32::new(0),
             replica,
             env,
             peers,
@@ -175,6 +193,8 @@ impl Federation {
         shared.tasks.spawn(follow_leadership(shared.clone()));
         let exchanging = shared.clone();
         shared.tasks.spawn(async move { exchanging.stop.run_until_cancelled(versions::exchange(&exchanging)).await });
+        let following = shared.clone();
+        shared.tasks.spawn(async move { following.stop.run_until_cancelled(rotation::follow(&following)).await });
         Arc::new(Self { shared })
     }
 
@@ -192,6 +212,7 @@ impl Federation {
             ask_lease,
             logs::method(self.shared.clone()),
             versions::method(self.shared.clone()),
+            rotation::method(self.shared.clone()),
             leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),
             contact,
             alerts,

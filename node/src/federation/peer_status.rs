@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tercet_core::epochs::Opening;
+use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
 use tercet_core::ids::{CloudId, NodeId, Tag};
 use tercet_core::mutant;
 use tercet_core::records::Broken;
@@ -113,6 +113,14 @@ pub(super) struct Peer {
     pub pinged: Option<Instant>,
 }
 
+impl Peer {
+    /// `cloud` is this peer, and `notes` are those of its greeting.
+    pub fn has_answered(&mut self, cloud: &CloudId, notes: &[SignedNote]) {
+        self.answered = true;
+        self.vouches |= notes.iter().any(|note| note.body.origin.cloud == *cloud);
+    }
+}
+
 pub(super) struct PeerStatus {
     peers: Mutex<BTreeMap<CloudId, Peer>>,
     changed: watch::Sender<u64>,
@@ -124,6 +132,8 @@ pub(super) struct PeerStatus {
     pub guarded: AtomicBool,
     /// The connection that each node of another cloud opened last.
     pub streams: Mutex<BTreeMap<NodeId, CancellationToken>>,
+    /// Signer sets of this cloud that other clouds showed and that its state lacked.
+    own_sets: Mutex<Vec<Opening>>,
     pub stats: Stats,
 }
 
@@ -179,6 +189,7 @@ impl PeerStatus {
             hunts: Mutex::default(),
             guarded: AtomicBool::new(false),
             streams: Mutex::default(),
+            own_sets: Mutex::default(),
             stats: Stats::default(),
         }
     }
@@ -285,23 +296,30 @@ impl PeerStatus {
     }
 
     /// Another cloud showed notes. One of our own log counts only if our own nodes signed it: a
-    /// cloud cannot stop us with an invented one.
-    pub fn shown(&self, shared: &Shared, by: &CloudId, notes: &[SignedNote]) {
-        let ours = notes.iter().filter(|note| note.body.origin.cloud == shared.me);
-        for note in ours.take(1) {
-            let known = self.with(by, |peer| peer.shown.as_ref() == Some(note)).unwrap_or(true);
-            let valid = || {
-                let opening = shared.own_opening(&note.body.origin.epoch);
-                opening.is_some_and(|opening: Opening| note.verify(&shared.fed, &opening).is_ok())
-            };
-            if !known && valid() {
-                self.update(by, |peer| {
-                    let longer = peer.shown.as_ref().is_none_or(|shown| shown.body.size <= note.body.size);
-                    if longer {
-                        peer.shown = Some(note.clone());
-                    }
-                });
-            }
+    /// cloud cannot stop us with an invented one. Returns false if its signer set is unknown here.
+    pub fn shown(&self, shared: &Shared, by: &CloudId, notes: &[SignedNote]) -> bool {
+        let Some(note) = notes.iter().find(|note| note.body.origin.cloud == shared.me) else { return true };
+        let known = self.with(by, |peer| peer.shown.as_ref() == Some(note)).unwrap_or(true);
+        let Some(opening) = shared.own_opening(&note.body.origin.epoch).filter(|_| !known) else { return true };
+        let mut sets = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
+        sets.extend(lock(&self.own_sets).iter().filter(|_| !mutant!(NewerSignersIgnored)).cloned());
+        let Some(signers) = opening.with_signer_sets(&sets).find(|set| note.names_keys_of(set)) else { return false };
+        if note.verify(&shared.fed, signers).is_ok() {
+            self.update(by, |peer| {
+                let longer = peer.shown.as_ref().is_none_or(|shown| shown.body.size <= note.body.size);
+                if longer {
+                    peer.shown = Some(note.clone());
+                }
+            });
+        }
+        true
+    }
+
+    /// Remembers a valid signer set of this cloud. It proves nothing until a note is shown under it: it may never have been committed.
+    pub fn remember_own_set(&self, set: Opening) {
+        let mut sets = lock(&self.own_sets);
+        if sets.len() < MAX_SIGNER_SETS as usize && !sets.contains(&set) {
+            sets.push(set);
         }
     }
 
@@ -362,6 +380,11 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         };
         if head.epoch != epoch {
             return Ok(None);
+        }
+        if view.state.signers_of(note).is_none() {
+            return Ok(Some(format!(
+                "cloud {by} holds a checkpoint of ours under newer node keys than we know: this cloud restored old state; {RENEW}"
+            )));
         }
         if size > head.size {
             return Ok(Some(format!(

@@ -4,7 +4,7 @@
 
 use super::frames::{
     ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS,
-    MAX_OPENINGS, PROTOCOL, Question, Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
+    MAX_TRUSTED_KEYS, PROTOCOL, Question, Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
 };
 use super::peer_status::{Stats, lock};
 use super::requests::{MAX_REQUESTS, respond};
@@ -24,7 +24,7 @@ use tercet_core::mirrors::LogChunk;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::register::RULES;
-use tercet_core::transparency::{NoteBody, SignedNote};
+use tercet_core::transparency::SignedNote;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -73,7 +73,7 @@ pub(super) struct Subscription {
     /// chunk ends at its note, which a log that grows faster than it is read would never let happen.
     towards: Option<SignedNote>,
     /// The note last sent, once the stream reached its size.
-    sent: Option<NoteBody>,
+    sent: Option<SignedNote>,
 }
 
 impl Subscription {
@@ -84,7 +84,7 @@ impl Subscription {
     pub fn sends(&mut self, chunk: &LogChunk) {
         self.next = chunk.first_index + chunk.leaves.len() as u64;
         let arrived = self.next == chunk.note.body.size;
-        self.sent = arrived.then(|| chunk.note.body.clone());
+        self.sent = arrived.then(|| chunk.note.clone());
         self.towards = (!arrived).then(|| chunk.note.clone());
         self.unacknowledged += 1;
     }
@@ -175,7 +175,14 @@ impl Stream<'_> {
 
     async fn announce(&mut self, facts: &[Fact]) -> io::Result<()> {
         let news = |fact: &Fact| {
-            matches!(fact, Fact::Ledger(LedgerFact::Convicted { .. } | LedgerFact::EpochIntroduced { .. }))
+            matches!(
+                fact,
+                Fact::Ledger(
+                    LedgerFact::Convicted { .. }
+                        | LedgerFact::EpochIntroduced { .. }
+                        | LedgerFact::SignersChanged { .. }
+                )
+            )
         };
         if facts.iter().any(news) { self.announce_all().await } else { Ok(()) }
     }
@@ -276,7 +283,7 @@ pub(super) fn next_chunk(
         let note = subscription.towards.as_ref().or_else(latest);
         let Some(note) = note.filter(|note| note.body.origin.epoch == subscription.epoch) else { return Ok(None) };
         let stale = note.body.size < subscription.next;
-        let nothing_new = note.body.size == subscription.next && subscription.sent.as_ref() == Some(&note.body);
+        let nothing_new = note.body.size == subscription.next && subscription.sent.as_ref() == Some(note);
         if stale || nothing_new {
             return Ok(None);
         }
@@ -300,8 +307,9 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             Answer::Evidence(wanted.take(MAX_ASKED_EVIDENCE).collect())
         }
         Question::Openings => {
-            let known = replica.read(|view| Ok(view.state.openings()))?;
-            Answer::Openings(known.into_iter().take(MAX_OPENINGS).collect())
+            let known = replica.read(|view| Ok(view.state.trusted_keys()))?;
+            let sent = known.into_iter().filter(|keys| keys.is_epoch() || !mutant!(SignerSetsNotSentOn));
+            Answer::Openings(sent.take(MAX_TRUSTED_KEYS).collect())
         }
         Question::Note(cloud) if cloud == *from && shared.peer_status.is_outdated(shared)? => Answer::Outdated,
         Question::Note(ref cloud) => Answer::Note(match *cloud == shared.me {

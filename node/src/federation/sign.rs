@@ -1,8 +1,9 @@
 //! Signing rounds. The leader takes its replica's note at a Raft index, asks followers to sign the note that their own replicas have at
-//! that index, and completes it with exactly the epoch's threshold of signatures. One round runs at a time, so changes made meanwhile
+//! that index, and completes it with exactly the signer set's threshold of signatures. One round runs at a time, so changes made meanwhile
 //! are batched into the next. Only state that Raft has committed is signed.
 
 use super::peer_status::Stats;
+use super::rotation::own_key;
 use super::signers::{follow, gather};
 use super::{Shared, epochs};
 use crate::peer::Method;
@@ -17,6 +18,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::NodeId;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
+use tercet_core::signature::SigningKey;
 use tercet_core::transparency::{NodeSignature, NoteBody, SignedNote};
 use tokio::time::Instant;
 
@@ -50,14 +52,14 @@ pub(super) async fn answer(shared: Arc<Shared>, from: NodeId, request: Bytes) ->
     if mutant!(SignBeforeCommit) {
         let (_, body) =
             shared.replica.foresee(index).map_err(|error| error.to_string())?.ok_or("it is not here yet")?;
-        return Ok(Bytes::from(codec::encode(&body.sign(&shared.node, &shared.key))));
+        return Ok(Bytes::from(codec::encode(&body.sign(&shared.node, &own_key(&shared)))));
     }
     let body = shared.replica.read(|view| Ok(view.state.note_body_at(index).cloned())).map_err(|e| e.to_string())?;
     let Some(body) = body else {
         return Err(format!("{} no longer remembers its note at log index {index}", shared.node));
     };
     tracing::trace!(%from, index, size = body.size, "signing");
-    Ok(Bytes::from(codec::encode(&body.sign(&shared.node, &shared.key))))
+    Ok(Bytes::from(codec::encode(&body.sign(&shared.node, &own_key(&shared)))))
 }
 
 /// Signs whenever there is something new, for as long as this node leads.
@@ -96,6 +98,8 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     let (mut last, mut opened, mut retry) = (None::<NoteBody>, false, RETRY);
     // Whether the note that is due has waited for company.
     let mut gathered = false;
+    // The signer set of the last note. A new set signs the same note again, so that the mirrors see it in use.
+    let mut signed_by = None;
     let alerts = shared.replica.local_alerts().while_leading().after(ALERT_AFTER);
     loop {
         applied.mark_unchanged();
@@ -115,7 +119,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
             epochs::open_own(shared).await;
             opened = true;
         }
-        let Some((index, body, opening)) = due(shared, last.as_ref())?.filter(|_| heard) else {
+        let Some((index, body, opening)) = due(shared, last.as_ref(), signed_by)?.filter(|_| heard) else {
             tokio::select! {
                 biased;
                 changed = applied.changed() => if changed.is_err() { return Ok(()) },
@@ -138,7 +142,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
                 Stats::add(&shared.peer_status.stats.rounds_signed);
                 retry = RETRY;
                 alerts.clear("signing", "failing");
-                last = Some(note.body.clone());
+                (last, signed_by) = (Some(note.body.clone()), Some(opening.number));
                 shared.signed.send_replace(Some(Arc::new(note)));
                 let gap = GAP_PER_LEAF.saturating_mul(u32::try_from(leaves).unwrap_or(u32::MAX));
                 tokio::time::sleep_until(started + gap.clamp(MIN_GAP, MAX_GAP)).await;
@@ -165,25 +169,30 @@ fn says_something(body: &NoteBody) -> bool {
 }
 
 /// What is to be signed now: the note as it stands after the latest applied index.
-fn due(shared: &Shared, last: Option<&NoteBody>) -> Result<Option<(u64, NoteBody, Opening)>, Broken> {
+fn due(
+    shared: &Shared,
+    last: Option<&NoteBody>,
+    signed_by: Option<u32>,
+) -> Result<Option<(u64, NoteBody, Opening)>, Broken> {
     #[cfg(feature = "mutants")]
     if mutant!(SignBeforeCommit) {
         let foreseen = shared.replica.foresee(0)?.filter(|(_, body)| Some(body) != last && body.size > 0);
-        let opening = shared.replica.read(|view| Ok(view.state.opening(&shared.me).cloned()))?;
+        let opening = shared.replica.read(|view| Ok(view.state.signing_keys().cloned()))?;
         return Ok(foreseen.zip(opening).map(|((index, body), opening)| (index, body, opening)));
     }
     shared.replica.read(|view| {
+        let keys = view.state.signing_keys();
+        let last = last.filter(|_| keys.map(|keys| keys.number) == signed_by);
         let Some(body) = view.state.note_body().filter(|body| Some(body) != last && says_something(body)) else {
             return Ok(None);
         };
-        let opening = view.state.opening(&shared.me).cloned();
-        Ok(opening.map(|opening| (view.applied, body, opening)))
+        Ok(keys.map(|keys| (view.applied, body, keys.clone())))
     })
 }
 
 /// Collects exactly `threshold` signatures over `body`, the own one among them.
 async fn round(shared: &Shared, index: u64, body: NoteBody, opening: &Opening) -> Result<SignedNote, String> {
-    let own = || body.sign(&shared.node, &shared.key);
+    let own = |key: &SigningKey| body.sign(&shared.node, key);
     let valid =
         |node: &NodeId, signed: &NodeSignature| signed.node == *node && body.verify_one(signed, opening).is_ok();
     let signatures = gather(shared, opening, own, (Method::Sign, &Ask { index }), valid).await?;

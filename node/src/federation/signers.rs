@@ -1,8 +1,9 @@
-//! Collects exactly the epoch's threshold of signatures from this cloud's nodes, including this node's. Each node signs from its own
+//! Collects exactly the signer set's threshold of signatures from this cloud's nodes, including this node's. Each node signs from its own
 //! replica, so one corrupt replica or one stolen key cannot speak for the cloud.
 
 use super::Shared;
 use super::peer_status::{Stats, lock};
+use super::rotation::own_key;
 use crate::peer::Method;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::NodeId;
+use tercet_core::signature::SigningKey;
 
 /// How long a follower waits until it has applied the asked index.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,15 +67,17 @@ impl Signers {
 pub(super) async fn gather<S: DeserializeOwned>(
     shared: &Shared,
     opening: &Opening,
-    own: impl FnOnce() -> S,
+    own: impl FnOnce(&SigningKey) -> S,
     (method, request): (Method, &impl Serialize),
     check: impl Fn(&NodeId, &S) -> bool,
 ) -> Result<Vec<(NodeId, S)>, String> {
     let threshold = opening.threshold as usize;
     let mut signatures = BTreeMap::new();
-    if opening.key(&shared.node) == Some(&shared.key.public()) {
-        signatures.insert(shared.node.clone(), own());
+    let key = own_key(shared);
+    if opening.key(&shared.node) == Some(&key.public()) {
+        signatures.insert(shared.node.clone(), own(&key));
     }
+    drop(key);
     let request = Bytes::from(codec::encode(request));
     let mut candidates = shared.signers.in_order(shared, opening);
     let mut asked = FuturesUnordered::new();
@@ -91,7 +95,7 @@ pub(super) async fn gather<S: DeserializeOwned>(
             Some((node, answer)) = asked.next() => {
                 let checked = answer.and_then(|signature: S| match check(&node, &signature) {
                     true => Ok(signature),
-                    false => Err("its replica says something else".to_owned()),
+                    false => Err("its replica says something else, or it has another signing key".to_owned()),
                 });
                 match checked {
                     Ok(signature) => {

@@ -77,7 +77,7 @@ async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>) {
 }
 
 async fn testify(shared: &Shared, statement: Statement) {
-    let openings = shared.replica.read(|view| Ok(view.state.openings())).unwrap_or_default();
+    let openings = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     if let Err(error) = statement.verify(&shared.directory.genesis, &openings) {
         return tracing::warn!("testimony was dropped: {error}");
     }
@@ -90,7 +90,7 @@ pub(super) async fn keep(shared: &Shared, note: SignedNote) {
     let (cloud, epoch) = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let known = shared.replica.read(|view| {
         let held = view.state.stray_notes().into_iter().any(|chunk| chunk.note.body == note.body);
-        Ok((held, view.state.opening_of(&epoch).cloned()))
+        Ok((held, view.state.signers_of(&note).cloned()))
     });
     let Ok((false, Some(opening))) = known else { return };
     if note.verify(&shared.fed, &opening).is_err() {

@@ -37,6 +37,8 @@ pub(super) enum Checked {
     /// Nothing in it is news.
     Known,
     UnknownEpoch,
+    /// Its note has the key ids of no known signer set.
+    UnknownSigners(String),
     /// Signed by its cloud, and not the history that is held here.
     Contradiction(Box<SignedNote>),
     Bad(String),
@@ -70,10 +72,15 @@ impl Verifier {
         if oversized {
             return Ok(Checked::Bad("it exceeds a chunk's limits".into()));
         }
-        let (opening, have, known) = shared.replica.read(|view| {
-            let known = view.state.note_in(&chunk.cloud, &chunk.epoch).is_some_and(|note| note.body == chunk.note.body);
+        let (opening, signers, have, known) = shared.replica.read(|view| {
+            let signers = view.state.signers_of(&chunk.note).cloned();
+            let is_held = |note: &SignedNote| {
+                note.body == chunk.note.body
+                    && signers.as_ref().is_some_and(|set| set.serial() <= view.state.serial_of(note))
+            };
+            let known = view.state.note_in(&chunk.cloud, &chunk.epoch).is_some_and(is_held);
             let have = view.state.log_size(&chunk.cloud, &chunk.epoch).unwrap_or(0);
-            Ok((view.state.opening_of(&chunk.epoch).cloned(), have, known))
+            Ok((view.state.opening_of(&chunk.epoch).cloned(), signers, have, known))
         })?;
         let Some(opening) = opening.filter(|opening| opening.cloud == chunk.cloud) else {
             return Ok(Checked::UnknownEpoch);
@@ -83,11 +90,12 @@ impl Verifier {
             return Ok(Checked::Known);
         }
         if self.notes.get(&chunk.cloud) != Some(&chunk.note) {
-            let signed = chunk.note.verify(&shared.fed, &opening);
+            let signed = chunk.note.verify(&shared.fed, signers.as_ref().unwrap_or(&opening));
             if let Err(error) = signed
                 && !mutant!(SignatureCheckSkipped)
             {
-                return Ok(Checked::Bad(error.to_string()));
+                let why = error.to_string();
+                return Ok(if signers.is_some() { Checked::Bad(why) } else { Checked::UnknownSigners(why) });
             }
             self.notes.insert(chunk.cloud.clone(), chunk.note.clone());
         }

@@ -105,7 +105,12 @@ pub(crate) async fn all_know(shared: &Shared, wanted: u32) -> bool {
 
 /// Whether the newest rules would stop neither a node of this cloud nor another cloud that is connected.
 pub(super) async fn may_switch(shared: &Shared) -> bool {
-    all_know(shared, RULES).await && shared.replica.ask(OtherCloudsKnow(RULES), shared, 2 * TIMEOUT).await == Ok(true)
+    all_know(shared, RULES).await && other_clouds_know(shared, RULES).await == Ok(true)
+}
+
+/// Whether no connected cloud is older than these rules.
+pub(super) async fn other_clouds_know(shared: &Shared, rules: u32) -> Result<bool, ProposeError> {
+    shared.replica.ask(OtherCloudsKnow(rules), shared, 2 * TIMEOUT).await
 }
 
 /// Asks this cloud's leader whether no connected cloud is older than these rules. Convicted clouds do not count.

@@ -48,7 +48,7 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), KeyError> {
 }
 
 fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = folder_of(path);
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
     let temporary = folder.join(format!(".{}.{}.tmp", name.to_string_lossy(), std::process::id()));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
@@ -56,6 +56,29 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&temporary, path)?;
     File::open(folder)?.sync_all()
+}
+
+/// Deletes a file durably, if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), KeyError> {
+    let removed = match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        removed => removed.and_then(|()| File::open(folder_of(path))?.sync_all()),
+    };
+    removed.map_err(|error| KeyError::Write { path: path.into(), error })
+}
+
+/// Runs `change`, which replaces or deletes the file, and then overwrites the old contents with zeros. A copy-on-write file system or
+/// an SSD may still keep them.
+pub(crate) fn shredding(path: &Path, change: impl FnOnce() -> Result<(), KeyError>) -> Result<(), KeyError> {
+    let old = OpenOptions::new().write(true).open(path);
+    change()?;
+    let Ok(mut old) = old else { return Ok(()) };
+    let zeroed = old.metadata().and_then(|found| old.write_all(&vec![0; found.len().min(MAX_FILE_BYTES) as usize]));
+    zeroed.and_then(|()| old.sync_all()).map_err(|error| KeyError::Write { path: path.into(), error })
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Makes a folder, and those above it, that only this user can enter.

@@ -5,12 +5,15 @@ pub mod certificates;
 pub mod files;
 mod renewal;
 mod shown;
+mod signing;
 
 pub use certificates::{Authority, Pair, Plane};
 pub use files::{KeyError, make_private_dir, read_private, write_private};
 pub use renewal::follow;
 pub(crate) use renewal::{follow_with_alerts, warning as expiry_warning};
 pub use shown::{CertificateEnd, Certificates, Shown};
+pub(crate) use signing::{KeyFolder, SigningKeys, fits as fits_signer_set, forget_signer_sets};
+pub use signing::{KeyStore, MemoryKeys, NEXT_SEED, SIGNER_SET};
 
 use crate::env::Entropy;
 use rustls::pki_types::pem::PemObject;

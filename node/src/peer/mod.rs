@@ -74,10 +74,12 @@ pub enum Method {
     Logs = 14,
     /// A follower asks the leader whether the other clouds know some register rules.
     CloudVersions = 15,
+    /// A node asks another for its public key in the next signer set.
+    NextKey = 24,
 }
 
 impl Method {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -93,6 +95,7 @@ impl Method {
         Self::LocalAlerts,
         Self::Logs,
         Self::CloudVersions,
+        Self::NextKey,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

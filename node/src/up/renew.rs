@@ -12,7 +12,7 @@ use crate::env::Entropy;
 use crate::keys::{self, load_signing_key, make_private_dir, make_signing_key, write_signing_key};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
-use tercet_core::certificate::{TRUST_VERSION, TrustBundle};
+use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
@@ -60,11 +60,16 @@ pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<St
         let (id, folder) = (node.id.get_ref(), file.data_dir(node));
         make_private_dir(&folder)?;
         write_signing_key(&folder.join(keys::SIGNING_KEY), key)?;
+        keys::forget_signer_sets(&folder)?;
         authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
         write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
     }
     openings.push(opening);
-    write_json(&root.join("trust.json"), &TrustBundle { version: TRUST_VERSION, genesis, openings: openings.clone() })?;
+    // Earlier certificates need the signer sets of the former bundle.
+    let former = read_json::<TrustBundle>(&root.join("trust.json")).map(|former| former.openings).unwrap_or_default();
+    let mut trust = TrustBundle::new(genesis, openings.clone());
+    trust.merge(former.into_iter().filter(|keys| !keys.is_epoch()));
+    write_json(&root.join("trust.json"), &trust)?;
     // Last, since this is what makes the epoch known.
     write_json(&openings_file, &openings)?;
     let next = match section.nodes.iter().all(is_local) {

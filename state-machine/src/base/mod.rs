@@ -22,6 +22,7 @@ pub mod rejection;
 pub mod secrecy;
 pub mod severity;
 pub mod signature;
+pub mod signer_set;
 pub(crate) mod table;
 pub mod text;
 pub mod time;

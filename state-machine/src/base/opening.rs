@@ -4,6 +4,7 @@
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, EpochId, FedId, Hash, NodeId};
 use crate::base::signature::{PublicKey, Signature};
+use crate::base::signer_set::MAX_SIGNER_SETS;
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,8 @@ pub const MAX_NODES_PER_CLOUD: usize = 9;
 pub const MAX_EPOCHS: u32 = 60;
 
 /// The signed birth of an epoch. Its id is a hash of the fresh keys, so it cannot be reused.
+///
+/// The lists that verifiers take also hold later signer sets in this form; [`Opening::is_epoch`] tells them apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening {
@@ -44,12 +47,10 @@ pub enum OpeningError {
 impl Opening {
     /// What the root key signs, and whose hash is the epoch's id.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
-        let mut out = Writer::new(domain::EPOCH)
-            .raw(&fed.0)
-            .lp(self.cloud.as_str().as_bytes())
-            .u32(self.number)
-            .u32(self.threshold)
-            .u32(self.keys.len() as u32);
+        let start =
+            |domain| Writer::new(domain).raw(&fed.0).lp(self.cloud.as_str().as_bytes()).u32(self.epoch_number());
+        let out = if self.is_epoch() { start(domain::EPOCH) } else { start(domain::SIGNER_SET).u32(self.serial()) };
+        let mut out = out.u32(self.threshold).u32(self.keys.len() as u32);
         for (node, key) in &self.keys {
             out = out.lp(node.as_str().as_bytes()).raw(&key.to_bytes());
         }
@@ -67,7 +68,7 @@ impl Opening {
 
     pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
         let voter = genesis.voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
-        if self.number >= MAX_EPOCHS {
+        if self.epoch_number() >= MAX_EPOCHS || self.serial() > MAX_SIGNER_SETS {
             return Err(OpeningError::TooMany(self.number));
         }
         let nodes = self.keys.len();

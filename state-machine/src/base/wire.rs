@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 pub mod domain {
     pub const GENESIS: &str = "tercet/v1/genesis";
     pub const EPOCH: &str = "tercet/v1/epoch";
+    pub const SIGNER_SET: &str = "tercet/v1/signer-set";
     pub const CONTENT: &str = "tercet/v1/content";
     pub const ENVELOPE: &str = "tercet/v1/envelope";
     pub const TAG: &str = "tercet/v1/tag";

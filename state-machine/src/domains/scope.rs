@@ -29,6 +29,8 @@ pub struct Cloud<'a> {
     pub openings: &'a [Opening],
     /// Their names, in the same order.
     pub(crate) epochs: &'a [(CloudId, EpochId)],
+    /// The later signer sets of those epochs.
+    pub(crate) signer_sets: &'a [Opening],
     /// The epoch in which each cloud speaks now.
     pub(crate) current: &'a BTreeMap<CloudId, EpochId>,
 }

@@ -38,6 +38,8 @@ pub struct Ledger {
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
     /// The epochs of `memory.openings`, in that order: what records name an epoch by.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
+    /// The signer sets of all clouds that came after their epochs' openings, as their table holds them.
+    pub(crate) signer_sets: Vec<Opening>,
     /// Records of events that are not SEALED, as the store holds them: each changes several times within a second, and
     /// need not be decoded every time.
     pub(crate) recent: ByTag<Box<EventRecord>>,
@@ -136,6 +138,12 @@ pub enum Fact {
         cloud: CloudId,
         epoch: EpochId,
     },
+    /// This cloud committed a signer set, or learned one. `epoch` is the epoch's number.
+    SignersChanged {
+        cloud: CloudId,
+        epoch: u32,
+        serial: u32,
+    },
 }
 
 impl Fact {
@@ -149,7 +157,8 @@ impl Fact {
             | Self::NoteDue
             | Self::Convicted { .. }
             | Self::EpochIntroduced { .. }
-            | Self::EpochClosed { .. } => None,
+            | Self::EpochClosed { .. }
+            | Self::SignersChanged { .. } => None,
         }
     }
 }
@@ -160,7 +169,7 @@ impl Ledger {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
         let (epochs, recent) = (Vec::new(), ByTag::default());
-        Self { genesis, fed, me, region, memory, tenants, epochs, recent, notes }
+        Self { genesis, fed, me, region, memory, tenants, epochs, signer_sets: Vec::new(), recent, notes }
     }
 
     /// Takes over what was stored.
@@ -179,6 +188,7 @@ impl Ledger {
             may_vote: self.may_vote(),
             openings: &self.memory.openings,
             epochs: &self.epochs,
+            signer_sets: &self.signer_sets,
             current: &self.memory.current,
         }
     }

@@ -370,7 +370,8 @@ fn a_grant_that_proves_nothing_is_refused_with_its_reason() {
     foreign.votes[0].signatures[0].1 = key("stranger").sign(&foreign.votes[0].vote.message(&world.0.fed));
     let mut elsewhere = good.clone();
     elsewhere.votes[0].signatures = elsewhere.votes[1].signatures.clone();
-    let unsigned = "the vote of aws is not signed by exactly 1 of its nodes";
+    let unsigned =
+        "the vote of aws is not signed by exactly 1 of its nodes; if it has new keys, get a newer trust bundle";
     assert_eq!(reason(foreign), unsigned);
     assert_eq!(reason(elsewhere), unsigned);
     assert_eq!(changed(|grant| grant.votes[0].signatures.clear()), unsigned);

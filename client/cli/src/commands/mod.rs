@@ -33,6 +33,7 @@ mod pricing;
 mod queue;
 mod role;
 mod rollback;
+mod rotate;
 mod route;
 mod schema;
 pub mod secret;

@@ -149,6 +149,7 @@ fn line(name: &str, data: &Value, all: bool) -> Option<Line> {
         "voted" if data["verdict"] != "confirm" => new("REJECTED", id, format!("{tenant}, by this cloud's operator")),
         "convicted" => new("LIED", text("cloud"), "it is proven: see `tercet evidence list`".into()),
         "epoch-introduced" => new("epoch", text("cloud"), "has a new epoch".into()),
+        "signers-changed" => new("keys", text("cloud"), "has a new signer set".into()),
         "epoch-closed" => new("epoch", text("cloud"), "its old epoch is closed".into()),
         "tenant-put" => new("tenant", text("tenant"), "was created or changed".into()),
         "lease-put" => new("role", text("lease"), format!("{tenant}, was created or changed")),

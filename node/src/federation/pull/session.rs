@@ -4,14 +4,15 @@
 use super::Welcome;
 use super::waiters::{Waiter, Waiters};
 use crate::federation::frames::{
-    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, Outbox, Question, Receiver, Reply, Request, Sender,
+    ASK_VERSION, Answer, Extension, Frame, MAX_ASKED_EVIDENCE, MAX_TRUSTED_KEYS, Outbox, Question, Receiver, Reply,
+    Request, Sender,
 };
 use crate::federation::ingest::{self, MAX_QUEUED, MAX_RESULTS, Piece, Settled};
 use crate::federation::peer_status::{Link, Stats, Wish};
 use crate::federation::requests::MAX_REQUESTS;
 use crate::federation::verify::{Checked, Verifier, contradicts};
 use crate::federation::versions::UNANNOUNCED;
-use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, testimony};
+use crate::federation::{LOG_REJECTED, Shared, epochs, investigate, rotation, testimony};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::mem::discriminant;
@@ -55,6 +56,10 @@ struct Session<'a> {
     wanted_evidence: VecDeque<Hash>,
     verifier: Verifier,
     complained: bool,
+    /// How many signer sets were known when resting subscriptions were last woken for that.
+    signer_sets: usize,
+    /// The notes of the greeting, while one of this cloud waits for its signer set. Until then the greeting is no answer.
+    unverified: Option<Vec<SignedNote>>,
 }
 
 pub(super) async fn run(
@@ -69,10 +74,11 @@ pub(super) async fn run(
     let version = watch::Sender::new(None);
     let link = Link { cloud: cloud.clone(), wishes, version: version.subscribe() };
     shared.peer_status.heard(cloud);
-    shared.peer_status.shown(shared, cloud, &welcome.notes);
+    let is_verified = shared.peer_status.shown(shared, cloud, &welcome.notes);
     shared.peer_status.update(cloud, |peer| {
-        peer.answered = true;
-        peer.vouches |= welcome.notes.iter().any(|note| note.body.origin.cloud == *cloud);
+        if is_verified {
+            peer.has_answered(cloud, &welcome.notes);
+        }
         (peer.link, peer.via) = (Some(link.clone()), Some(node.clone()));
     });
     let mut session = Session {
@@ -87,6 +93,8 @@ pub(super) async fn run(
         wanted_evidence: VecDeque::new(),
         verifier: Verifier::new(),
         complained: false,
+        signer_sets: 0,
+        unverified: (!is_verified).then(|| welcome.notes.clone()),
     };
     session.begin(welcome).await?;
     session.serve(receiver, wished).await
@@ -249,6 +257,16 @@ impl Session<'_> {
                 self.ask(Question::Openings, Waiter::Openings).await?;
                 self.dropped(&cloud, "its epoch is unknown here").await?;
             }
+            Checked::UnknownSigners(reason) => {
+                self.ask(Question::Openings, Waiter::Openings).await?;
+                // The first note of a new signer set usually overtakes the set.
+                if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.rest == REST) {
+                    Stats::add(&self.shared.peer_status.stats.chunks_dropped);
+                    self.rest(&cloud).await?;
+                } else {
+                    self.dropped(&cloud, &reason).await?;
+                }
+            }
             Checked::Contradiction(note) => {
                 let (shared, stray) = (self.shared.clone(), SignedNote::clone(&note));
                 self.shared.tasks.spawn(async move { testimony::keep(&shared, stray).await });
@@ -365,6 +383,8 @@ impl Session<'_> {
                 self.fetch_evidence().await?;
             }
             (Some(Waiter::Openings), Answer::Openings(found)) => {
+                let (found, sets): (Vec<_>, Vec<_>) =
+                    found.into_iter().take(MAX_TRUSTED_KEYS).partition(Opening::is_epoch);
                 if let Some(rival) = epochs::rival(self.shared, &found) {
                     tracing::error!(cloud = %self.cloud, "{}", rival.why);
                     let replaced = rival.replaced;
@@ -374,7 +394,13 @@ impl Session<'_> {
                     }
                 }
                 epochs::introduce(self.shared, found).await;
+                rotation::learn(self.shared, sets).await;
+                if let Some(notes) = self.unverified.take() {
+                    self.shared.peer_status.shown(self.shared, &self.cloud, &notes);
+                    self.shared.peer_status.update(&self.cloud, |peer| peer.has_answered(&self.cloud, &notes));
+                }
                 self.follow_epochs().await?;
+                self.follow_signers().await?;
             }
             (Some(_), _) => return Err(io::Error::other("an answer to another question")),
         }
@@ -383,7 +409,7 @@ impl Session<'_> {
 
     async fn news(&mut self, openings: &[EpochId], evidence: &[Hash]) -> io::Result<()> {
         let known = epochs::known(self.shared);
-        if openings.iter().any(|epoch| !known.contains(epoch)) {
+        if self.unverified.is_some() || openings.iter().any(|epoch| !known.contains(epoch)) {
             self.ask(Question::Openings, Waiter::Openings).await?;
         }
         let new = self.shared.replica.read(|view| {
@@ -408,6 +434,16 @@ impl Session<'_> {
             if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.epoch != current) {
                 self.subscribe(cloud).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// After new signer sets: subscriptions that rest may have waited for one.
+    async fn follow_signers(&mut self) -> io::Result<()> {
+        let known = self.shared.replica.read(|view| Ok(view.state.signer_sets().len())).map_err(io::Error::other)?;
+        if std::mem::replace(&mut self.signer_sets, known) != known {
+            let resting = self.subscriptions.values_mut().filter_map(|subscription| subscription.resting.as_mut());
+            resting.for_each(|until| *until = Instant::now());
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ pub async fn prove(
 ) -> Result<Response, Problem> {
     expect_type(&headers, CERTIFICATE_TYPE)?;
     let bytes = read_body(&headers, body, MAX_CERTIFICATE_BYTES).await?;
-    let openings = context.api.replica.read(|view| Ok(view.state.openings()))?;
+    let openings = context.api.replica.read(|view| Ok(view.state.trusted_keys()))?;
     let trust = TrustBundle::new(context.api.directory.genesis.clone(), openings);
     let invalid = |why: String| Problem::new(Code::InvalidRequest, why);
     let (event, certificate) = bundle::certified_event(&bytes, &trust).map_err(|why| invalid(why.to_string()))?;

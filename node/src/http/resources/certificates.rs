@@ -12,8 +12,8 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::schemas::{Bytes, EventId, Name, Trust};
-use tercet_core::certificate::{Certificate, TRUST_VERSION, TrustBundle};
+use tercet_api::schemas::{Bytes, EventId, Name, TrustWithSignerSets};
+use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
@@ -141,13 +141,13 @@ fn find(
 #[utoipa::path(
     get, path = "/v1/trust", tag = "certificates",
     responses(
-        (status = 200, description = "the trust bundle that `tercet verify` takes", body = Trust),
+        (status = 200, description = "the trust bundle that `tercet verify` takes", body = TrustWithSignerSets),
     ),
 )]
 pub async fn trust(State(context): State<Arc<Context>>) -> Result<Json<TrustBundle>, Problem> {
     let bundle = context.api.replica.read(|view| {
-        let (genesis, openings) = (view.state.genesis().clone(), view.state.openings());
-        Ok(TrustBundle { version: TRUST_VERSION, genesis, openings })
+        let (genesis, openings) = (view.state.genesis().clone(), view.state.trusted_keys());
+        Ok(TrustBundle::new(genesis, openings))
     })?;
     Ok(Json(bundle))
 }

@@ -102,7 +102,7 @@ pub async fn accuse(
     let bytes = read_body(&headers, body, MAX_EVIDENCE_BODY_BYTES).await?;
     let refused = |reason: String| Problem::from(Rejection::BadEvidence(reason));
     let accusation = Evidence::decode(&bytes).map_err(|error| refused(error.to_string()))?;
-    let openings = context.api.replica.read(|view| Ok(view.state.openings()))?;
+    let openings = context.api.replica.read(|view| Ok(view.state.trusted_keys()))?;
     let verified = accusation.verify(&context.api.directory.genesis, &openings);
     verified.map_err(|error| refused(error.to_string()))?;
     let accused = view(&accusation);

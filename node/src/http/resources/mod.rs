@@ -34,6 +34,7 @@ pub mod respelled;
 pub mod rollouts;
 pub mod secrets;
 pub mod services;
+pub mod signers;
 pub mod snapshots;
 pub mod status;
 pub mod tenants;
@@ -78,6 +79,7 @@ pub fn routes() -> Routes {
         .and(rollouts::routes())
         .and(secrets::routes())
         .and(services::routes())
+        .and(signers::routes())
         .and(snapshots::routes())
         .and(status::routes())
         .and(tenants::routes())

@@ -105,6 +105,16 @@ impl Origin {
         format!("{name}+{}+{}", hex::encode(key_id(&name, key)), BASE64.encode(typed))
     }
 
+    /// Whether these keys are of this log. A signer set names its epoch by number, so the caller has matched that.
+    fn check(&self, fed: &FedId, keys: &Opening) -> Result<(), NoteError> {
+        let epoch = if keys.is_epoch() { keys.id(fed) } else { self.epoch };
+        let expected = Self { fed: *fed, cloud: keys.cloud.clone(), epoch };
+        if *self == expected {
+            return Ok(());
+        }
+        Err(NoteError::OtherOrigin { found: self.to_string(), expected: expected.to_string() })
+    }
+
     fn parse(text: &str) -> Result<Self, NoteError> {
         let malformed = || NoteError::Malformed(format!("{:?} is not fed/cloud/epoch", shorten(text)));
         let mut parts = text.split('/');
@@ -227,10 +237,7 @@ impl NoteBody {
     }
 
     fn check_signature(&self, text: &str, signed: &NodeSignature, opening: &Opening) -> Result<(), NoteError> {
-        let expected = Origin::of(&self.origin.fed, opening);
-        if self.origin != expected {
-            return Err(NoteError::OtherOrigin { found: self.origin.to_string(), expected: expected.to_string() });
-        }
+        self.origin.check(&self.origin.fed, opening)?;
         let node = &signed.node;
         let key = opening.key(node).ok_or_else(|| NoteError::UnknownNode(node.clone()))?;
         if signed.key_id != key_id(&self.origin.key_name(node), key) {
@@ -273,13 +280,10 @@ impl SignedNote {
         Ok(note)
     }
 
-    /// Exactly `threshold` distinct, known, valid signatures of the epoch, and its origin.
+    /// Exactly `threshold` distinct, known, valid signatures of one signer set, and the origin. `opening` is the note's epoch, or a
+    /// later set of that epoch.
     pub fn verify(&self, fed: &FedId, opening: &Opening) -> Result<(), NoteError> {
-        let expected = Origin::of(fed, opening);
-        if self.body.origin != expected {
-            let found = self.body.origin.to_string();
-            return Err(NoteError::OtherOrigin { found, expected: expected.to_string() });
-        }
+        self.body.origin.check(fed, opening)?;
         self.body.check_form()?;
         let one_less = mutant!(ThresholdOneLess) && self.signatures.len() + 1 == opening.threshold as usize;
         if self.signatures.len() != opening.threshold as usize && !one_less {
@@ -290,8 +294,8 @@ impl SignedNote {
         self.signatures.iter().try_for_each(|signed| self.body.check_signature(&text, signed, opening))
     }
 
-    /// The same for a verifier that starts from the genesis: it finds the epoch among those it was
-    /// given, and believes it only if the cloud's root key signed it.
+    /// The same for a verifier that starts from the genesis: it finds the epoch and the signer set among those it was
+    /// given, and believes them only if the cloud's root key signed them.
     pub fn verify_among(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NoteError> {
         let fed = genesis.fed_id();
         let origin = &self.body.origin;
@@ -299,10 +303,23 @@ impl SignedNote {
             let expected = format!("federation {fed}, which this trust bundle is for");
             return Err(NoteError::OtherOrigin { found: origin.to_string(), expected });
         }
-        let opening = openings.iter().find(|opening| Origin::of(&fed, opening) == *origin);
+        let opening = openings.iter().find(|opening| opening.is_epoch() && Origin::of(&fed, opening) == *origin);
         let opening = opening.ok_or_else(|| NoteError::UnknownEpoch(origin.to_string()))?;
         opening.check(genesis)?;
-        self.verify(&fed, opening)
+        let set = opening.with_signer_sets(openings).find(|set| self.names_keys_of(set)).unwrap_or(opening);
+        if !set.is_epoch() && !mutant!(SignerSetNotChecked) {
+            set.check(genesis)?;
+        }
+        self.verify(&fed, set)
+    }
+
+    /// Whether all key ids of the note are those of this signer set. This verifies no signature.
+    pub fn names_keys_of(&self, set: &Opening) -> bool {
+        let is_named = |signed: &NodeSignature| {
+            set.key(&signed.node)
+                .is_some_and(|key| signed.key_id == key_id(&self.body.origin.key_name(&signed.node), key))
+        };
+        !self.signatures.is_empty() && self.signatures.iter().all(is_named)
     }
 
     fn check_order(&self) -> Result<(), NoteError> {

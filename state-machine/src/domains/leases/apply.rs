@@ -160,7 +160,7 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     if known.as_ref().is_some_and(|known| known.token > claim.token || known.is_of(claim)) {
         return Ok(());
     }
-    let granted = grant.verify(scope.cloud.genesis, scope.cloud.openings);
+    let granted = grant.verify(scope.cloud.genesis, &[scope.cloud.openings, scope.cloud.signer_sets].concat());
     let granted = granted.map_err(|error| Rejection::BadGrant(error.to_string()))?;
     if grant.scope != lease.spec.scope {
         let why = format!("its scope is {}, but the lease has scope {}", grant.scope, lease.spec.scope);

@@ -81,7 +81,7 @@ impl Campaign {
         &self.spec
     }
 
-    /// The federation opened another epoch.
+    /// A cloud opened another epoch, or has another signer set.
     pub fn learn(&mut self, openings: Vec<Opening>) {
         self.openings = openings;
     }
@@ -133,7 +133,7 @@ impl Campaign {
     fn may_be_granted(&self, token: u64) -> bool {
         let newest = |cloud: &CloudId| {
             let epochs = self.openings.iter().filter(|opening| opening.cloud == *cloud);
-            epochs.map(|opening| opening.number).max()
+            epochs.map(Opening::epoch_number).max()
         };
         let floor = token_floor(self.genesis.clouds().filter_map(newest));
         token.saturating_sub(floor) < TOKENS_BETWEEN_RENEWALS

@@ -24,7 +24,9 @@ pub struct SignedVote {
 pub enum NotVoted {
     #[error("epoch {epoch} of {cloud} is not in the trust bundle; get a newer bundle")]
     UnknownEpoch { cloud: CloudId, epoch: String },
-    #[error("the vote of {cloud} is not signed by exactly {threshold} of its nodes")]
+    #[error(
+        "the vote of {cloud} is not signed by exactly {threshold} of its nodes; if it has new keys, get a newer trust bundle"
+    )]
     NotSigned { cloud: CloudId, threshold: u32 },
 }
 
@@ -76,13 +78,20 @@ impl Vote {
 }
 
 impl SignedVote {
-    /// Checks it against the epochs that the verifier knows, each signed by its cloud's root key.
+    /// Checks it against the epochs and signer sets that the verifier knows, each signed by its cloud's root key.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotVoted> {
         let (fed, vote) = (genesis.fed_id(), &self.vote);
-        let is_epoch = |opening: &&Opening| opening.cloud == vote.cloud && opening.id(&fed) == vote.epoch;
+        let is_epoch =
+            |opening: &&Opening| opening.is_epoch() && opening.cloud == vote.cloud && opening.id(&fed) == vote.epoch;
         let known = openings.iter().find(is_epoch).filter(|opening| opening.check(genesis).is_ok());
         let unknown = || NotVoted::UnknownEpoch { cloud: vote.cloud.clone(), epoch: vote.epoch.to_string() };
-        self.verify_in(&fed, known.ok_or_else(unknown)?)
+        let opening = known.ok_or_else(unknown)?;
+        // A vote has no key ids, so each signer set of its epoch is tried.
+        let mut sets = opening.with_signer_sets(openings).filter(|set| !set.is_epoch());
+        if sets.any(|set| self.verify_in(&fed, set).is_ok() && set.check(genesis).is_ok()) {
+            return Ok(());
+        }
+        self.verify_in(&fed, opening)
     }
 
     /// The same in an epoch that is known to be good.

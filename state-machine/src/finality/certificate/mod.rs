@@ -8,11 +8,11 @@ mod proof;
 mod trust;
 
 pub use build::Disclosed;
-pub use trust::{TRUST_VERSION, TrustBundle};
+pub use trust::{TRUST_VERSION, TRUST_VERSION_WITH_SIGNER_SETS, TrustBundle};
 
 use crate::base::content::{Content, Envelope};
 use crate::base::ids::{CloudId, EpochId, Hash};
-use crate::base::transparency::{SignedNote, Vote};
+use crate::base::transparency::{NoteError, SignedNote, Vote};
 use crate::finality::events::Level;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +78,15 @@ impl Certificate {
         for note in &certificate.notes {
             let cloud = &note.body.origin.cloud;
             let signed = note.verify_among(&trust.genesis, &trust.openings);
-            signed.map_err(|error| Refused(format!("the note of {cloud}: {error}")))?;
+            signed.map_err(|error| {
+                let is_of_keys = matches!(
+                    error,
+                    NoteError::WrongCount { .. } | NoteError::UnknownNode(_) | NoteError::BadSignature(_)
+                );
+                let is_unknown = is_of_keys && !trust.openings.iter().any(|set| note.names_keys_of(set));
+                let advice = if is_unknown { "; if the cloud has new keys, get a newer trust bundle" } else { "" };
+                Refused(format!("the note of {cloud}: {error}{advice}"))
+            })?;
         }
         let proven = certificate.prove(&trust.genesis)?;
         if certificate.level != proven.level {

@@ -2,7 +2,7 @@
 //! `recovery.rs` covers how that cloud recovers its earlier logs.
 
 use super::recovery::{self, Recovery};
-use super::{Closing, Command, Opening};
+use super::{Closing, Command, Opening, OpeningError, signers};
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
@@ -13,8 +13,22 @@ use crate::finality::logs::{self, Log, StoredNodes};
 use std::collections::BTreeMap;
 
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
-    let Command::Open(opening) = command;
-    opening.check(&tx.ledger.genesis).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
+    match command {
+        Command::Open(opening) => open_own(tx, opening),
+        Command::CommitSigners(set) => signers::commit(tx, set),
+        Command::LearnSigners(set) => signers::learn(tx, set),
+    }
+}
+
+/// Refuses an invalid opening, and a signer set in the form of one.
+fn check(ledger: &Ledger, opening: &Opening) -> Answer {
+    let checked =
+        if opening.is_epoch() { opening.check(&ledger.genesis) } else { Err(OpeningError::TooMany(opening.number)) };
+    checked.map_err(|error| Rejection::BadEpoch(error.to_string()).into())
+}
+
+fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
+    check(tx.ledger, opening)?;
     if opening.cloud != tx.ledger.me {
         return Err(Rejection::BadEpoch(format!("it is an epoch of cloud {}, not of this one", opening.cloud)).into());
     }
@@ -85,7 +99,7 @@ pub(super) fn open(
 /// Learns an epoch of another cloud. A later one closes the one before, for good: this cloud
 /// promises in its next note what it holds of it, and takes no more than what the next epoch adopts.
 pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
-    opening.check(&tx.ledger.genesis).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
+    check(tx.ledger, opening)?;
     let (id, cloud) = (opening.id(&tx.ledger.fed), opening.cloud.clone());
     if tx.ledger.opening_of(&id).is_some() {
         return Ok(());

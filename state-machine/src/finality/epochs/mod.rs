@@ -3,16 +3,26 @@
 
 mod apply;
 mod recovery;
+mod signers;
 
 pub use crate::base::opening::{Closing, MAX_EPOCHS, MAX_NODES_PER_CLOUD, Opening, OpeningError};
+pub use crate::base::signer_set::{MAX_SIGNER_SETS, SignerSet};
 pub(crate) use apply::{admits, adopted, apply, introduce, open_leaf_fits, stands};
 pub use recovery::Recovery;
 pub(crate) use recovery::{finish_recovery, take_closings};
+pub(crate) use signers::load_signer_sets;
 
 use serde::{Deserialize, Serialize};
+
+/// The register rules that introduced signer sets.
+pub const SIGNER_SETS_SINCE: u32 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Opens this cloud's own epoch: the first command of a new cluster, and of a recovered cloud.
     Open(Opening),
+    /// Switches this cloud to its next signer set.
+    CommitSigners(SignerSet),
+    /// Learns a signer set of another cloud, or of an earlier epoch of this one.
+    LearnSigners(SignerSet),
 }

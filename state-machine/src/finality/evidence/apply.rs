@@ -26,7 +26,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
         return Ok(());
     }
     evidence
-        .verify(&tx.ledger.genesis, &tx.ledger.memory.openings)
+        .verify(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     if let Some(why) = void(tx, evidence)? {
         return Err(Rejection::BadEvidence(why.into()).into());
@@ -70,7 +70,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
         .into());
     }
     statement
-        .verify(&tx.ledger.genesis, &tx.ledger.memory.openings)
+        .verify(&tx.ledger.genesis, &tx.ledger.trusted_keys())
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     let Leaf::Vote(vote) = &statement.leaf else { return Ok(()) };
     let record = tx.record(&vote.tag)?;

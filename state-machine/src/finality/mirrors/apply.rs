@@ -11,7 +11,7 @@ use crate::finality::events::{self, EventRecord, MAX_MISSING, RecordedVote};
 use crate::finality::evidence::{self, Evidence, Lie, Statement};
 use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
-use crate::finality::logs::{Run, StoredNodes};
+use crate::finality::logs::{Log, Run, StoredNodes};
 
 /// What became of the chunks, if the command brought some.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<ChunkOutcome>>> {
@@ -75,11 +75,13 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     }
     let run = Run::new(log.frontier.clone(), fresh);
     let fits = leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
-    if !fits || !openings_fit(tx, &at, have, fresh) {
+    if !fits || !openings_fit(tx, &at, have, fresh) || is_retired(tx.ledger, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
     }
-    let newer =
-        log.note.as_ref().is_none_or(|known| chunk.note.body != known.body && chunk.note.body.grew_from(&known.body));
+    let newer = log.note.as_ref().is_none_or(|known| {
+        let differs = chunk.note.body != known.body || tx.ledger.serial_of(&chunk.note) > tx.ledger.serial_of(known);
+        differs && chunk.note.body.grew_from(&known.body)
+    });
     let news = !fresh.is_empty() || (newer && !tx.ledger.memory.frozen.contains(&at));
     if news {
         take_leaves(tx, &at, fresh, run)?;
@@ -98,6 +100,20 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
         events::receive(tx, body)?;
     }
     Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
+}
+
+/// Whether a note says something new under an older signer set than the mirror's note: its keys should no longer exist.
+///
+/// A head that another cloud has audited is accepted all the same, or a Byzantine cloud could keep two honest ones apart by showing its
+/// new set to one of them. So is the rest of a closed epoch, and this cloud's own past, which the closings bound.
+fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
+    let Some(known) = &log.note else { return false };
+    ledger.serial_of(note) < ledger.serial_of(known)
+        && !known.body.grew_from(&note.body)
+        && !log.closed
+        && note.body.origin.cloud != ledger.me
+        && !log.claims.values().any(|head| *head == (note.body.size, note.body.root))
+        && !mutant!(RetiredSignersAccepted)
 }
 
 /// Whether the note's root follows from the log with the chunk's leaves.

@@ -10,7 +10,6 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
-use tercet::http::Call;
 use tercet_api::snapshots::{MAX_ROWS, MAX_SNAPSHOTS};
 use tercet_core::audit::bundle::certified_snapshot;
 use tercet_core::audit::rehash::{Fault, Page, Replay, Row};
@@ -69,15 +68,10 @@ fn name(position: u64, row: &Row) -> String {
     }
 }
 
-/// Adds the epochs that the cluster has opened since a trust bundle was written. The same root keys must have signed them.
+/// Adds the epochs and signer sets that are new since a trust bundle was written. The same root keys must have signed them.
 pub async fn current_trust(cluster: &Cluster<'_>, mut trust: TrustBundle) -> TrustBundle {
-    let answer = cluster.client.send(&cluster.globals.reading(), &Call::get(&["v1", "trust"])).await;
-    let served = answer.and_then(|answer| answer.json::<TrustBundle>());
-    for opening in served.into_iter().flat_map(|served| served.openings) {
-        if !trust.openings.contains(&opening) && opening.check(&trust.genesis).is_ok() {
-            trust.openings.push(opening);
-        }
-    }
+    // Without an answer, the bundle may still suffice.
+    let _ = cluster.client.refresh_trust(&cluster.globals.reading(), &mut trust).await;
     trust
 }
 

@@ -1,0 +1,179 @@
+//! `tercet rotate node-keys`: gives each cloud a new signer set, one cloud after the other.
+
+use crate::exit::{Failure, REFUSED, WAITING};
+use crate::output;
+use crate::session::{DEFAULT_TIMEOUT, Globals};
+use crate::signers::{add_to_trust_file, read_root_key, update_trust_file};
+use serde::Serialize;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use tercet::client::{Client, Route};
+use tercet::context::Context;
+use tercet_core::epochs::SignerSet;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::signature::SigningKey;
+
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Each node generates its new key and destroys the old one. The cloud's root key signs the new set of public keys, \
+which is added to the context's trust bundle. All nodes of a cloud must be running. --cloud rotates one cloud only.
+
+Examples:
+  tercet rotate node-keys --plan
+  tercet rotate node-keys
+  tercet rotate node-keys --cloud aws --root-key /media/vault/aws.key
+  tercet rotate node-keys --prepare"
+)]
+pub struct NodeKeys {
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    plan: bool,
+    /// Only add the new keys to the trust bundle, so that offline verifiers can get it before the switch
+    #[arg(long, conflicts_with = "plan")]
+    prepare: bool,
+    /// The root key of the cloud that --cloud names [default: roots/CLOUD.key next to the context]
+    #[arg(long, value_name = "FILE")]
+    root_key: Option<PathBuf>,
+}
+
+/// The rotation of one cloud.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Rotation {
+    cloud: CloudId,
+    epoch: u32,
+    /// Of the new set.
+    serial: u32,
+    nodes: Vec<NodeId>,
+    state: &'static str,
+    /// The other clouds that have accepted a note of the new set.
+    seen_by: Vec<CloudId>,
+    #[serde(skip)]
+    root: SigningKey,
+}
+
+pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
+    if command.root_key.is_some() {
+        globals.required_cloud("--root-key is the key of one cloud")?;
+    }
+    let (context, client) = globals.asking()?;
+    let genesis = context.trust_bundle()?.genesis;
+    let mut rotations = Vec::new();
+    for cloud in genesis.clouds().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| only == *cloud)) {
+        let root = read_root_key(&context, cloud, command.root_key.as_deref(), &genesis)?;
+        let current = client.signers(&Route::Only(cloud.clone())).await?.current;
+        let (epoch, serial, nodes) = (current.epoch, current.serial + 1, current.nodes().cloned().collect());
+        rotations.push(Rotation {
+            cloud: cloud.clone(),
+            epoch,
+            serial,
+            nodes,
+            state: "planned",
+            seen_by: Vec::new(),
+            root,
+        });
+    }
+    if command.plan {
+        for rotation in &rotations {
+            expect_running(&client, rotation).await?;
+        }
+        return show(globals, &rotations, "Nothing was changed. Run the command without --plan to replace these keys.");
+    }
+    // All clouds prepare first, so that one stopped node leaves every cloud as it was.
+    let mut sets = Vec::new();
+    for rotation in &mut rotations {
+        sets.push(prepare(&client, &genesis, rotation).await?);
+    }
+    update_trust_file(&context, &client).await?;
+    add_to_trust_file(&context, sets.iter().cloned().map(Into::into))?;
+    if command.prepare {
+        let next = "The nodes still sign with their old keys. Run the command without --prepare to switch.";
+        return show(globals, &rotations, &format!("{} {next}", distribute(&context)));
+    }
+    for (rotation, set) in rotations.iter_mut().zip(&sets) {
+        if !globals.is_json() {
+            tercet::tell!("switching {} to signer set {}", set.cloud, set.serial);
+        }
+        client.commit_signers(&Route::Only(set.cloud.clone()), set).await?;
+        rotation.seen_by = wait_until_seen(&client, &genesis, set, globals.timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
+        rotation.state = if rotation.seen_by.is_empty() { "committed" } else { "in use" };
+    }
+    show(globals, &rotations, &distribute(&context))?;
+    match rotations.iter().find(|rotation| rotation.seen_by.len() + 1 < genesis.voters.len()) {
+        None => Ok(()),
+        Some(Rotation { cloud, .. }) => Err(Failure::new(
+            WAITING,
+            format!(
+                "not every other cloud has seen the new keys of {cloud} yet; each learns them when it connects (see `tercet status`)"
+            ),
+        )),
+    }
+}
+
+/// Refuses a plan that the real run would refuse for a stopped node.
+async fn expect_running(client: &Client, rotation: &Rotation) -> Result<(), Failure> {
+    let call = tercet::http::Call::get(&["livez"]);
+    let known = client.cloud(&rotation.cloud)?;
+    for node in known.nodes.iter().filter(|node| rotation.nodes.contains(&node.id)) {
+        if client.transport().attempt(node.id.as_str(), &node.url, &call, call.attempt_timeout).await.is_err() {
+            let why = format!("node {} does not answer; every node of the new signer set must be running", node.id);
+            return Err(Failure::new(REFUSED, why));
+        }
+    }
+    Ok(())
+}
+
+async fn prepare(client: &Client, genesis: &Genesis, rotation: &mut Rotation) -> Result<SignerSet, Failure> {
+    let Rotation { cloud, epoch, serial, nodes, .. } = &*rotation;
+    let answer = client.prepare_signers(&Route::Only(cloud.clone()), Some(nodes)).await?;
+    // The root key signs what was planned, whatever a node answers.
+    let set = SignerSet::unsigned(cloud.clone(), *epoch, *serial, answer.keys.clone());
+    if set != answer || !set.nodes().eq(nodes) {
+        return Err(Failure::new(
+            REFUSED,
+            format!("the signer set of {cloud} has changed meanwhile; run the command again"),
+        ));
+    }
+    rotation.state = "prepared";
+    Ok(set.signed_by(&genesis.fed_id(), &rotation.root))
+}
+
+/// The other clouds that hold a note of this set, once all do or the time is over.
+async fn wait_until_seen(client: &Client, genesis: &Genesis, set: &SignerSet, limit: Duration) -> Vec<CloudId> {
+    let deadline = Instant::now() + limit;
+    let watch = async |cloud: &CloudId| {
+        while Instant::now() < deadline {
+            let signers = client.signers(&Route::Only(cloud.clone())).await.ok()?;
+            if signers.in_use.get(&set.cloud) >= Some(&set.serial) {
+                return Some(cloud.clone());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        None
+    };
+    let others = genesis.clouds().filter(|cloud| **cloud != set.cloud);
+    futures::future::join_all(others.map(|cloud| watch(cloud))).await.into_iter().flatten().collect()
+}
+
+fn distribute(context: &Context) -> String {
+    let file = context.trust.clone().unwrap_or_default();
+    format!("{} has the new keys. Give it to everyone who verifies certificates or grants offline.", file.display())
+}
+
+fn show(globals: &Globals, rotations: &[Rotation], advice: &str) -> Result<(), Failure> {
+    if globals.is_json() {
+        return output::json(&serde_json::json!({ "clouds": rotations }));
+    }
+    let rows = rotations.iter().map(|it| {
+        let nodes: Vec<&str> = it.nodes.iter().map(NodeId::as_str).collect();
+        let seen_by: Vec<&str> = it.seen_by.iter().map(CloudId::as_str).collect();
+        let set = format!("{} -> {}", it.serial - 1, it.serial);
+        vec![it.cloud.to_string(), set, nodes.join(", "), it.state.into(), seen_by.join(", ")]
+    });
+    output::print(&output::table(&["CLOUD", "SIGNER SET", "NODES", "STATE", "SEEN BY"], rows))?;
+    tercet::tell!("{advice}");
+    Ok(())
+}

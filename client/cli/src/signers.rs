@@ -1,0 +1,58 @@
+//! Root keys and the context's trust bundle, for the commands that change a cloud's signer set.
+
+use crate::exit::{Failure, OTHER};
+use futures::future::join_all;
+use std::path::Path;
+use tercet::client::{Client, Patience, Route};
+use tercet::context::{Context, read_signing_key};
+use tercet::files::{self, Readers};
+use tercet::http::Call;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::epochs::Opening;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::CloudId;
+use tercet_core::signature::SigningKey;
+
+/// How long a cloud may take to give its trust bundle. One that is down is left out.
+const TRUST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// A cloud's root key, from `file` or else from `roots/CLOUD.key` next to the context.
+pub fn read_root_key(
+    context: &Context,
+    cloud: &CloudId,
+    file: Option<&Path>,
+    genesis: &Genesis,
+) -> Result<SigningKey, Failure> {
+    let path = file.map_or_else(|| context.folder().join("roots").join(format!("{cloud}.key")), Path::to_owned);
+    let key = read_signing_key(&path).map_err(|error| {
+        Failure::usage(format!(
+            "this needs the root key of cloud {cloud}: {error}; run it where the cluster was created, or pass --root-key FILE"
+        ))
+    })?;
+    if genesis.voter(cloud).is_none_or(|voter| voter.root_key != key.public()) {
+        return Err(Failure::usage(format!("{} is not the root key of cloud {cloud} in this cluster", path.display())));
+    }
+    Ok(key)
+}
+
+/// Adds the epochs and signer sets that the clouds know to the context's trust bundle. Returns whether the file changed.
+pub async fn update_trust_file(context: &Context, client: &Client) -> Result<bool, Failure> {
+    let call = Call::get(&["v1", "trust"]);
+    let routes: Vec<Route> = client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
+    let answers =
+        join_all(routes.iter().map(|route| client.send_for(route, &call, Patience::once(TRUST_TIMEOUT)))).await;
+    let mut served: Vec<_> = answers.into_iter().map(|answer| answer?.json::<TrustBundle>()).collect();
+    if served.iter().all(Result::is_err) {
+        served.swap_remove(0)?;
+    }
+    add_to_trust_file(context, served.into_iter().flatten().flat_map(|trust| trust.openings))
+}
+
+/// Adds epochs and signer sets to the context's trust bundle. Returns whether the file changed.
+pub fn add_to_trust_file(context: &Context, keys: impl IntoIterator<Item = Opening>) -> Result<bool, Failure> {
+    let mut trust = context.trust_bundle()?;
+    let Some(path) = context.trust.as_ref().filter(|_| trust.merge(keys)) else { return Ok(false) };
+    let json = serde_json::to_string_pretty(&trust).expect("a trust bundle has string keys") + "\n";
+    let written = files::replace(path, json.as_bytes(), Readers::Anybody);
+    written.map(|()| true).map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))
+}

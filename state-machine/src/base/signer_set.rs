@@ -1,0 +1,102 @@
+//! Signer sets: the node keys that sign for a cloud within one epoch. The epoch's opening is set 0. Each rotation or membership change
+//! adds a set with new keys, signed by the cloud's root key, and the log continues.
+//!
+//! Verifiers take one list of [`Opening`]s, so a set also converts to that type, with its serial in the upper bits of the number.
+
+use crate::base::genesis::Genesis;
+use crate::base::ids::{CloudId, FedId, NodeId};
+use crate::base::opening::{Opening, OpeningError};
+use crate::base::signature::{PublicKey, Signature, SigningKey};
+use serde::{Deserialize, Serialize};
+
+/// The most signer sets that a cloud may add, over all of its epochs.
+pub const MAX_SIGNER_SETS: u32 = 1_000;
+
+/// The low bits of [`Opening::number`], which hold the number of the epoch.
+const EPOCH_BITS: u32 = 8;
+const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
+
+/// The nodes that sign for a cloud, and their keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SignerSet {
+    pub cloud: CloudId,
+    /// The number of the epoch.
+    pub epoch: u32,
+    /// 0 for the epoch's opening, then one more for each set.
+    pub serial: u32,
+    /// Sorted by node.
+    pub keys: Vec<(NodeId, PublicKey)>,
+    /// The exact number of node signatures on a note or a role vote.
+    pub threshold: u32,
+    pub root_signature: Signature,
+}
+
+impl SignerSet {
+    /// A set that still needs its root signature. Its threshold is a majority.
+    pub fn unsigned(cloud: CloudId, epoch: u32, serial: u32, mut keys: Vec<(NodeId, PublicKey)>) -> Self {
+        keys.sort_by(|a, b| a.0.cmp(&b.0));
+        let threshold = keys.len() as u32 / 2 + 1;
+        Self { cloud, epoch, serial, keys, threshold, root_signature: Signature([0; 64]) }
+    }
+
+    #[must_use]
+    pub fn signed_by(self, fed: &FedId, root: &SigningKey) -> Self {
+        Self { root_signature: root.sign(&self.bytes(fed)), ..self }
+    }
+
+    /// The bytes that the root key signs.
+    pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
+        Opening::from(self.clone()).bytes(fed)
+    }
+
+    /// Checks the bounds, the keys, the threshold and the root signature.
+    pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
+        Opening::from(self.clone()).check(genesis)
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.keys.iter().map(|(node, _)| node)
+    }
+
+    pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
+        self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
+    }
+}
+
+/// An epoch or a serial that is out of range stays out of range, so that `check` refuses it.
+impl From<SignerSet> for Opening {
+    fn from(SignerSet { cloud, epoch, serial, keys, threshold, root_signature }: SignerSet) -> Self {
+        let number = (serial.min(MAX_SIGNER_SETS + 1) << EPOCH_BITS) | epoch.min(EPOCH_MASK);
+        Self { cloud, number, keys, threshold, root_signature }
+    }
+}
+
+impl From<&Opening> for SignerSet {
+    fn from(opening: &Opening) -> Self {
+        let Opening { cloud, keys, threshold, root_signature, .. } = opening.clone();
+        Self { cloud, epoch: opening.epoch_number(), serial: opening.serial(), keys, threshold, root_signature }
+    }
+}
+
+impl Opening {
+    /// Whether it opens an epoch. Otherwise it is a later [`SignerSet`] of one.
+    pub fn is_epoch(&self) -> bool {
+        self.serial() == 0
+    }
+
+    pub fn epoch_number(&self) -> u32 {
+        self.number & EPOCH_MASK
+    }
+
+    pub fn serial(&self) -> u32 {
+        self.number >> EPOCH_BITS
+    }
+
+    /// The signer sets of this epoch among `known`, the last one first, and then the opening itself.
+    pub fn with_signer_sets<'a>(&'a self, known: &'a [Self]) -> impl Iterator<Item = &'a Self> {
+        let is_set = |set: &&Self| !set.is_epoch() && set.epoch_number() == self.number && set.cloud == self.cloud;
+        known.iter().rev().filter(is_set).chain([self])
+    }
+}

@@ -1,0 +1,126 @@
+//! Commits this cloud's signer sets, and learns those of other clouds. Sets are never deleted: old certificates and evidence need them.
+
+use super::{MAX_SIGNER_SETS, Opening, SignerSet};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Rejection};
+use crate::base::table::{Record, Table};
+use crate::base::transparency::SignedNote;
+use crate::base::{genesis::CLOUDS, ids::CloudId};
+use crate::finality::ledger::{Fact, Ledger, Tx};
+
+/// By the order in which they became known.
+const SETS: Table<SignerSet> = Table::new(b'x');
+
+impl Record for SignerSet {}
+
+pub(crate) fn load_signer_sets(records: &dyn Records) -> Result<Vec<Opening>, Broken> {
+    Ok(SETS.all(records, CLOUDS * MAX_SIGNER_SETS as usize)?.into_iter().map(Opening::from).collect())
+}
+
+/// Makes a set this cloud's current one.
+pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
+    if is_known(tx.ledger, set)? {
+        return Ok(());
+    }
+    if set.cloud != tx.ledger.me {
+        return refuse(format!("it is a signer set of cloud {}, not of this one", set.cloud));
+    }
+    let Some(current) = tx.ledger.signer_set().filter(|_| tx.ledger.may_vote()) else {
+        return Err(Rejection::EpochNotOpen.into());
+    };
+    let next = current.serial + 1;
+    if (set.epoch, set.serial) != (current.epoch, next) {
+        return refuse(format!(
+            "it is signer set {} of epoch {}, but the next one is set {next} of epoch {}",
+            set.serial, set.epoch, current.epoch
+        ));
+    }
+    // Otherwise disks that were discarded at different times could form a threshold.
+    let earlier = || tx.ledger.memory.openings.iter().chain(&tx.ledger.signer_sets).flat_map(|known| &known.keys);
+    let reused = set.keys.iter().find(|(_, key)| earlier().any(|(_, known)| known == key));
+    if let Some((node, _)) = reused.filter(|_| !mutant!(SignerKeyReused)) {
+        return refuse(format!("the key of node {node} was used before; a signer set replaces all keys"));
+    }
+    store(tx, set)
+}
+
+/// Learns a set of another cloud, or of an earlier epoch of this one. Two sets may have the same serial, because an operator may sign
+/// one and then commit another.
+pub(super) fn learn(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
+    if is_known(tx.ledger, set)? {
+        return Ok(());
+    }
+    if !tx.ledger.may_learn(set) {
+        return refuse("only this cloud can commit the signer sets of its current epoch".into());
+    }
+    store(tx, set)
+}
+
+/// Refuses a set that is invalid in itself.
+fn is_known(ledger: &Ledger, set: &SignerSet) -> Answer<bool> {
+    if set.serial == 0 {
+        return refuse("the serials of signer sets begin at 1".into());
+    }
+    set.check(&ledger.genesis).map_err(|error| Rejection::BadEpoch(error.to_string()))?;
+    Ok(ledger.signer_sets.contains(&set.clone().into()))
+}
+
+fn store(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
+    let sets = &mut tx.ledger.signer_sets;
+    if sets.iter().filter(|known| known.cloud == set.cloud).count() >= MAX_SIGNER_SETS as usize {
+        return refuse(format!("cloud {} has reached the limit of {MAX_SIGNER_SETS} signer sets", set.cloud));
+    }
+    SETS.put(tx.records, &(sets.len() as u32).to_be_bytes(), set);
+    sets.push(set.clone().into());
+    tx.facts.push(Fact::SignersChanged { cloud: set.cloud.clone(), epoch: set.epoch, serial: set.serial });
+    Ok(())
+}
+
+fn refuse<T>(why: String) -> Answer<T> {
+    Err(Rejection::BadEpoch(why).into())
+}
+
+impl Ledger {
+    /// The signer set that this cloud has committed last in its current epoch.
+    pub fn signer_set(&self) -> Option<SignerSet> {
+        self.signing_keys().map(SignerSet::from)
+    }
+
+    /// The same in the form that verifies signatures.
+    pub fn signing_keys(&self) -> Option<&Opening> {
+        self.opening(&self.me)?.with_signer_sets(&self.signer_sets).next()
+    }
+
+    /// The known signer sets of all clouds and epochs, without the openings.
+    pub fn signer_sets(&self) -> Vec<SignerSet> {
+        self.signer_sets.iter().map(SignerSet::from).collect()
+    }
+
+    /// All known openings and signer sets: the keys that verify notes, role votes and evidence.
+    pub fn trusted_keys(&self) -> Vec<Opening> {
+        let sets = if mutant!(OldSignerSetsDropped) { self.signer_sets.len().saturating_sub(CLOUDS) } else { 0 };
+        [&self.memory.openings, &self.signer_sets[sets..]].concat()
+    }
+
+    /// The known signer set whose key ids a note carries. This verifies no signature.
+    pub fn signers_of(&self, note: &SignedNote) -> Option<&Opening> {
+        let origin = &note.body.origin;
+        let opening = self.opening_of(&origin.epoch).filter(|opening| opening.cloud == origin.cloud)?;
+        opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
+    }
+
+    /// The serial of the set that signed another cloud's latest note here.
+    pub fn serial_in_use(&self, cloud: &CloudId) -> Option<u32> {
+        self.note(cloud).map(|note| self.serial_of(note))
+    }
+
+    /// The serial of the set that signed a verified note.
+    pub fn serial_of(&self, note: &SignedNote) -> u32 {
+        if self.signer_sets.is_empty() { 0 } else { self.signers_of(note).map_or(0, Opening::serial) }
+    }
+
+    /// Whether another cloud may introduce this set.
+    pub fn may_learn(&self, set: &SignerSet) -> bool {
+        set.cloud != self.me || self.opening(&self.me).is_some_and(|current| set.epoch < current.number)
+    }
+}
