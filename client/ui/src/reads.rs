@@ -46,9 +46,12 @@ impl<T> Reads<T> {
         self.choose(key).map(|(_, value)| value)
     }
 
-    /// The best answer, with the cloud that gave it.
-    pub fn best_with_cloud(&self) -> Result<(&CloudId, Arc<T>), Failure> {
-        self.choose(|_| ())
+    /// The answer of this cloud, for a cursor that only it understands. Without a cloud, the best answer and who gave it.
+    pub fn of_or_best(&self, cloud: Option<&CloudId>) -> Result<(&CloudId, Arc<T>), Failure> {
+        let best = self.choose(|_| ())?;
+        let Some(own) = self.answers.iter().find(|it| Some(&it.cloud) == cloud) else { return Ok(best) };
+        let silent = || Failure::unavailable(format!("This list continues at {}, which does not answer.", own.cloud));
+        Ok((&own.cloud, own.value.clone().ok_or_else(silent)?))
     }
 
     /// Each cloud's current answer.

@@ -118,6 +118,11 @@ impl View {
         status.clouds.iter().find(|it| it.cloud == *cloud).map(|cloud| State::of(cloud, status))
     }
 
+    /// Whether none of the cloud's nodes answers.
+    pub fn is_lost(&self, cloud: &CloudId) -> bool {
+        matches!(self.state_of(cloud), Some(State::Down | State::Silent))
+    }
+
     pub fn may_act(&self) -> bool {
         !self.app.options.read_only
     }
@@ -151,8 +156,7 @@ impl View {
             read.map(|result| result.map(|value| Arc::new(value) as Value)).boxed()
         });
         let states: Vec<_> = self.app.clouds.iter().map(|cloud| self.state_of(cloud)).collect();
-        let expected: Vec<bool> =
-            states.iter().map(|state| !matches!(state, Some(State::Down | State::Silent))).collect();
+        let expected: Vec<bool> = self.app.clouds.iter().map(|cloud| !self.is_lost(cloud)).collect();
         let key = (key.into(), TypeId::of::<T>());
         let slots = self.app.sources.read(key, every, fetch, &expected, self.deadline).await;
         for (known, slot) in lock(&self.freshness).iter_mut().zip(&slots) {
@@ -236,7 +240,7 @@ impl View {
     pub fn freshness(&self) -> Vec<(CloudId, Freshness)> {
         let of_status = |index: usize| {
             let answered = self.observed.heard.get(index).copied().flatten();
-            let is_silent = matches!(self.state_of(&self.app.clouds[index]), Some(State::Down | State::Silent));
+            let is_silent = self.is_lost(&self.app.clouds[index]);
             Freshness { answered, is_current: answered.is_some() && !is_silent }
         };
         let read = lock(&self.freshness);

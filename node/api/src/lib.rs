@@ -11,6 +11,7 @@ pub mod alerts;
 pub mod anchors;
 pub mod audit_log;
 pub mod billing;
+pub mod changes;
 pub mod clouds;
 pub mod compliance;
 pub mod dashboard;

@@ -3,6 +3,7 @@
 mod access;
 mod agents;
 mod audit_log;
+mod changes;
 mod compliance;
 mod contents;
 mod dashboard;

@@ -38,7 +38,8 @@ pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
 pub use read::object_at;
 pub use read::{
-    Progress, admits, history, inherits_time, is_agreed, link_time, needing, object, objects, version, why, written,
+    Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, version, why,
+    written,
 };
 pub use rights::delegates;
 pub(crate) use round::Round;

@@ -55,8 +55,13 @@ impl Register {
 
     /// The last link in force.
     pub fn last_link(&self, records: &dyn Records) -> Result<Option<Link>, Broken> {
-        Ok(LINKS.get(records, &key_of_link(&self.head().place))?.map(|written| written.link))
+        link_at(records, &self.head().place)
     }
+}
+
+/// `None` if this cloud has no such link.
+pub fn link_at(records: &dyn Records, place: &Place) -> Result<Option<Link>, Broken> {
+    Ok(LINKS.get(records, &key_of_link(place))?.map(|written| written.link))
 }
 
 /// What a change said; `None` if it is not here.

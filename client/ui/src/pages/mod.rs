@@ -32,6 +32,8 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
 
 pub async fn plan(view: &View, action: &str) -> Result<Plan, Failure> {
     match action {
+        "acknowledge" => alerts::plan_acknowledge(view).await,
+        "roll-back" => changes::plan_roll_back(view).await,
         "control" => overview::plan_control(view),
 
         _ => Err(Failure::not_found("There is no such action.")),

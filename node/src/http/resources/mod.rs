@@ -7,6 +7,7 @@ pub mod audit_log;
 pub mod batch;
 pub mod bundles;
 pub mod certificates;
+pub mod changes;
 pub mod clouds;
 pub mod compliance;
 pub mod contents;
@@ -54,6 +55,7 @@ pub fn routes() -> Routes {
         .and(batch::routes())
         .and(bundles::routes())
         .and(certificates::routes())
+        .and(changes::routes())
         .and(clouds::routes())
         .and(compliance::routes())
         .and(contents::routes())

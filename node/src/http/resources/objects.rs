@@ -360,7 +360,7 @@ fn sees(view: &View<'_>, caller: &Caller, id: &ObjectId) -> Result<bool, Broken>
     Ok(caller.sees(id) || !own_route_versions(view, caller, id, 1)?.is_empty())
 }
 
-fn page_size(limit: Option<usize>) -> Result<usize, Problem> {
+pub fn page_size(limit: Option<usize>) -> Result<usize, Problem> {
     let limit = limit.unwrap_or(DEFAULT_OBJECTS);
     if (1..=MAX_OBJECTS).contains(&limit) {
         return Ok(limit);
@@ -386,9 +386,9 @@ pub fn height(view: &View<'_>) -> u64 {
 }
 
 /// Why changes were made: one change may have made a whole page of objects, and is large then.
-type Whys = BTreeMap<Hash, Option<String>>;
+pub type Whys = BTreeMap<Hash, Option<String>>;
 
-fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) -> Result<Shown, Broken> {
+pub fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) -> Result<Shown, Broken> {
     let unreadable = |error: serde_json::Error| Broken(format!("{id} is not valid JSON: {error}"));
     let why = match whys.entry(object.change) {
         Entry::Occupied(known) => known.get().clone(),

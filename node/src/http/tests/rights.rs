@@ -71,7 +71,7 @@ pub async fn name_administrator(clouds: &Clouds) {
 }
 
 /// Two tenants, and an account for each pair of rights to them.
-async fn declare(clouds: &Clouds) {
+pub async fn declare(clouds: &Clouds) {
     name_administrator(clouds).await;
     let mut operations: Vec<Operation> = Vec::new();
     for (tenant, secret) in TENANTS.iter().zip([[1; 32], [2; 32]]) {

@@ -1,0 +1,173 @@
+//! One event: its level, each cloud's vote, its contents, and its certificate and bundle as files.
+
+use super::{href, level_badges, look_up};
+use crate::health::State;
+use crate::prelude::*;
+use serde_json::Value;
+use tercet_api::events::{Envelope, Event, EventVote, is_final, level_name};
+use tercet_core::events::Level;
+use tercet_core::ids::{EventKey, TenantId};
+use tercet_core::time::WallMillis;
+use tercet_core::transparency::Verdict;
+
+pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Failure> {
+    let source = view.exact("source").unwrap_or_default();
+    let key = EventKey::new(source, id).map_err(Failure::invalid)?;
+    if let Some(what) = view.param("download") {
+        return download(view, tenant, &key, what).await;
+    }
+    let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", id]).query_unless_empty("source", source);
+    let reads = view.get::<Event>(call).await;
+    let page = |body| Page::new(id, body).parent("Events", Href::to("events").with("tenant", tenant));
+    if reads.is_refused("unknown_event") {
+        let with = if source.is_empty() { "and no source" } else { "and source" };
+        let missing = format!("No cloud has an event with this id {with}. It appears here as soon as one accepts it.");
+        return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (none(missing)) }));
+    }
+    let event = reads.best_by(|event| (rank(event.level), event.votes.len()))?;
+    view.compare(&format!("event {id} of {tenant}"), &reads, |event| {
+        let content = event.content_hash.map(|hash| format!(" with content {:.12}", hash.to_string()));
+        format!("{}{}", level_name(event.level), content.unwrap_or_default())
+    });
+    let file = |what: &str| href(tenant, id, source).with("download", what);
+    let files = html! {
+        @if is_final(event.level) {
+            a.button href=(file("certificate")) { "Download certificate" }
+            a.button href=(file("bundle")) { "Download audit bundle" }
+        }
+    };
+    let body = html! {
+        (warnings(&event))
+        (card_with("Level", html! { span #level { (level_badges(event.level, event.marks)) } }, steps(event.level)))
+        (card("Votes", votes(view, &event, &reads)))
+        @for (index, envelope) in event.contents.iter().enumerate() {
+            @let title = if event.contents.len() == 1 { "Content".to_owned() } else { format!("Content {}", index + 1) };
+            (card(title, content(view, envelope)))
+        }
+    };
+    Ok(page(body).lead(format!("An event of the tenant {tenant}.")).actions(files))
+}
+
+fn rank(level: Level) -> usize {
+    match level {
+        Level::Pending | Level::Quarantined => 0,
+        Level::Final => 1,
+        Level::Sealed => 2,
+    }
+}
+
+fn steps(level: Level) -> Markup {
+    let steps = [
+        ("Accepted", "A cloud has stored it."),
+        ("FINAL", "Two clouds have confirmed it."),
+        ("SEALED", "The third has checked their votes."),
+    ];
+    html! {
+        ol.steps {
+            @for (index, (step, meaning)) in steps.into_iter().enumerate() {
+                @if index <= rank(level) { li.ok { b { (step) } span.muted.small { (meaning) } } }
+                @else { li.neutral { b { (step) } span.muted.small { "Not reached." } } }
+            }
+        }
+    }
+}
+
+fn warnings(event: &Event) -> Markup {
+    html! {
+        @if event.marks.conflict {
+            (notice(Tone::Bad, prose("Two different contents are FINAL, because a cloud lied. Choose one with `tercet event decide`.")))
+        } @else if event.level == Level::Quarantined {
+            (notice(Tone::Bad, prose("The clouds voted for different contents, or rejected it; see `tercet event contents`.")))
+        }
+        @if event.marks.review {
+            (notice(Tone::Warn, html! {
+                "Its level rests on the vote of a cloud that is proven to lie. "
+                (link(Href::to("events").with("tab", "evidence"), "See the evidence"))
+            }))
+        }
+    }
+}
+
+/// One row for each vote, and one for each cloud that has none.
+fn votes(view: &View, event: &Event, reads: &Reads<Event>) -> Markup {
+    let row = |cloud: &CloudId, vote: Option<&EventVote>, own: Option<&Event>| {
+        html! {
+            tr {
+                th scope="row" {
+                    (cloud.as_str())
+                    @if view.state_of(cloud) == Some(State::Convicted) { " " (badge(Tone::Bad, "convicted")) }
+                }
+                @if let Some(vote) = vote {
+                    td { @if vote.verdict == Verdict::Confirm { span.dot.ok.nowrap { "confirmed" } } @else { span.dot.bad.nowrap { "rejected" } } }
+                    td { @if let Some(content) = vote.content_hash { (hash(content)) } }
+                    td.nowrap {
+                        @if vote.audited_by.is_empty() { span.muted { "nobody yet" } }
+                        (vote.audited_by.iter().map(CloudId::as_str).collect::<Vec<_>>().join(", "))
+                    }
+                    td.num { (number(vote.index)) }
+                } @else { td colspan="4" { span.dot.neutral { "no vote yet" } } }
+                td.nowrap {
+                    @match own {
+                        Some(own) => (level_badges(own.level, own.marks)),
+                        None if reads.refusal_of(cloud).is_some() => span.muted { "does not have it" },
+                        None => span.muted { "no answer" },
+                    }
+                }
+            }
+        }
+    };
+    let rows = html! {
+        @for (cloud, own) in reads.each() {
+            @let votes: Vec<_> = event.votes.iter().filter(|vote| vote.cloud == *cloud).collect();
+            @if votes.is_empty() { (row(cloud, None, own)) }
+            @for vote in votes { (row(cloud, Some(vote), own)) }
+        }
+    };
+    table("Votes", &["Cloud", "Vote", "Content hash", "Audited by", ">Log index", "Level at this cloud"], rows)
+}
+
+fn content(view: &View, envelope: &Envelope) -> Markup {
+    let accepted = WallMillis::from_rfc3339(&envelope.created_at)
+        .map_or_else(|| text(&envelope.created_at), |time| view.ago(time));
+    let superseded =
+        envelope.supersedes.iter().map(|key| link(href(&envelope.tenant_id, key.id(), key.source()), key.id()));
+    let rows = [
+        ("Accepted", html! { (accepted) " by " (envelope.origin_cloud.as_str()) }),
+        ("Content type", name(&envelope.content_type)),
+        ("Content hash", name(envelope.content_hash)),
+        ("Signature", text(if envelope.signature.is_some() { "signed by the tenant" } else { "unsigned" })),
+    ];
+    let source = (!envelope.source.is_empty()).then(|| ("Source", name(&envelope.source)));
+    let rows = source.into_iter().chain(rows).chain(superseded.map(|link| ("Supersedes", link)));
+    let attributes = envelope.attributes.iter().map(|(attribute, value)| (name(attribute), text(value)));
+    html! {
+        (facts(rows.map(|(label, value)| (label.render(), value)).chain(attributes)))
+        @if let Some(raw) = &envelope.payload {
+            @match serde_json::from_str::<Value>(raw.get()) {
+                Ok(payload) => (json(&payload)),
+                Err(_) => (pre(raw.get())),
+            }
+        }
+        @if let Some(encoded) = &envelope.payload_base64 {
+            @match as_text(encoded) {
+                Some(text) => (pre(text)),
+                None => { p.muted { "A binary payload, in Base64:" } (pre(encoded)) }
+            }
+        }
+    }
+}
+
+fn as_text(encoded: &str) -> Option<String> {
+    use base64::Engine;
+    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(encoded).ok()?).ok()
+}
+
+async fn download(view: &View, tenant: &TenantId, key: &EventKey, what: &str) -> Result<Page, Failure> {
+    let (client, route) = (view.client(), view.route());
+    let (extension, bytes) = match what {
+        "certificate" => ("cert", client.certificate(&route, tenant, key).await?),
+        "bundle" => ("bundle", client.bundle(&route, tenant, key, None).await?),
+        _ => return Err(Failure::not_found("An event has a `certificate` and a `bundle` to download.")),
+    };
+    Ok(Page::download(&format!("{}.{extension}", key.id()), "application/octet-stream", bytes))
+}

@@ -1,0 +1,60 @@
+//! The proofs that a cloud lied, as the clouds list them, and their download.
+
+use crate::prelude::*;
+use crate::view::EVERY;
+use std::collections::BTreeMap;
+use tercet::evidence::EvidenceSummary;
+
+pub async fn list(view: &View) -> Result<Markup, Failure> {
+    let fetch = |client: Client, cloud| async move { client.evidence_list(&Route::Only(cloud)).await };
+    let reads = view.read("evidence", EVERY, fetch).await;
+    let best = reads.best()?;
+    let mut held = BTreeMap::<&str, (&EvidenceSummary, Vec<&CloudId>)>::new();
+    held.extend(best.iter().chain(reads.credible().flatten()).map(|it| (it.id.as_str(), (it, Vec::new()))));
+    for (cloud, list) in reads.each() {
+        for evidence in list.into_iter().flatten() {
+            held.entry(&evidence.id).and_modify(|(_, holders)| holders.push(cloud));
+        }
+    }
+    let held: Vec<_> = held.into_values().collect();
+    let (shown, pager) = view.paged(&held);
+    let rows = html! {
+        @for (evidence, holders) in shown {
+            tr {
+                td { (badge(Tone::Bad, text(&evidence.cloud))) }
+                td.prose { (meaning(&evidence.kind)) " " span.muted.nowrap { "(" (text(&evidence.kind)) ")" } }
+                td.nowrap { (holders.iter().map(|cloud| cloud.as_str()).collect::<Vec<_>>().join(", ")) }
+                td { (hash(&evidence.id)) }
+                td.num {
+                    @let holder = holders.first().map(|cloud| cloud.as_str()).unwrap_or_default();
+                    a.button.small href=(Href::to("events").with("evidence", &evidence.id).with("cloud", holder)) { "Download" }
+                }
+            }
+        }
+    };
+    let list = html! {
+        @if shown.is_empty() { (none("No cloud holds evidence of a lie.")) }
+        @else {
+            (table("Evidence", &["Cloud", "Lie", "Held by", "Id", ""], rows))
+            (pager)
+            p.muted { (prose("Evidence consists of the cloud's own signatures. Check it offline with `tercet verify FILE --trust trust.json`.")) }
+        }
+    };
+    Ok(card("Evidence of lies", list))
+}
+
+fn meaning(kind: &str) -> &'static str {
+    match kind {
+        "double-vote" => "It voted twice on one event.",
+        "fork-at-size" | "diverging-notes" => "It signed two versions of its log that contradict each other.",
+        "fork-at-index" => "It signed two different entries for one place in its log.",
+        "double-lease-vote" => "It voted for two holders of one role at once.",
+        _ => "It signed statements that contradict each other.",
+    }
+}
+
+pub async fn download(view: &View, id: &str) -> Result<Page, Failure> {
+    let route = super::listing_cloud(view).map_or_else(|| view.route(), Route::Prefer);
+    let bytes = view.client().evidence(&route, id).await?;
+    Ok(Page::download(&format!("{id:.12}.evidence"), "application/octet-stream", bytes))
+}

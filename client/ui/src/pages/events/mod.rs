@@ -1,0 +1,147 @@
+//! The Events page: a tenant's latest events and the look-up by id. `event` shows one event, and `evidence` the proofs of lies.
+
+mod event;
+mod evidence;
+mod latest;
+
+use crate::prelude::*;
+use crate::view::EVERY;
+use tercet_api::events::{EventPage, EventSummary, level_name};
+use tercet_core::events::{Level, Marks};
+use tercet_core::ids::TenantId;
+
+const LEVELS: [Level; 3] = [Level::Pending, Level::Final, Level::Quarantined];
+
+pub async fn page(view: &View) -> Result<Page, Failure> {
+    if let Some(id) = view.param("evidence") {
+        return evidence::download(view, id).await;
+    }
+    let tenants = view.tenants().await;
+    let is_known = |tenant: &&TenantId| tenants.contains(tenant);
+    let usual = view.context().tenant.as_ref().filter(is_known).or(tenants.first()).or(view.context().tenant.as_ref());
+    let tenant = view.parsed::<TenantId>("tenant")?.or(usual.cloned());
+    if let Some((tenant, id)) = tenant.as_ref().zip(view.exact("id")) {
+        return event::page(view, tenant, id).await;
+    }
+    let (is_evidence, level) = (view.param("tab") == Some("evidence"), view.param("level"));
+    let level =
+        LEVELS.into_iter().find(|known| level.is_some_and(|level| level.eq_ignore_ascii_case(level_name(*known))));
+    let base = Href::to("events").with("tenant", view.param("tenant").unwrap_or_default());
+    let by_level = LEVELS.map(|it| (level_name(it), base.clone().with("level", level_name(it)), level == Some(it)));
+    let all_tabs = [("Latest", base.clone(), level.is_none() && !is_evidence)].into_iter().chain(by_level);
+    let body = html! {
+        @if let Some(tenant) = &tenant { (look_up(&tenants, tenant, "", "")) }
+        (tabs(all_tabs.chain([("Evidence", base.with("tab", "evidence"), is_evidence)])))
+        @match (&tenant, level) {
+            _ if is_evidence => (evidence::list(view).await?),
+            (Some(tenant), Some(level)) => (at_level(view, tenant, level).await?),
+            (Some(tenant), None) => (newest(view, tenant).await?),
+            (None, _) => (empty("There is no tenant that you may read.", "tercet tenant create NAME")),
+        }
+    };
+    Ok(Page::new("Events", body)
+        .lead("An event is FINAL when two clouds confirm it, and SEALED when the third has checked their votes."))
+}
+
+fn look_up(tenants: &[TenantId], tenant: &TenantId, id: &str, source: &str) -> Markup {
+    let others = tenants.iter().filter(|other| *other != tenant);
+    let mut names: Vec<_> = others.chain([tenant]).map(TenantId::as_str).collect();
+    names.sort_unstable();
+    html! {
+        form.form role="search" aria-label="Look up an event" action="events" {
+            (select("Tenant", "tenant", names, tenant.as_str()))
+            (field("Event id", "id", id))
+            (field("Source, if it has one", "source", source))
+            button.button.primary { "Look up" }
+        }
+    }
+}
+
+/// The cloud whose order of arrival a further page continues, if the link names one.
+fn listing_cloud(view: &View) -> Option<CloudId> {
+    view.clouds().into_iter().find(|cloud| view.param("cloud") == Some(cloud.as_str()))
+}
+
+async fn newest(view: &View, tenant: &TenantId) -> Result<Markup, Failure> {
+    let (before, owned, observed) = (view.parsed::<u64>("before")?, tenant.clone(), view.app.observed.subscribe());
+    let fetch = move |client: Client, cloud: CloudId| {
+        let status = observed.borrow().status.clone();
+        let own = status.as_ref().and_then(|status| status.clouds.iter().find(|own| own.cloud == cloud));
+        let (count, tenant) = (own.and_then(|own| own.counts.get("events").copied()).unwrap_or(0), owned.clone());
+        async move {
+            let (client, route) = (&client, &Route::Only(cloud));
+            let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", latest::BATCH);
+            let list = |after: u64| {
+                let call = call.clone().query("after", after);
+                async move { client.send(route, &call).await?.json() }
+            };
+            latest::find(list, count, before).await
+        }
+    };
+    let reads = view.read(format!("events {tenant} {before:?}"), EVERY, fetch).await;
+    let (cloud, page) = reads.of_or_best(listing_cloud(view).as_ref())?;
+    let first = before.map(|_| ("Latest", view.here().without("before").without("cloud")));
+    let older = page.next.map(|next| ("Older", view.here().with("cloud", cloud).with("before", next)));
+    let list = html! {
+        @if !page.events.is_empty() { (rows(tenant, &page.events)) }
+        @else if before.is_some() || older.is_some() { (none("There are no events in this part of the log.")) }
+        @else { (empty("This tenant has no events yet.", "tercet event submit --id order-1 --payload '{}'")) }
+        (page_links("", first, older))
+    };
+    Ok(card_with(
+        html! { "Events of " (text(tenant)) },
+        html! { span.muted.small { "Newest first, as " (cloud.as_str()) " received them" } },
+        list,
+    ))
+}
+
+async fn at_level(view: &View, tenant: &TenantId, level: Level) -> Result<Markup, Failure> {
+    let call =
+        Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("level", level_name(level)).query("limit", ROWS);
+    let reads = view.get::<EventPage>(call.query("after", view.parsed::<u64>("after")?.unwrap_or(0))).await;
+    let (cloud, page) = reads.of_or_best(listing_cloud(view).as_ref())?;
+    let first = view.param("after").map(|_| ("First page", view.here().without("after").without("cloud")));
+    let next = page.next.map(|next| ("Next", view.here().with("cloud", cloud).with("after", next)));
+    let list = html! {
+        @if !page.events.is_empty() { (rows(tenant, &page.events)) }
+        @else if first.is_some() || next.is_some() { (none(format!("No event in this part of the log is {}.", level_name(level)))) }
+        @else { (none(format!("No event is {}.", level_name(level)))) }
+        (page_links("", first, next))
+    };
+    let title = html! { (level_name(level)) " events of " (text(tenant)) };
+    Ok(card_with(title, html! { span.muted.small { "Oldest first, as " (cloud.as_str()) " received them" } }, list))
+}
+
+fn rows(tenant: &TenantId, events: &[EventSummary]) -> Markup {
+    let rows = html! {
+        @for event in events {
+            tr {
+                td { (link(href(tenant, &event.id, &event.source), &event.id)) }
+                td { (level_badges(event.level, event.marks)) }
+                td { (name(&event.source)) }
+                td.muted { @if let Some(content) = event.content_hash { (hash(content)) } }
+                td.num.muted { (number(event.seq)) }
+            }
+        }
+    };
+    table("Events", &["Id", "Level", "Source", "Content hash", ">Position"], rows)
+}
+
+fn href(tenant: &TenantId, id: &str, source: &str) -> Href {
+    Href::to("events").with("tenant", tenant).with("id", id).with("source", source)
+}
+
+fn level_badges(level: Level, marks: Marks) -> Markup {
+    let tone = match level {
+        Level::Pending => Tone::Muted,
+        Level::Quarantined => Tone::Bad,
+        Level::Final => Tone::Info,
+        Level::Sealed => Tone::Ok,
+    };
+    html! {
+        (badge(tone, level_name(level)))
+        @if marks.conflict { " " (badge(Tone::Bad, "CONFLICT")) }
+        @if marks.review { " " (badge(Tone::Warn, "REVIEW")) }
+        @if marks.dissent { " " (badge(Tone::Warn, "DISSENT")) }
+    }
+}
