@@ -33,6 +33,7 @@ pub mod billing;
 pub mod command;
 mod domains;
 mod election;
+pub mod erasure;
 mod finality;
 #[cfg(feature = "mutants")]
 pub mod mutants;

@@ -207,6 +207,14 @@ planted! {
     SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
     NextKeyNotStored, Simulation, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
     NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
+    // ---- erasure ----
+    ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";
+    ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";
+    ErasesAcrossTenants, Core, "state-machine/src/erasure/waiting.rs", "an order erases the event of another tenant";
+    OneCloudErasesAnother, Core, "state-machine/src/erasure/peers.rs", "one cloud's word marks an event as erased although another cloud holds it";
+    ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
+    QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
+    ScrubSkipsLog, Simulation, "node/src/raft/scrub.rs", "a node counts as clean while its Raft log has the payload";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

@@ -11,6 +11,7 @@ use crate::billing;
 use crate::command::Reply;
 use crate::domains::scope::{Facts, Scope};
 use crate::domains::*;
+use crate::erasure;
 use crate::finality::ledger::{self, Tx};
 use crate::finality::{epochs, events, evidence, mirrors};
 use crate::queues;
@@ -158,6 +159,7 @@ domains! {
     Audit: audit, audit::Command, Clouds, audit::AuditLog;
     Anchors: anchors, Box<anchors::Command>, Clouds;
     Billing: billing, billing::Command, Clouds, billing::Metering;
+    Erasure: erasure, erasure::Command, Clouds, erasure::Erasure;
 }
 
 macro_rules! kinds {
@@ -313,6 +315,10 @@ kinds! {
         crate::audit::snapshot::RequestSpec;
         crate::audit::snapshot::Snapshot;
         billing::economics::ScenarioSpec;
+        erasure::ErasureSpec;
+        erasure::RetentionSpec;
+        erasure::ExpirySpec;
+        queues::forget::QueueRetentionSpec;
     }
 }
 
@@ -322,6 +328,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
     Limit { kind: sets::SET, most: sets::MAX_SETS, is_per_tenant: true },
     Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
+    Limit { kind: erasure::ERASURE, most: erasure::MAX_ERASURES, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
     Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },

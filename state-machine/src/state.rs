@@ -13,11 +13,12 @@ use crate::domains::agents::{self, AgentRecord};
 use crate::domains::leases::{self, Ballot, Change, Claim, Election, Lease, Look};
 use crate::domains::scope::Rights;
 use crate::domains::tenants;
+use crate::erasure;
 use crate::finality::ledger::{self, InMemory, Ledger, Tx};
 use crate::finality::{epochs, events, evidence};
 use crate::parts::{Declarable, Domains, Fact};
 use crate::register::{self, Effect, Round};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,6 +113,9 @@ impl State {
         phases.objects_changed(changed)?;
         let mut facts = phases.after_finality()?;
         self.remember(entry.request_id, &reply);
+        if matches!(entry.command, Command::Erasure(_)) {
+            self.forget_erased(&facts);
+        }
         if self.ledger.note_signature() != before {
             self.ledger.remember_note(index);
             facts.push(Fact::Ledger(ledger::Fact::NoteDue));
@@ -146,6 +150,19 @@ impl State {
             }
             self.replies.push_back((id, Ok(reply)));
         }
+    }
+
+    /// A remembered receipt has the plain hashes of its event.
+    fn forget_erased(&mut self, facts: &[Fact]) {
+        let erased = facts.iter().filter_map(|fact| match fact {
+            Fact::Erasure(erasure::Fact::EventErased { tag, .. }) => Some(*tag),
+            _ => None,
+        });
+        let erased = BTreeSet::from_iter(erased);
+        self.replies.retain(|(_, reply)| match reply {
+            Ok(Reply::Submitted(receipts)) => !receipts.iter().flatten().any(|receipt| erased.contains(&receipt.tag)),
+            _ => true,
+        });
     }
 
     fn remembered(&self, id: RequestId) -> Option<Result<Reply, Rejection>> {

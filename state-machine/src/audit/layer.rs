@@ -14,7 +14,7 @@ use crate::register::{self, Stateful};
 use serde::{Deserialize, Serialize};
 
 /// Auditing starts with the first object of one of these kinds.
-const STARTING: [&str; 3] = ["audit", "snapshot-request", "meter"];
+const STARTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
 /// Metering reads these as of a cut, so a change of one is followed by a cut, as is a change of a starting kind.
 const BILLING: [&str; 3] = ["billing", "customer", "price"];
 

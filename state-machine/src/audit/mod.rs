@@ -7,6 +7,7 @@
 mod append;
 mod cut;
 mod derive;
+pub(crate) mod erasure;
 mod heads;
 mod layer;
 mod read;

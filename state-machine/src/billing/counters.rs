@@ -263,6 +263,10 @@ pub fn malformed(records: &dyn Records, after: Option<(u64, &str)>, limit: usize
     Ok(MALFORMED.starting(records, &[0], after.as_deref(), limit)?.into_iter().map(|(_, event)| event).collect())
 }
 
+pub(super) fn malformed_at(records: &dyn Records, position: u64, meter: &str) -> Result<Option<Malformed>, Broken> {
+    MALFORMED.get(records, &malformed_key(position, meter))
+}
+
 /// The first `limit` malformed events that name a customer in a month.
 pub fn malformed_of(
     records: &dyn Records,

@@ -4,17 +4,17 @@
 
 use super::calendar::{Day, Month};
 use super::counters::{self, At, Malformed};
+use super::erased::{Counted, Unread, erased_key};
 use super::invoices;
-use super::meter::{MAX_METERS, METER, MeterSpec, attribute, customer_name};
+use super::meter::{MAX_METERS, METER, MeterSpec};
 use super::objects::{deletion_at, specs_at};
 use super::progress::{PROGRESS, Progress, ROOTS, Roots, first_height, progress, stored_roots};
+use crate::audit::erasure::marker;
 use crate::audit::{self, Found, StoredCut};
-use crate::base::content::Content;
 use crate::base::declared::ObjectId;
-use crate::base::ids::TenantId;
+use crate::base::ids::{EventKey, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::Answer;
-use crate::base::time::WallMillis;
 use crate::domains::scope::Facts;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::register::Stateful;
@@ -74,7 +74,10 @@ pub fn work(ledger: &Ledger, records: &dyn Records) -> Result<Work, Broken> {
     let meters = Meters::at(records, &progress, &cut)?;
     let position = meters.position;
     Ok(match audit::entries(records, position, usize::from(position < cut.cut.size))?.first() {
-        Some(entry) if meters.body(ledger, records, entry)? == Found::Missing => Work::Paused { position },
+        Some(entry) if meters.body(ledger, records, entry)? == Found::Missing => match marker(records, &entry.tag)? {
+            Some(_) => Work::Due,
+            None => Work::Paused { position },
+        },
         _ => Work::Due,
     })
 }
@@ -176,14 +179,32 @@ fn count_page(
     for (name, ..) in &meters.all {
         progress.meters.entry(name.clone()).or_default();
     }
+    let unread = meters.all.iter().map(|(name, spec, _)| Unread::of(tx.records, name, &spec.tenant));
+    let unread = unread.collect::<Result<Vec<_>, _>>()?;
     for entry in audit::entries(tx.records, position, limit)? {
+        let is_reading = |next: u64| next <= position || mutant!(NewMeterRecountsOthers);
         match meters.body(tx.ledger, tx.records, &entry)? {
-            Found::Missing if !mutant!(MissingBodySkipped) => break,
-            Found::Missing | Found::Unwanted => {}
+            Found::Unwanted => {}
+            Found::Missing => match marker(tx.records, &entry.tag)? {
+                None if mutant!(MissingBodySkipped) => {}
+                None => break,
+                Some(marker) => {
+                    for (name, counted) in Counted::all_of(&marker)? {
+                        if meters.all.iter().any(|meter| meter.0 == name && is_reading(meter.2)) {
+                            let event = (position, &marker.tenant, &erased_key());
+                            count_event(tx.records, progress, &name, event, counted, at)?;
+                        }
+                    }
+                }
+            },
             Found::Body(body) => {
-                let reading = meters.all.iter().filter(|meter| meter.2 <= position || mutant!(NewMeterRecountsOthers));
-                for (name, spec, _) in reading {
-                    count_event(tx.records, progress, (name, spec), (position, &body.content), at)?;
+                let event = (position, &body.content.tenant, &body.content.key);
+                for ((name, spec, _), unread) in meters.all.iter().zip(&unread).filter(|it| is_reading(it.0.2)) {
+                    if let Some(counted) = Counted::of(spec, &body.content)
+                        && !unread.contains(tx.records, position, &entry.tag)?
+                    {
+                        count_event(tx.records, progress, name, event, counted, at)?;
+                    }
                     bytes += body.content.payload.len();
                 }
             }
@@ -202,13 +223,16 @@ fn count_page(
 fn count_event(
     records: &mut dyn RecordsMut,
     progress: &mut Progress,
-    (name, spec): (&str, &MeterSpec),
-    (position, event): (u64, &Content),
+    name: &str,
+    (position, tenant, key): (u64, &TenantId, &EventKey),
+    Counted { usage, mut customer, mut day }: Counted,
     at: &At,
 ) -> Result<(), Broken> {
-    let counted = match spec.read(event) {
-        Ok(None) => return Ok(()),
-        Ok(Some(usage)) => counters::add(records, (position, name), usage, at)?,
+    let counted = match usage {
+        Ok(usage) => {
+            (customer, day) = (Some(usage.customer.clone()), Some(usage.day));
+            counters::add(records, (position, name), usage, at)?
+        }
         Err(why) => Err(why),
     };
     let meter = progress.meters.get_mut(name).expect("the page added its meters");
@@ -220,9 +244,7 @@ fn count_event(
         Err(_) if mutant!(MalformedUsageDropped) => {}
         Err(why) => {
             (meter.malformed, meter.malformed_in) = (meter.malformed + 1, Some(at.open));
-            let customer = attribute(event, "subject").and_then(|subject| customer_name(subject).ok());
-            let day = attribute(event, "time").and_then(WallMillis::from_rfc3339).map(Day::of);
-            let (meter, tenant, key) = (name.into(), event.tenant.clone(), event.key.clone());
+            let (meter, tenant, key) = (name.into(), tenant.clone(), key.clone());
             let month = day.map_or(Month::of(at.time), Day::month);
             let malformed = Malformed { position, meter, tenant, key, customer, month, why };
             progress.usage.append(counters::reject(records, &malformed));

@@ -5,6 +5,7 @@ mod costs;
 mod counters;
 mod declared;
 pub mod economics;
+pub(crate) mod erased;
 pub mod invoices;
 mod layer;
 pub mod ledger;

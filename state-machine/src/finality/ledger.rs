@@ -90,6 +90,8 @@ pub(crate) struct Tx<'a> {
     pub touched: Vec<Tag>,
     /// Events that this command changed: each is written once, at its end.
     pub changed: ByTag<Box<EventRecord>>,
+    /// Erased events of which this command carried a payload.
+    pub erased_copies: Vec<Tag>,
 }
 
 /// What happened to events and logs.
@@ -281,7 +283,14 @@ impl Ledger {
 
 impl<'a> Tx<'a> {
     pub fn new(ledger: &'a mut Ledger, records: &'a mut dyn RecordsMut) -> Self {
-        Self { ledger, records, facts: Vec::new(), touched: Vec::new(), changed: ByTag::default() }
+        Self {
+            ledger,
+            records,
+            facts: Vec::new(),
+            touched: Vec::new(),
+            changed: ByTag::default(),
+            erased_copies: Vec::new(),
+        }
     }
 
     /// Recomputes the level of every touched event, and tells what changed.

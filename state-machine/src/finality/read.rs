@@ -137,6 +137,16 @@ impl Ledger {
         Counts { events: events.saturating_sub(own), pending: pending.saturating_sub(own), ..self.memory.counts }
     }
 
+    /// The position of the latest event in this cloud's list.
+    pub fn last_seq(&self) -> u64 {
+        self.memory.next_seq
+    }
+
+    /// The votes and level of an event, whether or not its body is here.
+    pub fn record_of(&self, records: &dyn Records, tag: &Tag) -> Result<Option<EventRecord>, Broken> {
+        self.record(records, tag)
+    }
+
     /// The tag of a key; `None` if the tenant is unknown here.
     pub fn tag(&self, tenant: &TenantId, key: &EventKey) -> Option<Tag> {
         Some(self.tenants.get(tenant)?.secret.tag(&self.fed, tenant, key))

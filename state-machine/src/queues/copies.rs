@@ -5,14 +5,15 @@
 //!
 //! Pages that both other clouds have read are trimmed. A cloud that needs them again gets a scan of all messages (`catch_up.rs`).
 
-use super::MAX_BATCH;
 use super::line::{Held, Line, Stage};
 use super::message::{Key, QueueName};
-use super::tables::{ENDED, Ended};
+use super::tables::Ended;
 use super::work::Work;
+use super::{MAX_BATCH, forget};
 use crate::base::codec::list;
 use crate::base::content::Content;
 use crate::base::genesis::{CLOUDS, CloudSet};
+use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::table::{Record, Table};
 use crate::base::time::Millis;
@@ -232,6 +233,7 @@ impl Work<'_, '_> {
     pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
         match copied {
             Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.outlives(*key, ended)? => {}
+            Copied::Ended(key, ended) if self.is_reused(*key, || ended.content)? => {}
             Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
                 Some(seq) => {
                     let held = self.line.remove(seq);
@@ -248,6 +250,9 @@ impl Work<'_, '_> {
             },
             Copied::Held { message, turns, targets, done, delay_ms, ttl_ms } => {
                 let (key, Ok(terms)) = (Key::of(message.key.id()), self.name.terms(message)) else { return Ok(()) };
+                if self.line.find(key).is_none() && self.is_reused(key, || message.hash())? {
+                    forget::remove(self.tx.records, self.name, key)?;
+                }
                 self.merge_backoff(key, *turns, *delay_ms);
                 let known = self.line.find(key);
                 let known = known
@@ -293,6 +298,11 @@ impl Work<'_, '_> {
         }
     }
 
+    /// Whether this cloud knows another message under an id, in a queue whose ids can be used again.
+    fn is_reused(&self, key: Key, content: impl FnOnce() -> Hash) -> Result<bool, Broken> {
+        Ok(self.forgets_ids && self.known(key)?.is_some_and(|(_, known)| known != content()))
+    }
+
     /// What a consumer works on here does not expire by another cloud's clock either.
     fn outlives(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
         Ok(match ended.stage {
@@ -306,7 +316,7 @@ impl Work<'_, '_> {
     fn make_way(&mut self, key: Key) -> Result<bool, Broken> {
         match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
             Some(Stage::TimeoutExceeded) => {
-                ENDED.remove(self.tx.records, &self.name.row(&key.0.to_be_bytes()));
+                forget::remove(self.tx.records, self.name, key)?;
                 self.line.counters.totals.timed_out -= 1;
                 Ok(true)
             }

@@ -11,6 +11,7 @@ mod catch_up;
 mod clock;
 pub mod copies;
 mod declared;
+pub mod forget;
 mod line;
 pub mod message;
 mod quorum;

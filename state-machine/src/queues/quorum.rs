@@ -82,6 +82,12 @@ impl Work<'_, '_> {
     }
 
     fn is_final(&self, held: &Held, tag: &Tag) -> Result<bool, Broken> {
-        Ok(self.tx.ledger.level_of(self.tx.records, tag, Some(&held.content))? >= Some(Level::Final))
+        let ledger = &self.tx.ledger;
+        if let Some(level) = ledger.level_of(self.tx.records, tag, Some(&held.content))? {
+            return Ok(level >= Level::Final);
+        }
+        // The event may have been erased before the copy of its message arrived.
+        let salted = ledger.tenant(&self.name.tenant).map(|tenant| tenant.secret.salted_content(&held.content));
+        Ok(ledger.seen(self.tx.records, tag)?.is_some_and(|record| record.is_erased() && record.settled == salted))
     }
 }

@@ -3,6 +3,7 @@
 use super::clock::{CLOCK, Clock, MAX_POSTPONED, Readings};
 use super::copies::{JOURNAL, Journal, Mark, Parcel};
 use super::declared::{Declaration, HOME, QUEUE};
+use super::forget::{QUEUE_RETENTION, has_ever_forgotten};
 use super::line::{Line, Stage};
 use super::message::{Key, QueueName};
 use super::request::{Done, Request};
@@ -18,7 +19,7 @@ use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Facts;
 use crate::finality::ledger::{self, Tx};
 use crate::register::objects;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// So many queues do what is due in one command.
 const MAX_TICKED: usize = 16;
@@ -31,6 +32,8 @@ pub struct Queues {
     pub(super) journal: Journal,
     /// `None` until [`Step::Upgrade`].
     pub(super) clock: Option<Clock>,
+    /// Those that have, or had, a `queue-retention`.
+    forgetting: BTreeSet<QueueName>,
     /// Messages in all of them.
     held: usize,
 }
@@ -42,8 +45,10 @@ impl Queues {
     pub(super) fn rebuild(records: &dyn Records) -> Result<Self, Broken> {
         let (journal, clock) = (Journal::load(records)?, CLOCK.get(records, &[])?);
         let mut queues = Self { journal, clock, ..Self::default() };
-        for (id, _) in objects(records, Some(QUEUE), None, usize::MAX)? {
-            queues.declare(records, &id)?;
+        for kind in [QUEUE, QUEUE_RETENTION] {
+            for (id, _) in objects(records, Some(kind), None, usize::MAX)? {
+                queues.declare(records, &id)?;
+            }
         }
         for (name, counters) in LINES.all(records, usize::MAX)? {
             let mut line = Line::default();
@@ -64,6 +69,14 @@ impl Queues {
         {
             let declaration = Declaration::read(records, &name)?;
             crate::base::declared::set(&mut self.declared, name, declaration);
+        }
+        if id.kind == QUEUE_RETENTION
+            && let Ok(name) = id.name.parse()
+        {
+            match has_ever_forgotten(records, &name)? {
+                true => self.forgetting.insert(name),
+                false => self.forgetting.remove(&name),
+            };
         }
         Ok(())
     }
@@ -109,6 +122,11 @@ impl Queues {
             }
         }
         Ok(answers)
+    }
+
+    /// Whether this cloud holds a message with this id that has not ended.
+    pub(crate) fn holds_id(&self, queue: &QueueName, id: &str) -> bool {
+        self.lines.get(queue).is_some_and(|line| line.find(Key::of(id)).is_some())
     }
 
     /// Converts logged time to queue time.
@@ -216,8 +234,9 @@ impl Queues {
         let (now, is_upgraded) = (self.time(tx.ledger.now()), self.is_upgraded());
         let (line, declared) = (self.lines.entry(name.clone()).or_default(), self.declared.get(name));
         let me = tx.ledger.genesis.position(&tx.ledger.me).expect("a cloud is in its genesis");
+        let forgets_ids = self.forgetting.contains(name);
         self.held -= line.held.len();
-        let mut work = Work { tx, facts, name, declared, line, now, is_upgraded, me, news: Vec::new() };
+        let mut work = Work { tx, facts, name, declared, line, now, is_upgraded, forgets_ids, me, news: Vec::new() };
         let done = job(&mut work);
         let news = work.news;
         self.held += line.held.len();

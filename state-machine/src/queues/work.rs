@@ -28,6 +28,8 @@ pub(super) struct Work<'a, 't> {
     pub now: Millis,
     /// Whether [`Step::Upgrade`](super::Step::Upgrade) has been applied.
     pub is_upgraded: bool,
+    /// Whether the queue has, or had, a `queue-retention`.
+    pub forgets_ids: bool,
     /// This cloud's position in the genesis.
     pub me: usize,
     /// Messages of which the other clouds have to hear.

@@ -7,7 +7,7 @@ use super::link::Link;
 use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::rights::Author;
-use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits};
+use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, values};
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash};
@@ -138,6 +138,7 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
     for (id, new) in &staged {
         if let Some(spec) = &new.object.spec {
             at.kinds.follows(id, spec, &after)?;
+            values::check_not_deleted(&*records, id, spec, at.rules)?;
         }
     }
     if at.rules >= VALIDATED_SINCE {

@@ -41,6 +41,7 @@ pub use read::{
     Progress, admits, history, inherits_time, is_agreed, link_at, link_time, needing, object, objects, version, why,
     written,
 };
+pub(crate) use read::{held_since, is_sealed};
 pub use rights::delegates;
 pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;

@@ -4,7 +4,9 @@ use super::apply::own;
 use super::change::{self, Change};
 use super::link::{Link, Place};
 use super::motion::Motion;
-use super::objects::{LINKS, NEEDED, OBJECTS, OUTCOMES, Object, Outcome, VERSIONS, key, key_of_link, key_of_need};
+use super::objects::{
+    LINKS, NEEDED, OBJECTS, OUTCOMES, Object, Outcome, UNDO, VERSIONS, key, key_of_link, key_of_need,
+};
 use super::{CHANGES, MOTIONS, Register, SECRETS, SYSTEM, accounts, rights};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
@@ -13,7 +15,7 @@ use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Code, Rejection};
 use crate::base::signature::PublicKey;
-use crate::base::time::WallMillis;
+use crate::base::time::{Millis, WallMillis};
 use crate::base::transparency::Verdict;
 use crate::finality::ledger::Ledger;
 
@@ -132,6 +134,17 @@ pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> R
     let salted = tenant.secret.salted_content(&content.hash());
     let votes = record.votes.iter().filter(|vote| vote.verdict() == Verdict::Confirm && vote.vote.content == salted);
     Ok(ledger.genesis.is_quorum(ledger.genesis.set(votes.map(|vote| &vote.cloud))))
+}
+
+/// Whether every cloud has seen the executed link of this height, so that it is never rolled back.
+pub(crate) fn is_sealed(records: &dyn Records, height: u64) -> Result<bool, Broken> {
+    Ok(UNDO.get(records, &height.to_be_bytes())?.is_none())
+}
+
+/// The logged time since which this cloud holds the link that executed a change.
+pub(crate) fn held_since(records: &dyn Records, change: &Hash) -> Result<Option<Millis>, Broken> {
+    let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return Ok(None) };
+    Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map(|written| written.since))
 }
 
 /// An object as it stands, or how it was deleted.

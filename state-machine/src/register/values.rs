@@ -2,15 +2,17 @@
 //!
 //! The event's source contains the secret's name, so an object that names another secret's value finds nothing. A cloud votes for a
 //! link only once it holds the values that the link's changes name, so a quorum holds every value in force. Executing a link needs none.
+//! Deleting a secret orders all of its values to be erased.
 
 use super::apply::{content, own};
 use super::change::{self, Change};
-use super::objects::{OBJECTS, VERSIONS, key};
-use super::{SECRETS, SYSTEM, rules};
+use super::objects::{LINKS, OBJECTS, OUTCOMES, Object, VERSIONS, key, key_of_link};
+use super::{SECRETS, SYSTEM, history, rules};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash};
 use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::table::{Record, Table};
 use crate::domains::secrets::{SECRET, SINCE, SaltedValue, SecretSpec};
 use crate::finality::ledger::{Ledger, Tx};
@@ -18,6 +20,9 @@ use serde::{Deserialize, Serialize};
 
 /// The source of a value is this, followed by `TENANT/NAME`.
 const SOURCE: &str = "/secret-values/";
+
+/// The rules that brought erasure, also of the values of deleted secrets.
+pub(crate) const ERASED_SINCE: u32 = 8;
 
 /// The values that a change names, by its hash. Other changes have no row.
 const NAMED: Table<Named> = Table::new(b'S');
@@ -96,11 +101,53 @@ pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), 
 pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, Broken> {
     let named = if rules >= SINCE { NAMED.get(tx.records, &change.0)? } else { None };
     for value in named.iter().flat_map(|named| &named.0) {
-        if content(tx, SYSTEM, value, None)?.is_none() {
+        // A change that names an erased value is refused when it is executed.
+        if content(tx, SYSTEM, value, None)?.is_none() && !is_erased(tx.ledger, tx.records, value)? {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Whether this cloud has erased a value.
+pub fn is_erased(ledger: &Ledger, records: &dyn Records, value: &EventKey) -> Result<bool, Broken> {
+    let Some(tag) = ledger.tag(&own(SYSTEM), value) else { return Ok(false) };
+    Ok(ledger.seen(records, &tag)?.is_some_and(|record| record.is_erased()))
+}
+
+/// The values of a secret that are to be erased, each with the first deletion that covers it. Deletions under older rules cover none.
+pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(EventKey, Object)>, Broken> {
+    let (mut deleted, mut values) = (Vec::new(), Vec::new());
+    for version in history(records, secret, usize::MAX)?.into_iter().rev() {
+        match &version.spec {
+            Some(spec) => values.extend(key_of(&secret.name, spec)),
+            None if rules_of(records, &version)? >= ERASED_SINCE => {
+                deleted.extend(values.drain(..).map(|value| (value, version.clone())));
+            }
+            None => {}
+        }
+    }
+    Ok(deleted)
+}
+
+/// A dry run stores no outcome, and asks only under the newest rules.
+fn rules_of(records: &dyn Records, version: &Object) -> Result<u32, Broken> {
+    let Some(outcome) = OUTCOMES.get(records, &version.change.0)? else { return Ok(ERASED_SINCE) };
+    Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map_or(0, |written| written.link.rules))
+}
+
+/// Refuses to bring back a value of a deleted secret, whether or not this cloud has erased it yet.
+pub(super) fn check_not_deleted(records: &dyn Records, id: &ObjectId, spec: &[u8], rules: u32) -> Answer {
+    let named = if rules >= ERASED_SINCE && id.kind == SECRET { key_of(&id.name, spec) } else { None };
+    let Some(named) = named else { return Ok(()) };
+    if !deleted(records, id)?.iter().any(|(value, _)| *value == named) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{id}: that value was erased when the secret was deleted; set it again with `tercet secret set {} --file -`",
+        id.name
+    );
+    Err(Rejection::Refused { code: Code::MissingReference, detail }.into())
 }
 
 fn key_of(secret: &str, spec: &[u8]) -> Option<EventKey> {

@@ -7,6 +7,7 @@ mod capacity;
 mod clouds;
 mod cluster;
 mod credentials;
+mod erasure;
 mod followed;
 mod grants;
 mod isolation;

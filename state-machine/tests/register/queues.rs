@@ -214,6 +214,15 @@ impl goldenscript::Runner for Script {
             ("exchange", clouds) => self.register.clouds.exchange(clouds),
             ("copy", [from, to]) => self.copy(from, to),
             ("trim", clouds) => clouds.iter().for_each(|at| self.trim(at)),
+            // The queue gets a `queue-retention`.
+            ("remember", [ms]) => {
+                self.register.put("aws", "ann", "queue-retention", "post/jobs", json!({ "idsMs": ms.parse::<u64>()? }));
+                self.register.settle(&NAMES);
+            }
+            ("sweep", [at]) => {
+                let sweep = tercet_core::erasure::Command::ForgetIds { queue: jobs(), after: None };
+                self.register.clouds.must(at, Command::Erasure(sweep));
+            }
             // How many rows of message metadata, payloads, journal pages and tombstones a cloud stores.
             ("rows", [at]) => {
                 let keys = || self.register.clouds.clouds[*at].0.records.0.keys();
@@ -349,6 +358,7 @@ macro_rules! scripts {
 
 scripts!(
     a_first_vote_accuses_nobody,
+    a_queue_forgets_ids_that_every_cloud_has_read_of,
     two_answers_of_one_voter_convict_it,
     a_weighted_quorum_counts_exactly_at_its_limit,
     a_quorum_that_comes_late_is_shown_and_no_more,

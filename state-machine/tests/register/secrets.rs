@@ -1,6 +1,7 @@
 //! Secrets of services: who sets them, which clouds hold their values, and how services name them.
 
 use super::cluster::{Cluster, Value, account, agent};
+use super::erasure::{renew, stores, work_everywhere};
 use super::*;
 use tercet_core::register::values;
 use tercet_core::secrets::{MAX_VALUE_BYTES, SaltedValue};
@@ -115,6 +116,47 @@ fn a_service_needs_its_secrets_and_keeps_them_from_being_deleted() {
         cluster.refuses("ann", std::slice::from_ref(&delete), Code::InUse, "service shop/web needs secret shop/db");
         cluster.must("ann", &[delete, ("service", "shop/web", Value::Null)]);
     }
+}
+
+#[test]
+fn deleting_a_secret_erases_all_its_values_for_good() {
+    let mut cluster = Cluster::upgraded();
+    let [(first, one), (_, two), (_, other)] =
+        [("shop/db", "a"), ("shop/db", "b"), ("shop/mail", "c")].map(|(name, text)| {
+            let salted = SaltedValue::new([cluster.0.written; 32], text.as_bytes()).unwrap();
+            (set(&mut cluster, name, text), values::event(name, &salted).unwrap().0.payload)
+        });
+    let readable = |cluster: &Cluster, at| {
+        [("shop/db", 1), ("shop/db", 2), ("shop/mail", 1)]
+            .map(|(name, version)| value(cluster, at, name, version).is_some())
+    };
+    assert_eq!(readable(&cluster, "gcp"), [true; 3]);
+    cluster.must("ann", &[("secret", "shop/db", Value::Null)]);
+    let rollback = [("secret", "shop/db", first)];
+    cluster.refuses("ann", &rollback, Code::MissingReference, "was erased");
+    work_everywhere(&mut cluster.0);
+    renew(&mut cluster.0, "gcp");
+    work_everywhere(&mut cluster.0);
+    cluster.refuses("ann", &rollback, Code::MissingReference, "was erased");
+    set(&mut cluster, "shop/db", "third-password");
+    work_everywhere(&mut cluster.0);
+    for at in NAMES {
+        assert_eq!(readable(&cluster, at), [false, false, true], "{at}");
+        assert_eq!(value(&cluster, at, "shop/db", 4).as_deref(), Some("third-password"));
+        assert_eq!([&one, &two, &other].map(|payload| stores(&cluster.0, at, payload)), [false, false, true], "{at}");
+    }
+}
+
+#[test]
+fn a_deletion_under_older_rules_erases_nothing() {
+    let mut cluster = Cluster::before_upgrade();
+    NAMES.iter().for_each(|at| super::cluster::learn(&mut cluster.0, at, 7));
+    let spec = set(&mut cluster, "shop/db", "hunter2");
+    cluster.must("ann", &[("secret", "shop/db", Value::Null)]);
+    cluster.upgrade();
+    work_everywhere(&mut cluster.0);
+    cluster.must("ann", &[("secret", "shop/db", spec)]);
+    assert_eq!(value(&cluster, "gcp", "shop/db", 3).as_deref(), Some("hunter2"));
 }
 
 #[test]

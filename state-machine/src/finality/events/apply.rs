@@ -54,6 +54,10 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
     let known = if mutant!(DedupOff) { None } else { tx.take_record(&tag)? };
     let pending = tx.ledger.memory.pending.get(&tenant.id).copied().unwrap_or(0);
     let answer = match &known {
+        Some((record, _)) if record.is_erased() => {
+            tx.erased_copies.push(tag);
+            Some(Err(super::resubmitted(&content.key)))
+        }
         Some((record, _)) if !record.contents.is_empty() => match record.place_of(&content_hash) {
             Some(at) => Some(Ok(known_receipt(tx, &tenant, record, at)?)),
             None => Some(Err(Rejection::IdReuse { key: content.key.clone(), first: record.contents[0] })),
@@ -102,6 +106,11 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     let content_hash = remote.content.hash();
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, &remote.content.key);
     let known = match tx.take_record(&tag)? {
+        Some((record, changed)) if record.is_erased() => {
+            tx.erased_copies.push(tag);
+            tx.give_back(record, changed);
+            return Ok(());
+        }
         Some((record, changed))
             if record.place_of(&content_hash).is_some() || record.contents.len() >= MAX_CONTENTS =>
         {
@@ -147,7 +156,10 @@ pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -
         return Ok(());
     }
     let (content_hash, tag) = (content.hash(), tenant.secret.tag(&tx.ledger.fed, &tenant.id, &content.key));
-    let held = tx.record(&tag)?.map_or_else(Vec::new, |record| record.contents);
+    let held = match tx.record(&tag)? {
+        Some(record) if record.is_erased() => return Ok(()),
+        known => known.map_or_else(Vec::new, |record| record.contents),
+    };
     let pending = tx.ledger.memory.pending.get(&tenant.id).copied().unwrap_or(0);
     if held.contains(&content_hash) {
         confirm(tx, &tenant.id, &content.key, &content_hash).map(drop)
@@ -305,7 +317,7 @@ impl Tx<'_> {
     /// Whether some cloud confirmed a content of this event whose body is not here.
     pub fn lacks_body(&self, record: &mut EventRecord) -> bool {
         let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.ledger.tenants.get(tenant)) else {
-            return true;
+            return !record.is_erased();
         };
         record.salted_contents(&tenant.secret);
         let EventRecord { votes, salted, .. } = record;

@@ -1,12 +1,14 @@
 //! Events: submissions, each cloud's vote, and the resulting level.
 
 mod apply;
+mod erased;
 mod level;
 mod record;
 mod stored;
 
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 pub(crate) use apply::{answer_again, apply, confirm, note, receive, submit, vote_on_held, write};
+pub(crate) use erased::{erase, resubmitted};
 pub use level::{Judgement, Level, Marks, VoteFact, judge};
 pub(crate) use record::BodyRef;
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};
@@ -73,6 +75,11 @@ impl Counts {
     pub(crate) fn added(&mut self, level: Level) {
         self.events += 1;
         *self.of(level) += 1;
+    }
+
+    pub(crate) fn removed(&mut self, level: Level) {
+        self.events -= 1;
+        *self.of(level) -= 1;
     }
 
     pub(crate) fn moved(&mut self, from: Level, to: Level) {

@@ -2,12 +2,16 @@
 //! is compact: data shared by several votes is stored once, and an epoch is stored as an index into this cloud's list
 //! of epochs.
 
+use super::erased::ERASED_SEQ;
 use super::level::{Level, Marks};
 use super::record::{Branch, EventRecord, RecordedVote};
 use crate::base::codec::{CodecError, VERSION};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::transparency::{Verdict, Vote};
 use std::collections::BTreeSet;
+
+/// The first byte of an erased event's record, which is otherwise like one without a body.
+const ERASED: u8 = VERSION + 1;
 
 /// Bits of the byte after the version. The level is in the lowest two.
 const REVIEW: u8 = 1 << 2;
@@ -38,7 +42,8 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
         (record.settled.is_some(), SETTLED),
     ];
     let level = LEVELS.iter().position(|level| *level == record.level).expect("every level is listed") as u8;
-    out.extend([VERSION, bits.into_iter().filter(|(set, _)| *set).fold(level, |all, (_, bit)| all | bit)]);
+    let version = if record.is_erased() { ERASED } else { VERSION };
+    out.extend([version, bits.into_iter().filter(|(set, _)| *set).fold(level, |all, (_, bit)| all | bit)]);
     if let Some((tenant, key)) = &record.key {
         for text in [tenant.as_str(), key.source(), key.id()] {
             put_bytes(&mut out, text.as_bytes());
@@ -101,12 +106,13 @@ fn answer(vote: &RecordedVote) -> (u32, Hash, Hash) {
 pub(crate) fn decode(tag: Tag, bytes: &[u8], epochs: &Epochs) -> Result<EventRecord, CodecError> {
     let mut from = Source(bytes);
     let version = from.byte()?;
-    if version != VERSION {
+    if version != VERSION && version != ERASED {
         return Err(CodecError(format!("version {version}, this build reads {VERSION}")));
     }
     let bits = from.byte()?;
     let has = |bit: u8| bits & bit != 0;
     let mut record = EventRecord::new(tag);
+    record.seq = ERASED_SEQ.filter(|_| version == ERASED);
     record.level = LEVELS[usize::from(bits & 3)];
     record.marks =
         Marks { review: has(REVIEW), conflict: has(CONFLICT), dissent: has(DISSENT), actionable: has(ACTIONABLE) };
@@ -156,7 +162,7 @@ pub(crate) fn decode(tag: Tag, bytes: &[u8], epochs: &Epochs) -> Result<EventRec
 /// Only the level of a record.
 pub(crate) fn level_in(bytes: &[u8]) -> Result<Level, CodecError> {
     match bytes {
-        [VERSION, bits, ..] => Ok(LEVELS[usize::from(bits & 3)]),
+        [VERSION | ERASED, bits, ..] => Ok(LEVELS[usize::from(bits & 3)]),
         _ => Err(CodecError("a record without a level".into())),
     }
 }

@@ -3,6 +3,7 @@
 use crate::audit::{at, cut, cut_by, list};
 use crate::clouds::NAMES;
 use crate::cluster::{Cluster, Value};
+use crate::erasure;
 use serde_json::json;
 use tercet_core::audit::{self, MAX_ADVANCE};
 use tercet_core::billing::{self, By, Counter, MAX_PAGE, MeterSpec, Month, Quantity, Roots, Work};
@@ -118,6 +119,48 @@ fn clouds_agree_whatever_their_page_size_and_however_late_they_count() {
     }
     let roots = outcome(&cluster, "aws").1;
     assert!(roots.len() == 4 && roots.windows(2).all(|pair| pair[0].usage != pair[1].usage));
+}
+
+#[test]
+fn erased_usage_counts_alike_before_its_erasure_after_it_and_on_a_renewed_cloud() {
+    let mut cluster = metered();
+    let events = [("good", json!(7)), ("bad", json!("jane-doe")), ("kept", json!(100))];
+    for (id, quantity) in &events {
+        report(
+            &mut cluster,
+            "aws",
+            id,
+            json!({ "in": quantity, "out": 1, "prompt": format!("{id}-prompt") }),
+            Value::Null,
+        );
+    }
+    cut(&mut cluster.0);
+    count(&mut cluster, "aws", MAX_PAGE);
+    assert!(erasure::stores(&cluster.0, "aws", "jane-doe"));
+    for id in ["good", "bad"] {
+        let content = event(id, json!({}), Value::Null);
+        let tag = at(&cluster.0, "aws").0.tag(&content.tenant, &content.key).unwrap();
+        erasure::order(&mut cluster.0, "aws", &tag);
+    }
+    cluster.0.settle(&NAMES);
+    // aws counts for this meter while it still holds the events, and must not read them.
+    cluster.must("ann", &[("meter", "output", meter("out"))]);
+    cut(&mut cluster.0);
+    count(&mut cluster, "aws", MAX_PAGE);
+    erasure::work_everywhere(&mut cluster.0);
+    erasure::renew(&mut cluster.0, "gcp");
+    list(&mut cluster.0, "gcp", &TWO);
+    erasure::work_everywhere(&mut cluster.0);
+    for label in NAMES {
+        assert_eq!(count(&mut cluster, label, MAX_PAGE), Work::Idle, "{label}");
+        let totals = ["input", "output"].map(|meter| total(&cluster, label, meter));
+        assert_eq!(totals, [(2, "107".into()), (1, "1".into())], "{label}");
+        assert_eq!(outcome(&cluster, label), outcome(&cluster, "aws"), "{label}");
+        let malformed = billing::malformed(at(&cluster.0, label).1, None, 10).unwrap();
+        assert_eq!(Vec::from_iter(malformed.iter().map(|it| it.key.id())), ["(erased)"], "{label}");
+        let stored = ["good-prompt", "jane-doe", "kept-prompt"].map(|text| erasure::stores(&cluster.0, label, text));
+        assert_eq!(stored, [false, false, true], "{label}");
+    }
 }
 
 #[test]

@@ -1,0 +1,238 @@
+//! What the register orders to be erased, and the marker that an erased event leaves. `crate::erasure` does the erasing; these parts
+//! are here because metering reads them.
+//!
+//! An order has the height of its link, which is the same on every cloud. So is the marker, whenever a cloud gets to write it.
+
+use super::cut::{self, Cut};
+use super::read::{listed, position};
+use super::snapshot::search;
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, read_spec};
+use crate::base::ids::{Tag, TenantId};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::table::{Record, Table};
+use crate::base::time::{DAY_MS, WallMillis};
+use crate::register::{self, objects::Object, values::ERASED_SINCE};
+use serde::{Deserialize, Serialize};
+
+pub const ERASURE: &str = "erasure";
+pub const RETENTION: &str = "retention";
+pub const EXPIRY: &str = "expiry";
+/// The name, within its tenant, of the one `retention` and the one `expiry`.
+pub const EVENTS: &str = "events";
+/// The most `erasure` objects of one tenant. Retention needs none.
+pub const MAX_ERASURES: usize = 1_000_000;
+const MIN_KEEP_MS: u64 = 1_000;
+const MAX_KEEP_MS: u64 = 100 * 365 * DAY_MS;
+
+/// By tag.
+pub(crate) const MARKERS: Table<StoredMarker> = Table::new(b'3');
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Cause {
+    /// An `erasure` object names the event.
+    Request,
+    Retention,
+    /// The event held a value of a secret that was deleted.
+    DeletedSecret,
+}
+
+/// Why and since when an event is to be erased.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Order {
+    pub cause: Cause,
+    /// The height and time of the link.
+    pub height: u64,
+    pub time: WallMillis,
+}
+
+/// What stays of an erased event, beside its tag and votes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Marker {
+    /// For a secret's value, the tenant of the secret.
+    pub tenant: TenantId,
+    pub order: Order,
+    /// What meters read from the event (`billing/erased.rs`). Empty unless it was usage.
+    #[serde(deserialize_with = "crate::base::codec::bytes")]
+    pub(crate) usage: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredMarker {
+    pub marker: Marker,
+    /// The serial of the last Raft entry that erased the payload here, or carried a late copy of it.
+    pub serial: u64,
+}
+
+impl Record for StoredMarker {}
+
+impl Marker {
+    /// Whether it keeps quantities for billing.
+    pub fn is_usage(&self) -> bool {
+        !self.usage.is_empty()
+    }
+}
+
+impl Order {
+    pub(crate) fn by(cause: Cause, object: &Object) -> Self {
+        Self { cause, height: object.height, time: object.time }
+    }
+}
+
+/// `None` unless this cloud has erased the event.
+pub fn marker(records: &dyn Records, tag: &Tag) -> Result<Option<Marker>, Broken> {
+    Ok(MARKERS.get(records, &tag.0)?.map(|stored| stored.marker))
+}
+
+/// The request to erase one event. The object's name is `TENANT/TAG`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ErasureSpec {}
+
+pub fn erasure_id(tenant: &TenantId, tag: &Tag) -> ObjectId {
+    ObjectId::new(ERASURE, format!("{tenant}/{tag}"))
+}
+
+impl Declared for ErasureSpec {
+    const KIND: &'static str = ERASURE;
+    const SINCE: u32 = ERASED_SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let (tenant, name) = erasable(id)?;
+        if name.parse::<Tag>().is_err() {
+            return Err("it must be named by an event's tag, in lowercase; use `tercet event erase ID`".into());
+        }
+        Ok(Needs { tenant: Some(tenant), ..Needs::default() })
+    }
+
+    fn may_become(&self, _: Option<&Self>) -> Result<(), String> {
+        Err("an erasure cannot be changed or withdrawn".into())
+    }
+}
+
+/// How long a tenant's events keep their payloads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RetentionSpec {
+    pub keep_ms: u64,
+}
+
+pub fn retention_id(tenant: &TenantId) -> ObjectId {
+    ObjectId::new(RETENTION, format!("{tenant}/{EVENTS}"))
+}
+
+impl Declared for RetentionSpec {
+    const KIND: &'static str = RETENTION;
+    const SINCE: u32 = ERASED_SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        let (tenant, name) = erasable(id)?;
+        if name != EVENTS {
+            return Err(format!("a tenant has one retention, for all its events; name it {tenant}/{EVENTS}"));
+        }
+        if !(MIN_KEEP_MS..=MAX_KEEP_MS).contains(&self.keep_ms) {
+            return Err("keepMs must be between 1 second and 100 years".into());
+        }
+        let objects = vec![ObjectId::new("tenant", tenant.as_str())];
+        Ok(Needs { tenant: Some(tenant), objects, ..Needs::default() })
+    }
+}
+
+/// Two clouds found that the audit log's entries below `position` are older than the tenant's retention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ExpirySpec {
+    pub position: u64,
+    /// The retention that they went by.
+    pub keep_ms: u64,
+}
+
+pub fn expiry_id(tenant: &TenantId) -> ObjectId {
+    ObjectId::new(EXPIRY, format!("{tenant}/{EVENTS}"))
+}
+
+impl Declared for ExpirySpec {
+    const KIND: &'static str = EXPIRY;
+    const SINCE: u32 = ERASED_SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        Ok(Needs { tenant: Some(erasable(id)?.0), writers: Writers::Clouds, ..Needs::default() })
+    }
+
+    fn may_become(&self, new: Option<&Self>) -> Result<(), String> {
+        match new.is_some_and(|new| new.position > self.position) {
+            true => Ok(()),
+            false => Err("its position can only grow".into()),
+        }
+    }
+
+    /// A motion that was delayed must not erase what a longer retention keeps.
+    fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
+        let retention = others.get(&ObjectId::new(RETENTION, &id.name))?;
+        let retention = read_spec::<RetentionSpec>(retention.as_deref()).map_err(Broken)?;
+        let cut = read_spec::<Cut>(others.get(&cut::id())?.as_deref()).map_err(Broken)?;
+        if retention.is_some_and(|it| it.keep_ms == self.keep_ms) && cut.is_some_and(|cut| cut.size >= self.position) {
+            return Ok(());
+        }
+        let detail = format!("{id} does not follow from the tenant's current retention and the audit log");
+        Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+    }
+}
+
+fn erasable(id: &ObjectId) -> Result<(TenantId, &str), String> {
+    let (tenant, name) = id.in_tenant()?;
+    if tenant.is_reserved() {
+        return Err(format!("the events of tenant {tenant} are never erased, because a renewed cloud replays them"));
+    }
+    Ok((tenant, name))
+}
+
+/// The position below which a tenant's events had expired at a height of the register.
+pub(crate) fn expired_below(records: &dyn Records, tenant: &TenantId, height: u64) -> Result<u64, Broken> {
+    register::object_at(records, &expiry_id(tenant), height)?.as_ref().map_or(Ok(0), position_in)
+}
+
+/// The first expiry that covers a position: its order, and where it ends.
+pub(crate) fn expiry_at(records: &dyn Records, tenant: &TenantId, at: u64) -> Result<Option<(Order, u64)>, Broken> {
+    let id = expiry_id(tenant);
+    let Some(latest) = register::object(records, &id)? else { return Ok(None) };
+    let version = |number| {
+        register::version(records, &id, number)?.ok_or_else(|| Broken(format!("version {number} of {id} is gone")))
+    };
+    let Some(first) = search(1, latest.version, |number| Ok(position_in(&version(number)?)? > at))? else {
+        return Ok(None);
+    };
+    let first = version(first)?;
+    Ok(Some((Order::by(Cause::Retention, &first), position_in(&first)?)))
+}
+
+fn position_in(expiry: &Object) -> Result<u64, Broken> {
+    Ok(read_spec::<ExpirySpec>(expiry.spec.as_deref()).map_err(Broken)?.map_or(0, |spec| spec.position))
+}
+
+/// The order of the `erasure` object that names an event, if there is one.
+pub(crate) fn request(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Result<Option<Order>, Broken> {
+    Ok(register::object(records, &erasure_id(tenant, tag))?.map(|object| Order::by(Cause::Request, &object)))
+}
+
+/// The earliest order to erase an event, if it belongs to this tenant. It is final only if [`is_listed_for`] that tenant.
+pub(crate) fn order(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Result<Option<Order>, Broken> {
+    let expired = position(records, tag)?.map(|at| expiry_at(records, tenant, at)).transpose()?.flatten();
+    Ok(earliest(request(records, tenant, tag)?, expired.map(|(order, _)| order)))
+}
+
+pub(crate) fn earliest(requested: Option<Order>, expired: Option<Order>) -> Option<Order> {
+    requested.into_iter().chain(expired).min_by_key(|order| order.height)
+}
+
+/// Whether this cloud has listed all that has expired in a tenant.
+pub(crate) fn is_listed_for(records: &dyn Records, tenant: &TenantId) -> Result<bool, Broken> {
+    Ok(expired_below(records, tenant, u64::MAX)? <= listed(records)?.size)
+}

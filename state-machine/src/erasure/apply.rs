@@ -1,0 +1,121 @@
+//! Erases events while a command is applied. The leader chooses the moment; whether an event may be erased is decided here again.
+
+use super::peers::may_adopt;
+use super::waiting::{self, Verdict, WAITING, Waiting, judge, judge_under};
+use super::{COUNTS, Counts, Fact, MAX_PAGE};
+use crate::audit;
+use crate::audit::erasure::{MARKERS, Marker, Order, StoredMarker, earliest, expiry_at, request};
+use crate::base::ids::{Tag, TenantId};
+use crate::base::records::{Broken, RecordsMut};
+use crate::billing::erased::{AllMeters, is_countable, redact};
+use crate::domains::scope::Facts;
+use crate::finality::events::{self, Body, EventRecord};
+use crate::finality::ledger::Tx;
+use crate::queues::QueueName;
+
+/// A page of retention ends early once it has erased this many bytes, so that large events do not hold up the Raft log.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+
+pub(super) struct Eraser<'a, 't> {
+    tx: &'a mut Tx<'t>,
+    facts: &'a mut dyn Facts<Fact>,
+    meters: AllMeters,
+    /// The serial of this command, if it erases anything.
+    serial: u64,
+    erased: usize,
+    bytes: usize,
+}
+
+impl<'a, 't> Eraser<'a, 't> {
+    pub fn new(tx: &'a mut Tx<'t>, facts: &'a mut dyn Facts<Fact>, serial: u64) -> Result<Self, Broken> {
+        let meters = AllMeters::read(tx.records)?;
+        Ok(Self { tx, facts, meters, serial, erased: 0, bytes: 0 })
+    }
+
+    pub fn has_erased(&self) -> bool {
+        self.erased > 0
+    }
+
+    pub fn erase_waiting(&mut self, tenant: &TenantId, tag: &Tag) -> Result<(), Broken> {
+        let key = waiting::key(tenant, tag);
+        let Some(waiting) = WAITING.get(self.tx.records, &key)? else { return Ok(()) };
+        match judge(self.tx.ledger, self.tx.records, &waiting)? {
+            Verdict::Wait(_) => return Ok(()),
+            Verdict::Nothing => {}
+            Verdict::Erase(order, record, body) => self.erase(tenant, order, *record, &body)?,
+        }
+        WAITING.remove(self.tx.records, &key);
+        Ok(())
+    }
+
+    /// Erases the tenant's events on the next page. Those that cannot be erased yet join the waiting ones, so they hold up no others.
+    pub fn expire(&mut self, tenant: &TenantId) -> Result<(), Broken> {
+        let mut position = Counts::of(self.tx.records, tenant)?.position;
+        let expiry = expiry_at(self.tx.records, tenant, position)?;
+        let Some((expired, end)) = expiry else { return Ok(()) };
+        if !waiting::is_seen(self.tx.records, &expired)? {
+            return Ok(());
+        }
+        for entry in audit::entries(self.tx.records, position, (end - position).min(MAX_PAGE as u64) as usize)? {
+            let waiting = Waiting { tenant: tenant.clone(), tag: entry.tag, secret: None };
+            let record = self.tx.ledger.record(self.tx.records, &entry.tag)?;
+            let key = record.as_ref().and_then(|record| record.key.as_ref());
+            // Only the leader can tell whether a queue still holds the message.
+            let is_message = key.is_some_and(|(of, key)| of == tenant && QueueName::of_event(of, key).is_some());
+            if key.is_none_or(|(of, _)| of == tenant) {
+                let order = earliest(request(self.tx.records, tenant, &entry.tag)?, Some(expired));
+                match judge_under(self.tx.ledger, self.tx.records, tenant, record, order)? {
+                    Verdict::Nothing => {}
+                    Verdict::Erase(order, record, body) if !is_message => self.erase(tenant, order, *record, &body)?,
+                    Verdict::Erase(..) | Verdict::Wait(_) => waiting.store(self.tx.records),
+                }
+            }
+            position += 1;
+            if self.bytes >= MAX_PAGE_BYTES {
+                break;
+            }
+        }
+        let counts = Counts { position, ..Counts::of(self.tx.records, tenant)? };
+        COUNTS.put(self.tx.records, tenant.as_str().as_bytes(), &counts);
+        Ok(())
+    }
+
+    pub fn adopt(&mut self, tag: &Tag, marker: &Marker) -> Result<(), Broken> {
+        let Some(record) = self.tx.ledger.record(self.tx.records, tag)? else { return Ok(()) };
+        if may_adopt(self.tx.ledger, self.tx.records, &record)? && is_countable(marker) {
+            self.mark(record, marker.clone())?;
+        }
+        Ok(())
+    }
+
+    fn erase(&mut self, tenant: &TenantId, order: Order, record: EventRecord, body: &Body) -> Result<(), Broken> {
+        self.bytes += body.content.payload.len();
+        let usage =
+            if mutant!(ErasedUsageLost) { Vec::new() } else { self.meters.usage_of(&body.content, order.height) };
+        self.mark(record, Marker { tenant: tenant.clone(), order, usage })
+    }
+
+    fn mark(&mut self, record: EventRecord, marker: Marker) -> Result<(), Broken> {
+        let tag = record.tag;
+        events::erase(self.tx, record);
+        // The next event of this command is judged from the records.
+        self.tx.write_changed();
+        redact(self.tx.records, &tag, &marker)?;
+        let before = Counts::of(self.tx.records, &marker.tenant)?;
+        let counts = Counts { serial: self.serial, erased: before.erased + 1, ..before };
+        COUNTS.put(self.tx.records, marker.tenant.as_str().as_bytes(), &counts);
+        self.facts.tell(Fact::EventErased { tenant: marker.tenant.clone(), tag, cause: marker.order.cause });
+        MARKERS.put(self.tx.records, &tag.0, &StoredMarker { marker, serial: self.serial });
+        self.erased += 1;
+        Ok(())
+    }
+}
+
+/// Gives an erased event a new serial, so that no node counts as clean before it has scrubbed its files again.
+pub(super) fn renumber(records: &mut dyn RecordsMut, tag: &Tag, serial: u64) -> Result<(), Broken> {
+    let Some(StoredMarker { marker, .. }) = MARKERS.get(records, &tag.0)? else { return Ok(()) };
+    let counts = Counts { serial, ..Counts::of(records, &marker.tenant)? };
+    COUNTS.put(records, marker.tenant.as_str().as_bytes(), &counts);
+    MARKERS.put(records, &tag.0, &StoredMarker { marker, serial });
+    Ok(())
+}

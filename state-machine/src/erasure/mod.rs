@@ -1,0 +1,173 @@
+//! Erasure and retention: removes the payloads of events that the register orders to be erased.
+//!
+//! There are three kinds of **order** (`audit/erasure.rs`): an `erasure` object names one tag; an `expiry`, which two clouds derive
+//! from a tenant's `retention` (`retention.rs`), names a position of the audit log; and the deletion of a secret covers its values.
+//! A cloud erases an event once it is SEALED and every cloud has seen the order's link, because until then the link can be rolled
+//! back (`waiting.rs`). The record keeps the tag and the votes, and a **marker** says why the rest is gone.
+//!
+//! A cloud without the body, such as a renewed one, cannot tell whose tag an order names. It takes the marker from the other clouds
+//! instead (`peers.rs`).
+//!
+//! Deleted rows linger in a node's files. Each entry that erases something therefore gets the next **serial**, and every node
+//! scrubs its files until it has caught up with that number.
+
+mod apply;
+mod peers;
+mod retention;
+mod status;
+mod waiting;
+
+pub use crate::audit::erasure::{Cause, Marker, Order, marker};
+pub use crate::audit::erasure::{ERASURE, EVENTS, EXPIRY, ErasureSpec, ExpirySpec, RETENTION, RetentionSpec};
+pub use crate::audit::erasure::{MAX_ERASURES, erasure_id, expiry_id, retention_id};
+pub use peers::{Holding, agreed_marker, holding, unexplained};
+pub use retention::{due_expiry, expiring};
+pub use status::{Progress, Summary, is_erased, obstacle, progress_of, refusal, summary};
+pub use waiting::{Obstacle, due};
+
+use crate::base::declared::ObjectId;
+use crate::base::ids::{Tag, TenantId};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Rejection};
+use crate::base::table::{Record, Table};
+use crate::domains::scope::Facts;
+use crate::domains::secrets::SECRET;
+use crate::finality::ledger::Tx;
+use crate::queues::forget::{self, QUEUE_RETENTION};
+use crate::queues::{QueueName, message::Key};
+use crate::register::{self, Stateful, values};
+use apply::Eraser;
+use serde::{Deserialize, Serialize};
+
+/// The register rules that brought erasure.
+pub const SINCE: u32 = values::ERASED_SINCE;
+/// The most events that one command looks at.
+pub const MAX_PAGE: usize = 256;
+
+/// By tenant. The row with the empty key has the cloud's serial, and exists once the register has ordered anything.
+const COUNTS: Table<Counts> = Table::new(b'@');
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct Counts {
+    /// The serial of the latest erasure.
+    serial: u64,
+    erased: u64,
+    /// The next position of the audit log that retention looks at.
+    position: u64,
+}
+
+impl Record for Counts {}
+
+impl Counts {
+    fn of(records: &dyn Records, tenant: &TenantId) -> Result<Self, Broken> {
+        Ok(COUNTS.get(records, tenant.as_str().as_bytes())?.unwrap_or_default())
+    }
+}
+
+/// This cloud's state of erasure.
+#[derive(Debug, Clone, Default)]
+pub struct Erasure {
+    /// `None` while the feature is unused.
+    serial: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    /// Erases those of these waiting events that are due.
+    Erase { events: Vec<(TenantId, Tag)> },
+    /// Goes through the next page of the audit log that has expired for a tenant.
+    Expire { tenant: TenantId },
+    /// Stores the markers that the other clouds agree on, for events whose bodies this cloud lacks.
+    Adopt { markers: Vec<(Tag, Marker)> },
+    /// Goes through the next page of a queue's remembered ids.
+    ForgetIds { queue: QueueName, after: Option<Key> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "fact", rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Fact {
+    /// This cloud's state no longer has the event's payload.
+    EventErased { tenant: TenantId, tag: Tag, cause: Cause },
+}
+
+impl Fact {
+    /// Whose it is.
+    pub fn tenant(&self) -> Option<&TenantId> {
+        let Self::EventErased { tenant, .. } = self;
+        Some(tenant)
+    }
+}
+
+impl Erasure {
+    /// Whether the register has ever ordered an erasure or declared a retention.
+    pub fn is_used(&self) -> bool {
+        self.serial.is_some()
+    }
+
+    /// The number of Raft entries that have erased something, or carried a copy of something erased.
+    pub fn serial(&self) -> u64 {
+        self.serial.unwrap_or(0)
+    }
+
+    fn store(&mut self, tx: &mut Tx<'_>, serial: u64) {
+        self.serial = Some(serial);
+        COUNTS.put(tx.records, &[], &Counts { serial, ..Counts::default() });
+    }
+}
+
+impl Stateful for Erasure {
+    type Command = Command;
+    type Fact = Fact;
+    type Reply = ();
+
+    fn load(records: &dyn Records) -> Result<Self, Broken> {
+        Ok(Self { serial: COUNTS.get(records, &[])?.map(|counts| counts.serial) })
+    }
+
+    fn apply(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>, command: &Command) -> Answer {
+        let mut eraser = Eraser::new(tx, facts, self.serial() + 1)?;
+        match command {
+            Command::Erase { events } if events.len() <= MAX_PAGE => {
+                events.iter().try_for_each(|(tenant, tag)| eraser.erase_waiting(tenant, tag))?;
+            }
+            Command::Adopt { markers } if markers.len() <= MAX_PAGE => {
+                markers.iter().try_for_each(|(tag, marker)| eraser.adopt(tag, marker))?;
+            }
+            Command::Erase { .. } | Command::Adopt { .. } => {
+                return Err(Rejection::TooLarge(format!("more than {MAX_PAGE} events to erase at once")).into());
+            }
+            Command::Expire { tenant } => eraser.expire(tenant)?,
+            Command::ForgetIds { queue, after } => return Ok(forget::apply(tx, queue, *after)?),
+        }
+        if eraser.has_erased() {
+            self.store(tx, self.serial() + 1);
+        }
+        Ok(())
+    }
+
+    fn object_changed(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
+        let is_used = match id.kind.as_str() {
+            ERASURE => waiting::add_request(tx.records, id),
+            SECRET => waiting::add_values(tx, id)?,
+            kind => [RETENTION, QUEUE_RETENTION].contains(&kind) && register::object(tx.records, id)?.is_some(),
+        };
+        if is_used && !self.is_used() {
+            self.store(tx, 0);
+        }
+        Ok(())
+    }
+
+    /// A copy of an erased payload was refused, but the entry that carried it is in the Raft log.
+    fn after_finality(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>) -> Result<(), Broken> {
+        if !tx.erased_copies.is_empty() {
+            let serial = self.serial() + 1;
+            std::mem::take(&mut tx.erased_copies)
+                .iter()
+                .try_for_each(|tag| apply::renumber(tx.records, tag, serial))?;
+            self.store(tx, serial);
+        }
+        Ok(())
+    }
+}

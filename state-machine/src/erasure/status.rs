@@ -1,0 +1,110 @@
+//! Read-only queries: how far this cloud is with erasing one event, or all that is ordered in a tenant.
+
+use super::waiting::{self, Obstacle, Verdict, WAITING, Waiting};
+use super::{Counts, Erasure};
+use crate::audit::erasure::{self, MARKERS, Marker, Order, StoredMarker};
+use crate::base::ids::{EventKey, Tag, TenantId};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::Rejection;
+use crate::finality::events;
+use crate::finality::ledger::Ledger;
+use crate::queues::Queues;
+
+/// A summary counts this many waiting events at most.
+const MAX_COUNTED: usize = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Progress {
+    /// This cloud knows of no order to erase it.
+    NotOrdered,
+    /// Without an obstacle, it is about to be erased.
+    Ordered(Order, Option<Obstacle>),
+    /// It is gone from the state, and from the files of each node that has scrubbed up to this serial.
+    Erased { marker: Marker, serial: u64 },
+}
+
+pub fn progress_of(
+    state: (&Ledger, &Queues),
+    records: &dyn Records,
+    tenant: &TenantId,
+    tag: &Tag,
+) -> Result<Progress, Broken> {
+    if let Some(StoredMarker { marker, serial }) = MARKERS.get(records, &tag.0)? {
+        return Ok(Progress::Erased { marker, serial });
+    }
+    let Some(order) = erasure::order(records, tenant, tag)? else { return Ok(Progress::NotOrdered) };
+    let waiting = Waiting { tenant: tenant.clone(), tag: *tag, secret: None };
+    Ok(Progress::Ordered(order, waits_for(state, records, &waiting)?))
+}
+
+/// What would keep this cloud from erasing an event, if it were ordered now.
+pub fn obstacle(
+    (ledger, queues): (&Ledger, &Queues),
+    records: &dyn Records,
+    tenant: &TenantId,
+    key: &EventKey,
+) -> Result<Option<Obstacle>, Broken> {
+    let record = ledger.tag(tenant, key).map(|tag| ledger.record(records, &tag)).transpose()?.flatten();
+    let Some(record) = record else { return Ok(Some(Obstacle::BodyMissing)) };
+    if !waiting::is_settled(ledger, &record) {
+        return Ok(Some(Obstacle::NotSealed));
+    }
+    waiting::user_of(queues, records, &Waiting { tenant: tenant.clone(), tag: record.tag, secret: None }, key)
+}
+
+fn waits_for(state: (&Ledger, &Queues), records: &dyn Records, waiting: &Waiting) -> Result<Option<Obstacle>, Broken> {
+    Ok(match waiting::judge_fully(state, records, waiting)? {
+        Verdict::Wait(obstacle) => Some(obstacle),
+        Verdict::Erase(..) | Verdict::Nothing => None,
+    })
+}
+
+/// All orders of one tenant: requests, retention and deleted secrets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    pub erased: u64,
+    /// The serial of the latest of them.
+    pub serial: u64,
+    /// Events that are ordered and not erased, up to a limit, and why the first one is not.
+    pub waiting: u64,
+    pub obstacle: Option<Obstacle>,
+    /// The position of the audit log below which events have expired, and how far this cloud has gone through them.
+    pub expired_below: u64,
+    pub processed: u64,
+}
+
+pub fn summary(state: (&Ledger, &Queues), records: &dyn Records, tenant: &TenantId) -> Result<Summary, Broken> {
+    let (counts, waiting) = (Counts::of(records, tenant)?, WAITING.of(records, tenant, MAX_COUNTED)?);
+    Ok(Summary {
+        erased: counts.erased,
+        serial: counts.serial,
+        waiting: waiting.len() as u64,
+        obstacle: waiting.first().map(|first| waits_for(state, records, first)).transpose()?.flatten(),
+        expired_below: erasure::expired_below(records, tenant, u64::MAX)?,
+        processed: counts.position,
+    })
+}
+
+/// Whether the event with this key is erased. It costs nothing in a cloud that has erased none.
+pub fn is_erased(
+    (ledger, erasure): (&Ledger, &Erasure),
+    records: &dyn Records,
+    tenant: &TenantId,
+    key: &EventKey,
+) -> Result<bool, Broken> {
+    let tag = if erasure.serial() > 0 { ledger.tag(tenant, key) } else { None };
+    let Some(tag) = tag else { return Ok(false) };
+    Ok(ledger.seen(records, &tag)?.is_some_and(|record| record.is_erased()))
+}
+
+/// The refusal of a resubmission, so that a node can give it before the payload reaches the Raft log.
+pub fn refusal(
+    state: (&Ledger, &Erasure),
+    records: &dyn Records,
+    tenant: &TenantId,
+    key: &EventKey,
+) -> Result<Option<Rejection>, Broken> {
+    Ok(is_erased(state, records, tenant, key)?.then(|| events::resubmitted(key)))
+}

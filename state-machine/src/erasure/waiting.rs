@@ -1,0 +1,224 @@
+//! The events that are ordered to be erased and are not erased here yet, and the rule for when they may be.
+
+use super::{Command, MAX_PAGE};
+use crate::audit;
+use crate::audit::erasure::{self, Cause, Order};
+use crate::base::declared::{ObjectId, read_spec};
+use crate::base::ids::{EventKey, Tag, TenantId};
+use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::table::{Record, Table, named};
+use crate::domains::secrets::SECRET;
+use crate::domains::services::kind::ROLLOUT;
+use crate::domains::services::rollout::RolloutSpec;
+use crate::finality::events::{Body, EventRecord, Level};
+use crate::finality::ledger::{Ledger, Tx};
+use crate::queues::{QueueName, Queues};
+use crate::register::{self, SYSTEM, values};
+use serde::{Deserialize, Serialize};
+
+/// By tenant and tag.
+pub(super) const WAITING: Table<Waiting> = Table::new(b'4');
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Waiting {
+    pub tenant: TenantId,
+    pub tag: Tag,
+    /// `TENANT/NAME`, if the event holds a value of that secret.
+    pub secret: Option<String>,
+}
+
+impl Record for Waiting {}
+
+impl Waiting {
+    pub fn store(&self, records: &mut dyn RecordsMut) {
+        WAITING.put(records, &key(&self.tenant, &self.tag), self);
+    }
+}
+
+pub(super) fn key(tenant: &TenantId, tag: &Tag) -> Vec<u8> {
+    named(tenant, &tag.to_string())
+}
+
+/// Why a cloud has not erased an event yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Obstacle {
+    #[error("not every cloud has seen the order yet; all three must be up")]
+    OrderNotSeen,
+    #[error("the event is not SEALED")]
+    NotSealed,
+    #[error("this cloud lacks the event, and waits for it or for the other clouds to confirm its erasure")]
+    BodyMissing,
+    #[error("this cloud has not listed all of the audit log yet")]
+    NotListed,
+    #[error("its queue still holds the message; consume or purge it")]
+    InQueue,
+    #[error("a rollout still has a replica or a fallback that uses the secret")]
+    InRollout,
+}
+
+pub(super) enum Verdict {
+    /// With the body that a quorum confirmed.
+    Erase(Order, Box<EventRecord>, Box<Body>),
+    Wait(Obstacle),
+    /// It is erased already, belongs to another tenant, or its order was rolled back.
+    Nothing,
+}
+
+/// Returns whether the object names an event.
+pub(super) fn add_request(records: &mut dyn RecordsMut, id: &ObjectId) -> bool {
+    let Some((tenant, Ok(tag))) = id.in_tenant().ok().map(|(tenant, name)| (tenant, name.parse())) else {
+        return false;
+    };
+    Waiting { tenant, tag, secret: None }.store(records);
+    true
+}
+
+/// Adds the values that a secret had before it was deleted. Returns whether there are any.
+pub(super) fn add_values(tx: &mut Tx<'_>, id: &ObjectId) -> Result<bool, Broken> {
+    let (Ok((tenant, _)), deleted) = (id.in_tenant(), values::deleted(tx.records, id)?) else { return Ok(false) };
+    for tag in deleted.iter().filter_map(|(value, _)| tag_of_value(tx.ledger, value)).collect::<Vec<_>>() {
+        if erasure::marker(tx.records, &tag)?.is_none() {
+            Waiting { tenant: tenant.clone(), tag, secret: Some(id.name.clone()) }.store(tx.records);
+        }
+    }
+    Ok(!deleted.is_empty())
+}
+
+fn tag_of_value(ledger: &Ledger, value: &EventKey) -> Option<Tag> {
+    ledger.tag(&TenantId::new(SYSTEM).ok()?, value)
+}
+
+/// Whether no cloud can roll an order back any more.
+pub(super) fn is_seen(records: &dyn Records, order: &Order) -> Result<bool, Broken> {
+    Ok(register::is_sealed(records, order.height)? || mutant!(ErasesBeforeSealed))
+}
+
+pub(super) fn judge(ledger: &Ledger, records: &dyn Records, waiting: &Waiting) -> Result<Verdict, Broken> {
+    let record = ledger.record(records, &waiting.tag)?;
+    let Some(secret) = &waiting.secret else {
+        let order = erasure::order(records, &waiting.tenant, &waiting.tag)?;
+        return Ok(match judge_under(ledger, records, &waiting.tenant, record, order)? {
+            Verdict::Erase(..) if !erasure::is_listed_for(records, &waiting.tenant)? => {
+                Verdict::Wait(Obstacle::NotListed)
+            }
+            verdict => verdict,
+        });
+    };
+    let deleted = values::deleted(records, &ObjectId::new(SECRET, secret))?;
+    let deletion = deleted.iter().find(|(value, _)| tag_of_value(ledger, value) == Some(waiting.tag));
+    let order = deletion.map(|(_, deletion)| Order::by(Cause::DeletedSecret, deletion));
+    judge_under(ledger, records, &TenantId::new(SYSTEM).expect("a valid name"), record, order)
+}
+
+/// `owner` is the only tenant whose event the order may erase.
+pub(super) fn judge_under(
+    ledger: &Ledger,
+    records: &dyn Records,
+    owner: &TenantId,
+    record: Option<EventRecord>,
+    order: Option<Order>,
+) -> Result<Verdict, Broken> {
+    let is_foreign = |record: &EventRecord| {
+        record.key.as_ref().is_some_and(|(tenant, _)| tenant != owner) && !mutant!(ErasesAcrossTenants)
+    };
+    let Some(order) = order.filter(|_| !record.as_ref().is_some_and(|it| it.is_erased() || is_foreign(it))) else {
+        return Ok(Verdict::Nothing);
+    };
+    if !is_seen(records, &order)? {
+        return Ok(Verdict::Wait(Obstacle::OrderNotSeen));
+    }
+    let Some(record) = record else { return Ok(Verdict::Wait(Obstacle::BodyMissing)) };
+    if !is_settled(ledger, &record) {
+        return Ok(Verdict::Wait(Obstacle::NotSealed));
+    }
+    Ok(match confirmed_place(ledger, records, &record)? {
+        Some(at) => {
+            let body = ledger.body(records, &record, at)?;
+            Verdict::Erase(order, record.into(), body.into())
+        }
+        None => Verdict::Wait(Obstacle::BodyMissing),
+    })
+}
+
+/// Nothing becomes SEALED without the third cloud, so FINAL suffices once one is convicted.
+pub(super) fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
+    record.level == Level::Sealed || (record.level == Level::Final && !ledger.memory.flagged.is_empty())
+}
+
+/// The place of the body that the audit log lists, or else that a quorum confirmed; `None` if it is not here.
+pub(super) fn confirmed_place(
+    ledger: &Ledger,
+    records: &dyn Records,
+    record: &EventRecord,
+) -> Result<Option<usize>, Broken> {
+    let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| ledger.tenant(tenant)) else { return Ok(None) };
+    // The two differ only where a lying cloud made two contents FINAL.
+    let position = if record.marks.conflict { audit::position(records, &record.tag)? } else { None };
+    let listed = position.map(|at| audit::entries(records, at, 1)).transpose()?.and_then(|mut found| found.pop());
+    let wanted = listed.map(|entry| entry.content).or(record.settled);
+    Ok(record.contents.iter().position(|content| Some(tenant.secret.salted_content(content)) == wanted))
+}
+
+/// What still needs a payload that could be erased. Only the leader checks this: it is a courtesy, and no cloud relies on it.
+pub(super) fn user_of(
+    queues: &Queues,
+    records: &dyn Records,
+    waiting: &Waiting,
+    key: &EventKey,
+) -> Result<Option<Obstacle>, Broken> {
+    let Some(secret) = &waiting.secret else {
+        let queue = QueueName::of_event(&waiting.tenant, key);
+        return Ok(queue.filter(|queue| queues.holds_id(queue, key.id())).map(|_| Obstacle::InQueue));
+    };
+    let deleted = values::deleted(records, &ObjectId::new(SECRET, secret))?;
+    let deletion = deleted.iter().find(|(value, _)| value == key).map_or(0, |(_, deletion)| deletion.version);
+    let prefix = format!("{}/", waiting.tenant);
+    let (name, mut after) = (secret.strip_prefix(&prefix).unwrap_or(secret), ObjectId::new(ROLLOUT, &prefix));
+    loop {
+        let page = register::objects(records, Some(ROLLOUT), Some(&after), MAX_PAGE)?;
+        for (_, object) in page.iter().filter(|(id, _)| id.name.starts_with(&prefix)) {
+            let Some(rollout) = read_spec::<RolloutSpec>(object.spec.as_deref()).map_err(Broken)? else { continue };
+            let running = rollout.replicas.values().map(|replica| &replica.revision);
+            let mut revisions = running.chain(&rollout.stable).chain([&rollout.target]);
+            if revisions.any(|revision| revision.secrets.get(name).is_some_and(|version| *version < deletion)) {
+                return Ok(Some(Obstacle::InRollout));
+            }
+        }
+        match page.into_iter().next_back() {
+            Some((last, _)) if last.name.starts_with(&prefix) => after = last,
+            _ => return Ok(None),
+        }
+    }
+}
+
+/// Like [`judge`], with the leader's own checks.
+pub(super) fn judge_fully(
+    (ledger, queues): (&Ledger, &Queues),
+    records: &dyn Records,
+    waiting: &Waiting,
+) -> Result<Verdict, Broken> {
+    let verdict = judge(ledger, records, waiting)?;
+    let Verdict::Erase(_, _, body) = &verdict else { return Ok(verdict) };
+    Ok(user_of(queues, records, waiting, &body.content.key)?.map_or(verdict, Verdict::Wait))
+}
+
+/// Looks at the page of waiting events behind `cursor`, and returns the command for those that are due. The cursor is `None` before
+/// the first page and after the last.
+pub fn due(
+    (ledger, queues): (&Ledger, &Queues),
+    records: &dyn Records,
+    cursor: &mut Option<Vec<u8>>,
+) -> Result<Option<Command>, Broken> {
+    /// Each of them may have its body read.
+    const PAGE: usize = 64;
+    let page = WAITING.starting(records, &[], cursor.as_deref(), PAGE)?;
+    *cursor = page.get(PAGE - 1).map(|(key, _)| key.clone());
+    let mut events = Vec::new();
+    for (_, waiting) in page {
+        if !matches!(judge_fully((ledger, queues), records, &waiting)?, Verdict::Wait(_)) {
+            events.push((waiting.tenant, waiting.tag));
+        }
+    }
+    Ok((!events.is_empty()).then_some(Command::Erase { events }))
+}

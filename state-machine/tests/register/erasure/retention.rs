@@ -1,0 +1,107 @@
+//! A tenant's retention: two clouds agree on a position of the audit log, and every cloud erases the tenant's events below it.
+
+use super::*;
+use crate::audit::{cut, list};
+use tercet_core::canonical::canonicalise;
+use tercet_core::erasure::{Cause, ExpirySpec};
+use tercet_core::register::motion::{self, Wish};
+
+const KEEP_MS: u64 = 240_000;
+
+fn retained() -> Cluster {
+    let mut cluster = Cluster::upgraded();
+    keep(&mut cluster, KEEP_MS);
+    cluster
+}
+
+fn keep(cluster: &mut Cluster, ms: u64) {
+    cluster.must("ann", &[("retention", "shop/events", json!({ "keepMs": ms }))]);
+}
+
+fn pass(cluster: &mut Cluster, ms: u64) {
+    cluster.0.clouds.passed += ms;
+    NAMES.iter().for_each(|label| cluster.0.pass(label, 0));
+}
+
+/// What a cloud would propose if its wall clock were ahead by this much.
+fn due(cluster: &Cluster, label: &str, ahead_ms: u64) -> Option<ExpirySpec> {
+    let (state, records) = at(&cluster.0, label);
+    let now = WallMillis(1_000_000 + cluster.0.clouds.passed + ahead_ms);
+    erasure::due_expiry(records, &shop(), (now, state.now())).unwrap()
+}
+
+fn vote(cluster: &mut Cluster, labels: &[&str], expiry: &ExpirySpec) {
+    let id = erasure::expiry_id(&shop());
+    for label in labels {
+        let replaces = cluster.0.object(label, &id.kind, &id.name).map(|known| known.hash(&id));
+        let spec = Some(canonicalise(&serde_json::to_vec(expiry).unwrap()).unwrap());
+        let wishes = vec![Wish { id: id.clone(), replaces, spec, why: String::new(), fresh_ms: motion::LIFE_MS }];
+        let at = WallMillis(1_000_000 + cluster.0.clouds.passed);
+        cluster.0.clouds.must(label, Command::Register(register::Command::Move { at, wishes }));
+        cluster.0.settle(&NAMES);
+    }
+    work_everywhere(&mut cluster.0);
+}
+
+/// One event of each tenant, listed and older than the retention.
+fn with_old_events() -> (Cluster, Tag, ExpirySpec) {
+    let mut cluster = retained();
+    let (old, _) = (sealed(&mut cluster, "shop", "old"), sealed(&mut cluster, "bank", "foreign"));
+    cut(&mut cluster.0);
+    pass(&mut cluster, KEEP_MS * 9 / 10);
+    assert_eq!(due(&cluster, "aws", 0), None);
+    pass(&mut cluster, KEEP_MS / 5);
+    let expiry = due(&cluster, "aws", 0).expect("the cut is old enough");
+    (cluster, old, expiry)
+}
+
+#[test]
+fn old_events_of_the_tenant_go_and_no_others() {
+    let (mut cluster, old, expiry) = with_old_events();
+    sealed(&mut cluster, "shop", "young");
+    cut(&mut cluster.0);
+    assert_eq!(due(&cluster, "gcp", 0).as_ref(), Some(&expiry));
+    vote(&mut cluster, &["aws"], &expiry);
+    assert_eq!(holders(&cluster, "old"), [true; 3], "one cloud's word");
+    vote(&mut cluster, &["gcp"], &expiry);
+    assert_eq!(["old", "foreign", "young"].map(|event| holders(&cluster, event)), [[false; 3], [true; 3], [true; 3]]);
+    assert_eq!((marker(&cluster, &old).order.cause, due(&cluster, "aws", 0)), (Cause::Retention, None));
+
+    renew(&mut cluster.0, "azure");
+    list(&mut cluster.0, "azure", &["aws"]);
+    work_everywhere(&mut cluster.0);
+    assert_eq!((marker(&cluster, &old).order.cause, holders(&cluster, "young")), (Cause::Retention, [true; 3]));
+    let (state, records) = at(&cluster.0, "azure");
+    let summary = erasure::summary((state, state.queues()), records, &shop()).unwrap();
+    assert_eq!((summary.erased, summary.waiting, summary.processed), (1, 0, expiry.position));
+}
+
+#[test]
+fn a_wall_clock_that_jumps_ahead_expires_nothing_new() {
+    let mut cluster = retained();
+    sealed(&mut cluster, "shop", "young");
+    cut(&mut cluster.0);
+    pass(&mut cluster, KEEP_MS / 4);
+    assert_eq!(due(&cluster, "aws", 100 * KEEP_MS), None);
+}
+
+#[test]
+fn a_delayed_expiry_does_not_erase_what_a_longer_retention_keeps() {
+    let (mut cluster, _, expiry) = with_old_events();
+    keep(&mut cluster, 100 * KEEP_MS);
+    vote(&mut cluster, &["aws", "gcp"], &expiry);
+    assert_eq!(holders(&cluster, "old"), [true; 3]);
+}
+
+#[test]
+fn a_retention_has_one_name_and_a_bounded_period() {
+    let mut cluster = Cluster::upgraded();
+    for (name, keep_ms, why) in [
+        ("shop/orders", KEEP_MS, "name it shop/events"),
+        ("shop/events", 0, "between 1 second and 100 years"),
+        ("nobody/events", KEEP_MS, "nobody"),
+    ] {
+        let refusal = cluster.apply("ann", &[("retention", name, json!({ "keepMs": keep_ms }))]).unwrap_err();
+        assert!(refusal.to_string().contains(why), "{refusal}");
+    }
+}
