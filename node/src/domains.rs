@@ -25,6 +25,7 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<queues::Copies>(),
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),
+    topic::<crate::erasure::AskHoldings>(),
 ];
 
 /// The requests that this cloud's leader answers for its followers.
@@ -35,6 +36,7 @@ pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
 /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.
 pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
     tasks.spawn(crate::metering::lead(shared.clone()));
+    tasks.spawn(crate::erasure::lead(shared.clone()));
     tasks.spawn(queues::lead(shared.clone()));
     tasks.spawn(audit::lead(shared.clone()));
 }

@@ -10,6 +10,7 @@ mod controllers;
 mod dns;
 mod domains;
 pub mod env;
+mod erasure;
 pub mod federation;
 mod fleet;
 pub mod http;

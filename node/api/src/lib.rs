@@ -19,6 +19,7 @@ pub mod deployments;
 pub mod device_status;
 pub mod devices;
 pub mod dry_runs;
+pub mod erasure;
 pub mod events;
 pub mod evidence;
 pub mod health;

@@ -13,6 +13,7 @@ mod placement;
 mod pricing;
 mod probes;
 mod queues;
+mod retention;
 mod rollouts;
 mod snapshots;
 mod survey;
@@ -119,6 +120,7 @@ impl Controllers {
             Box::new(queues::QueueHomes),
             Box::new(cuts::Cuts),
             Box::new(snapshots::Snapshots),
+            Box::new(retention::Retention),
             Box::new(pricing::Pricing::default()),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),

@@ -7,6 +7,7 @@ mod alerts;
 mod contact;
 mod elsewhere;
 mod epochs;
+mod erasure;
 pub mod frames;
 mod guard;
 mod ingest;
@@ -31,6 +32,7 @@ mod versions;
 pub use crate::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub use elsewhere::Elsewhere;
+pub(crate) use erasure::Subject as ErasureSubject;
 pub use leases::{LeaseAnswer, LeaseStatus};
 pub(crate) use logs::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use peer_status::Stats;
@@ -191,6 +193,8 @@ impl Federation {
             directory,
         });
         shared.tasks.spawn(follow_leadership(shared.clone()));
+        let scrubbing = shared.clone();
+        shared.tasks.spawn(async move { scrubbing.stop.run_until_cancelled(scrubbing.replica.keep_scrubbing()).await });
         let exchanging = shared.clone();
         shared.tasks.spawn(async move { exchanging.stop.run_until_cancelled(versions::exchange(&exchanging)).await });
         let following = shared.clone();
@@ -211,6 +215,7 @@ impl Federation {
             (Method::SignLease, sign_lease),
             ask_lease,
             logs::method(self.shared.clone()),
+            erasure::method(self.shared.clone()),
             versions::method(self.shared.clone()),
             rotation::method(self.shared.clone()),
             leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),

@@ -6,6 +6,7 @@ use super::peer_status::Stats;
 use super::register::{knows_rules_of, knows_rules_of_motion};
 use super::versions::all_know;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tercet_core::erasure;
 use tercet_core::events::{Body, PackedBody};
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::mirrors::{LogChunk, MAX_BODIES, MAX_CHUNK_LEAVES};
@@ -108,15 +109,22 @@ impl Verifier {
 
     /// Keeps the bodies that their tenants admit.
     pub async fn bodies(&mut self, shared: &Shared, bodies: Vec<PackedBody>) -> Result<Vec<PackedBody>, Broken> {
+        if bodies.is_empty() {
+            return Ok(bodies);
+        }
         let mut tenants: BTreeMap<TenantId, Option<Tenant>> = BTreeMap::new();
         let mut admitted = Vec::with_capacity(bodies.len());
-        let mut done = 0;
+        let (mut done, has_erased) = (0, shared.replica.read(|view| Ok(view.state.erasure().serial() > 0))?);
         for packed in bodies {
             done += 1;
             let Ok(body) = packed.unpack() else {
                 Stats::add(&shared.peer_status.stats.bodies_dropped);
                 continue;
             };
+            // A cloud that has not erased it yet may send it. It must not reach the Raft log again.
+            if has_erased && is_erased(shared, &body)? {
+                continue;
+            }
             if !tenants.contains_key(&body.content.tenant) {
                 let tenant = shared.replica.read(|view| Ok(view.state.tenant(&body.content.tenant).cloned()))?;
                 tenants.insert(body.content.tenant.clone(), tenant);
@@ -182,6 +190,11 @@ impl Verifier {
 fn has_admitted_key(shared: &Shared, tenant: &Tenant, body: &Body) -> Result<bool, Broken> {
     let is_current = body.signature.as_ref().is_none_or(|signature| tenant.keys.contains(signature.key()));
     Ok(is_current || tenant.id.is_reserved() || mutant!(VoteWithoutTenantSignature) || has_quorum(shared, body)?)
+}
+
+fn is_erased(shared: &Shared, body: &Body) -> Result<bool, Broken> {
+    let (tenant, key) = (&body.content.tenant, &body.content.key);
+    shared.replica.read(|view| erasure::is_erased((view.state, view.state.erasure()), view.records, tenant, key))
 }
 
 fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Broken> {

@@ -35,6 +35,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::erasure;
 use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, TenantId};
 use tercet_core::quote::shown;
 use tercet_core::register::values;
@@ -182,13 +183,18 @@ impl Context {
         }
     }
 
-    /// What the state machine would refuse of these for the tenant's quota, without a way through Raft's log. Under load each
+    /// What the state machine would refuse of these for the tenant's quota or as erased, without a way through Raft's log. Under load each
     /// look at the state waits for what is being applied, so there are few.
     fn over_quota(&self, tenant: &Tenant, keys: &[&EventKey]) -> Result<Vec<Option<Rejection>>, Problem> {
         let mut refused = Vec::with_capacity(keys.len());
         for run in keys.chunks(QUOTA_RUN) {
             refused.extend(self.api.replica.read(|view| {
-                let refused = run.iter().map(|key| view.state.exceeds_quota(view.records, &tenant.id, key));
+                let refused = run.iter().map(|key| {
+                    match erasure::refusal((view.state, view.state.erasure()), view.records, &tenant.id, key)? {
+                        None => view.state.exceeds_quota(view.records, &tenant.id, key),
+                        erased => Ok(erased),
+                    }
+                });
                 refused.collect::<Result<Vec<_>, _>>()
             })?);
         }
@@ -197,12 +203,15 @@ impl Context {
 
     /// Why an event is not found. A CloudEvent is found with its own source alone, which is easily forgotten: the latest ones are tried.
     fn unknown_event(&self, tenant: &TenantId, key: &EventKey) -> Problem {
+        if let Err(erased) = resources::erasure::expect_not_erased(self, tenant, key, Code::UnknownEvent) {
+            return erased;
+        }
         let unknown = || Rejection::UnknownEvent { tenant: tenant.clone(), key: key.clone() }.into();
         if !key.source().is_empty() {
             return unknown();
         }
         let found = self.api.replica.read(|view| {
-            let after = view.state.counts().events.saturating_sub(LATEST_SOURCES);
+            let after = view.state.last_seq().saturating_sub(LATEST_SOURCES);
             let latest = view.state.events(view.records, tenant, after, listing::READ_RUN)?;
             let sources: BTreeSet<&str> =
                 latest.iter().filter_map(|(_, event)| Some(event.key.as_ref()?.1.source())).collect();

@@ -76,6 +76,8 @@ pub enum Method {
     CloudVersions = 15,
     /// A node asks another for its public key in the next signer set.
     NextKey = 24,
+    /// A node asks another member whether erased payloads are gone from its files.
+    Erasure = 30,
 }
 
 impl Method {
@@ -96,6 +98,7 @@ impl Method {
         Self::Logs,
         Self::CloudVersions,
         Self::NextKey,
+        Self::Erasure,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

@@ -78,6 +78,7 @@ pub struct Store {
     pub failed: watch::Sender<Option<String>>,
     pub flush: FlushControl,
     pub sessions: Sessions,
+    pub(super) scrub: super::scrub::Control,
     /// Told when the engine holds another state.
     pub reloaded: Notify,
 }
@@ -122,6 +123,7 @@ impl Store {
             failed: watch::Sender::new(None),
             flush: FlushControl::new(next),
             sessions,
+            scrub: Default::default(),
             reloaded: Notify::new(),
         })
     }

@@ -43,6 +43,11 @@ pub fn exists(dir: &Path) -> bool {
     dir.join(NAME).exists()
 }
 
+/// Removes the checkpoint, if there is one. Only a group of several can do without.
+pub fn remove(dir: &Path) -> io::Result<()> {
+    if exists(dir) { fs::remove_file(dir.join(NAME)) } else { Ok(()) }
+}
+
 /// Reads the whole checkpoint, and checks every checksum.
 pub async fn verify(dir: &Path) -> io::Result<Verified> {
     verify_file(dir.join(NAME)).await

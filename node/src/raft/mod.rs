@@ -22,6 +22,7 @@ mod reclaim;
 mod retention;
 mod reverted;
 mod runtime;
+mod scrub;
 mod serve;
 mod sessions;
 mod snapshot;

@@ -1,7 +1,7 @@
 //! Raft log retention. openraft's own purging is disabled: it counts entries, although one entry may hold thousands of
 //! events, and it does not know which members are about to need them.
 //!
-//! The log is purged by size and by age, because entries hold payloads. A group of one purges only up to its checkpoint
+//! The log is purged by size and by age, because entries hold payloads, and wholly after an erasure (`scrub.rs`). A group of one purges only up to its checkpoint
 //! (`checkpoint.rs`). A node whose log is empty has no timer for this.
 
 use super::Shared;
@@ -9,11 +9,13 @@ use super::apply::Store;
 use super::checkpoint::{self, Verified};
 use super::log_store::off_worker;
 use super::types::{LogId, Raft, TypeConfig};
+use futures::future::select;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
@@ -61,7 +63,7 @@ impl Default for Retention {
 
 pub async fn run(shared: Arc<Shared>) {
     let (store, mut ages) = (&shared.store, Ages::default());
-    let mut applied = store.applied.subscribe();
+    let (mut applied, mut scrubs) = (store.applied.subscribe(), store.scrub.purge_upto.subscribe());
     // Without a directory, a group of one has no place for a checkpoint and keeps its log.
     let mut alone = match (shared.members.len(), &store.sessions.spool_dir) {
         (1, Some(dir)) => Some(Alone::open(store, dir).await),
@@ -79,27 +81,44 @@ pub async fn run(shared: Arc<Shared>) {
         if aged.is_some() {
             report(&shared, off_worker(store.log.blocks(), || store.log.rotate()));
         }
+        let erased = *scrubs.borrow_and_update();
+        let is_scrubbing = erased > *store.scrub.checkpointed.borrow();
         let upto = match &mut alone {
             Some(alone) => {
-                expired = alone.update(&shared, aged.is_some()).await;
+                expired = alone.update(&shared, aged.is_some() || is_scrubbing).await;
                 expired
             }
             None => {
-                expired = expired.max(aged.unwrap_or(0));
+                expired = expired.max(aged.unwrap_or(0)).max(erased);
                 surplus(&shared, raft, expired)
             }
         };
+        if is_scrubbing {
+            if !alone.as_ref().map_or_else(|| drop_checkpoint(&shared), |alone| !alone.is_due) {
+                continue;
+            }
+            store.scrub.checkpointed.send_replace(erased);
+        }
         // A fatal error is told by Raft's metrics.
         let is_purging = purge(raft, upto).await.unwrap_or(false);
         let is_held_back = alone.as_ref().map_or(upto < expired || is_long(&shared, raft), |alone| alone.is_due);
         if !is_purging && !is_held_back {
             ages.record(last, expired.max(purged(store)));
+            let (entry, scrub) = (pin!(applied.changed()), pin!(scrubs.changed()));
             match ages.next_check() {
-                Some(at) => drop(timeout_at(at, applied.changed()).await),
-                None => drop(applied.changed().await),
+                Some(at) => drop(timeout_at(at, select(entry, scrub)).await),
+                None => drop(select(entry, scrub).await),
             }
         }
     }
+}
+
+/// Removes a checkpoint from the time when this node was alone, because it may hold erased payloads. Returns whether none is left.
+fn drop_checkpoint(shared: &Shared) -> bool {
+    let removed = shared.store.sessions.spool_dir.as_deref().map_or(Ok(()), checkpoint::remove);
+    let failure = removed.as_ref().err().map(|error| format!("an old checkpoint cannot be removed: {error}"));
+    shared.alerts.set("node.raft-log", "cleanup-fails", Severity::Medium, failure);
+    removed.is_ok()
 }
 
 fn purged(store: &Store) -> u64 {

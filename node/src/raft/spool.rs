@@ -138,15 +138,19 @@ pub fn read(reader: &mut impl Read) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Removes what a crash left behind.
-pub fn remove_leftovers(dir: &Path) -> io::Result<()> {
+/// The files of all spools in a directory.
+pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(PREFIX) {
-            fs::remove_file(entry.path())?;
-        }
+        files.extend(entry.file_name().to_string_lossy().starts_with(PREFIX).then(|| entry.path()));
     }
-    Ok(())
+    Ok(files)
+}
+
+/// Removes what a crash left behind.
+pub fn remove_leftovers(dir: &Path) -> io::Result<()> {
+    files(dir)?.into_iter().try_for_each(fs::remove_file)
 }
 
 #[cfg(test)]

@@ -152,6 +152,17 @@ fn beside(dir: &Path, suffix: &str) -> PathBuf {
     dir.with_file_name(name)
 }
 
+/// Removes the damaged stores that were set aside.
+pub fn remove_broken(dir: &Path) -> io::Result<()> {
+    let broken = (1..=MAX_BROKEN_FOLDERS).map(|n| beside(dir, &format!("broken-{n}")));
+    for path in broken.filter(|path| path.exists()) {
+        tracing::info!(folder = %path.display(), "removing a damaged state, which may hold erased payloads");
+        fs::remove_dir_all(&path)?;
+        path.parent().map_or(Ok(()), sync_dir)?;
+    }
+    Ok(())
+}
+
 fn set_aside(dir: &Path, why: &str) -> anyhow::Result<()> {
     let free = (1..=MAX_BROKEN_FOLDERS).map(|n| beside(dir, &format!("broken-{n}"))).find(|path| !path.exists());
     let Some(target) = free else {

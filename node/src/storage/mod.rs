@@ -104,6 +104,11 @@ pub trait Engine: Send + Sync + 'static {
     fn reclaim(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
         Ok(())
     }
+    /// Removes every trace of deleted rows from the disk, and all damaged stores that were set aside. Reads and writes continue
+    /// meanwhile. Returns false if it was cancelled, or has to be tried again.
+    fn scrub(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        Ok(true)
+    }
     /// Bytes of rows in one piece of a snapshot. A simulation uses small pieces, so that a small state takes many.
     fn piece_bytes(&self) -> usize {
         PIECE_BYTES

@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::folder::{Condemn, OpenError, sync_dir};
+use super::folder::{Condemn, OpenError, remove_broken, sync_dir};
 use super::former::{self, END};
 use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
 use crate::config::EngineKind;
@@ -221,10 +221,14 @@ impl Rewriting {
 
     fn measure_and_rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
-        let before = self.size_bytes();
-        if before < needed + needed / 4 + MIN_GARBAGE_BYTES {
+        if self.size_bytes() < needed + needed / 4 + MIN_GARBAGE_BYTES {
             return Ok(true);
         }
+        self.rewrite_if_room(needed, is_cancelled)
+    }
+
+    fn rewrite_if_room(&self, needed: u64, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        let before = self.size_bytes();
         if let Some(Disk { free, .. }) = self.disk().filter(|disk| disk.free < needed + RESERVE_BYTES) {
             let wanted = needed + RESERVE_BYTES;
             return Err(self.failed(format!("a compact copy needs {wanted} free bytes, and the disk has {free}")));
@@ -285,6 +289,16 @@ impl Engine for Rewriting {
             self.due_bytes.store(MIN_CHURN_BYTES.max(self.size_bytes() / 4), Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    fn scrub(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
+        let _reclaiming = self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner);
+        remove_broken(&self.dir).map_err(|error| self.failed(error))?;
+        let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
+        // An earlier rewrite may have failed to remove the store that it replaced.
+        let replaced = self.writer().number;
+        (0..replaced).try_for_each(|number| remove(&self.dir, number)).map_err(|error| self.failed(error))?;
+        self.rewrite_if_room(needed, is_cancelled)
     }
 
     fn size_bytes(&self) -> u64 {

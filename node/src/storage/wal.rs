@@ -140,6 +140,14 @@ pub trait Log: Send + Sync + 'static {
     fn rotate(&self) -> io::Result<()> {
         Ok(())
     }
+    /// Starts a new file, however small the current one is. Returns a mark for [`Self::has_files_before`].
+    fn close_file(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+    /// Whether any file from before a mark is left. A purge removes files a moment after it returns.
+    fn has_files_before(&self, _mark: u64) -> io::Result<bool> {
+        Ok(false)
+    }
     /// The index after the last durable entry.
     fn durable(&self) -> watch::Receiver<u64>;
     fn blocks(&self) -> bool;
@@ -394,16 +402,26 @@ impl Log for Wal {
         stat.open_chunk.global_end - begin > bytes
     }
 
-    /// raft-log 0.4.6 closes only a full file, so this fills it with records that change nothing. Appends get in between.
     fn rotate(&self) -> io::Result<()> {
+        let is_small = self.write().stat().open_chunk.size < ROTATE_BYTES;
+        if is_small { Ok(()) } else { self.close_file().map(drop) }
+    }
+
+    fn has_files_before(&self, mark: u64) -> io::Result<bool> {
+        let dir = PathBuf::from(&self.write().config().wal.dir);
+        let first = files(&dir)?.first().map(|path| older::begin(path)).transpose()?;
+        let has_older = self.older().end() > 0;
+        super::folder::sync_dir(&dir)?;
+        Ok(has_older || first.is_some_and(|first| first < mark))
+    }
+
+    /// raft-log 0.4.6 closes only a full file, so this fills it with records that change nothing. Appends get in between.
+    fn close_file(&self) -> io::Result<u64> {
         let file = self.write().stat().open_chunk;
-        if file.size < ROTATE_BYTES {
-            return Ok(());
-        }
         loop {
             let mut log = self.write();
             if log.stat().open_chunk.chunk_id != file.chunk_id {
-                return log.flush(true, None);
+                return log.flush(true, None).map(|()| file.global_start + 1);
             }
             let next = next_index(log.log_state().last().copied());
             (0..ROTATE_RECORDS).try_for_each(|_| log.truncate(next).map(drop))?;

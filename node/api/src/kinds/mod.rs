@@ -11,6 +11,7 @@ mod cuts;
 mod devices;
 mod economics;
 mod effects;
+mod erasure;
 mod field;
 mod pricing;
 mod queues;
@@ -50,6 +51,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         traffic::KINDS,
         queues::KINDS,
         billing::KINDS,
+        erasure::KINDS,
         bills::KINDS,
         economics::KINDS,
         cuts::KINDS,

@@ -85,7 +85,7 @@ const SECRET: Kind = Kind::of::<SecretSpec>(
 .fields(&[Field::new("value_id", Text, "Identifies a value that was set before, and reveals nothing of it.")
     .required()
     .example(HASH)])
-.on_delete("no service can name it; the clouds keep its values");
+.on_delete("every cloud erases all of its values; this cannot be undone");
 
 const ADMINISTRATORS: Kind =
     Kind::of::<Named>(accounts::ADMINISTRATORS, Scope::Single(accounts::CLUSTER), "The cluster administrators.")

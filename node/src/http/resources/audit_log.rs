@@ -1,5 +1,6 @@
 //! Reading a tenant's part of the audit log, and requesting a cut.
 
+use super::erasure::erased_entry;
 use crate::audit::{REQUEST_LIFE, contains, request_cut};
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_plain};
@@ -14,9 +15,11 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::audit_log::{AuditLogEntry, AuditLogPage, CutMade, MAX_PAGE};
+use tercet_api::erasure::AuditLogListing;
 use tercet_api::schemas::Name;
 use tercet_core::accounts::Right;
 use tercet_core::audit;
+use tercet_core::erasure::Cause;
 use tercet_core::ids::TenantId;
 use tercet_core::records::Broken;
 use tercet_core::rejection::Code;
@@ -60,13 +63,13 @@ fn must_be_on(context: &Context) -> Result<(), Problem> {
 /// Lists a tenant's confirmed events in the order of the audit log, which is the same at every cloud.
 #[utoipa::path(
     get, path = "/v1/tenants/{tenant}/audit/log", tag = "audit",
-    params(("tenant" = Name, Path), LogSearch), responses((status = 200, body = AuditLogPage)),
+    params(("tenant" = Name, Path), LogSearch), responses((status = 200, body = AuditLogListing)),
 )]
 pub async fn log(
     State(context): State<Arc<Context>>,
     Params(tenant): Params<TenantId>,
     Search(search): Search<LogSearch>,
-) -> Result<Json<AuditLogPage>, Problem> {
+) -> Result<Json<AuditLogListing>, Problem> {
     let limit = search.limit.unwrap_or(DEFAULT_PAGE);
     if limit == 0 || limit > MAX_PAGE {
         return Err(Problem::invalid(format!("limit must be 1 to {MAX_PAGE}")));
@@ -78,15 +81,17 @@ pub async fn log(
         let first = audit::first_cut_where(view.records, |cut| audit::is_provisional(view.state, cut))?;
         Ok(first.map_or(audit::listed(view.records)?.size, |cut| cut.first))
     })?;
-    let mut page = AuditLogPage { entries: Vec::new(), next: search.from, size: 0, blocked: false };
+    let page = AuditLogPage { entries: Vec::new(), next: search.from, size: 0, blocked: false };
+    let mut listing = AuditLogListing::new(page, Vec::new());
     for _ in 0..MAX_SCANNED / READ_RUN {
-        let read = || replica.read(|view| read_run(&view, &tenant, settled, limit, &mut page));
+        let read = || replica.read(|view| read_run(&view, &tenant, settled, limit, &mut listing));
         context.walks.take_turn(replica, read).await?;
-        if page.blocked || page.next >= page.size || page.entries.len() == limit {
+        let AuditLogListing { page, erased, .. } = &listing;
+        if page.blocked || page.next >= page.size || page.entries.len() + erased.len() == limit {
             break;
         }
     }
-    Ok(Json(page))
+    Ok(Json(listing))
 }
 
 /// Continues a page. Entries from the position `settled` on are provisional.
@@ -95,12 +100,14 @@ fn read_run(
     tenant: &TenantId,
     settled: u64,
     limit: usize,
-    page: &mut AuditLogPage,
+    AuditLogListing { page, erased, .. }: &mut AuditLogListing,
 ) -> Result<(), Broken> {
     page.size = audit::listed(view.records)?.size;
     for entry in audit::entries(view.records, page.next, READ_RUN)? {
         let key = audit::key_of(view.state, view.records, &entry)?;
-        page.blocked = key.is_none();
+        let marker = if key.is_none() { erased_entry(view, page.next, &entry.tag)? } else { None };
+        page.blocked = key.is_none() && marker.is_none();
+        erased.extend(marker.filter(|it| it.tenant == *tenant && it.erased.cause != Cause::DeletedSecret));
         if let Some((_, key)) = key.filter(|(of, key)| of == tenant && Context::may_show(of, key).is_ok()) {
             let content_hash = audit::content_hash(view.state, view.records, &entry)?;
             page.blocked = content_hash.is_none();
@@ -114,7 +121,7 @@ fn read_run(
             }));
         }
         page.next += u64::from(!page.blocked);
-        if page.blocked || page.entries.len() == limit {
+        if page.blocked || page.entries.len() + erased.len() == limit {
             break;
         }
     }

@@ -54,6 +54,7 @@ pub async fn issue(
 ) -> Result<Certificate, Problem> {
     Context::may_show(tenant, key)?;
     context.tenant(tenant).await?;
+    super::erasure::expect_not_erased(context, tenant, key, Code::CertificateGone)?;
     let mut notes = context.api.federation.signed_note();
     let deadline = Instant::now() + NOTE_WAIT;
     let mut elsewhere = None;

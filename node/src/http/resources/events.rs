@@ -274,6 +274,7 @@ pub async fn get(
     Context::may_show(&tenant, &key)?;
     let known = context.tenant(&tenant).await?;
     let wait = WaitSearch { wait: search.wait, timeout_ms: search.timeout_ms };
+    super::erasure::expect_not_erased(&context, &tenant, &key, Code::UnknownEvent)?;
     if let Some(tag) = context.api.replica.read(|view| Ok(view.state.tag(&tenant, &key)))? {
         wait_for_level(&context, &stopping, (tag, None), wait).await?;
     }

@@ -17,6 +17,7 @@ pub mod deployments;
 pub mod device_status;
 pub mod devices;
 pub mod dry_runs;
+pub mod erasure;
 pub mod events;
 pub mod evidence;
 pub mod forms;
@@ -65,6 +66,7 @@ pub fn routes() -> Routes {
         .and(device_status::routes())
         .and(devices::routes())
         .and(dry_runs::routes())
+        .and(erasure::routes())
         .and(events::routes())
         .and(evidence::routes())
         .and(health::routes())

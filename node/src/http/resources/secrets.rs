@@ -129,7 +129,11 @@ pub fn expect_agent(context: &Context, device: &DeviceId, purpose: Purpose<'_>, 
 /// Refuses a change that names a value which neither came with it nor is here. It would wait for that value for ever.
 pub fn expect_values(context: &Context, change: &Change, carried: Option<&EventKey>) -> Result<(), Problem> {
     for value in values::named_by(change).iter().filter(|value| Some(*value) != carried) {
-        if !context.api.replica.read(|view| values::is_held(view.state, view.records, value))? {
+        // The register refuses a change that names an erased value.
+        let is_known = context.api.replica.read(|view| {
+            Ok(values::is_held(view.state, view.records, value)? || values::is_erased(view.state, view.records, value)?)
+        })?;
+        if !is_known {
             let detail = format!("the valueId {} was never set for that secret; use `tercet secret set`", value.id());
             return Err(Problem::new(Code::MissingReference, detail));
         }

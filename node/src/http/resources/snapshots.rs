@@ -1,6 +1,7 @@
 //! Snapshots of the audit log, their certificates, and the rows that they cover.
 
 use super::certificates::{self, CERTIFICATE_TYPE};
+use super::erasure::erased_entry;
 use super::listing::READ_RUN;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
@@ -13,6 +14,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use std::sync::Arc;
+use tercet_api::erasure::RowListing;
 use tercet_api::schemas::Bytes;
 use tercet_api::snapshots::{MAX_ROWS, MAX_SNAPSHOTS, RowPage, SnapshotList, SnapshotView};
 use tercet_core::audit::rehash::Row;
@@ -145,14 +147,14 @@ pub struct RowSearch {
 /// Returns the entries that a snapshot covers, of all tenants, with a proof. Only for cluster administrators.
 #[utoipa::path(
     get, path = "/v1/audit/snapshots/{number}/rows", tag = "snapshots", params(("number" = u64, Path), RowSearch),
-    responses((status = 200, body = RowPage)),
+    responses((status = 200, body = RowListing)),
 )]
 pub async fn rows(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Params(number): Params<u64>,
     Search(search): Search<RowSearch>,
-) -> Result<Json<RowPage>, Problem> {
+) -> Result<Json<RowListing>, Problem> {
     if !matches!(caller, Caller::Administrator(_)) {
         let detail = "the whole audit log has the events of all tenants, so only a cluster administrator may read it";
         return Err(Problem::new(Code::Forbidden, detail));
@@ -163,6 +165,7 @@ pub async fn rows(
     let behind = || Problem::new(Code::NotFinal, format!("this cloud has not listed all of snapshot {number} yet"));
     let mut position = search.from.min(snapshot.log_size);
     let (end, mut rows, mut bytes) = (snapshot.log_size.min(position + limit), Vec::new(), 0);
+    let mut erased = Vec::new();
     while position < end && bytes < MAX_PAGE_BYTES {
         let run = READ_RUN.min((end - position) as usize);
         let entries = context.api.replica.read(|view| audit::entries(view.records, position, run))?;
@@ -170,10 +173,14 @@ pub async fn rows(
             return Err(behind());
         }
         for entry in entries {
-            let row = match search.bodies {
-                true => context.api.replica.read(|view| Row::stored(view.state, view.records, &entry))?,
-                false => Row::bare(&entry),
-            };
+            let row = context.api.replica.read(|view| {
+                let row =
+                    if search.bodies { Row::stored(view.state, view.records, &entry)? } else { Row::bare(&entry) };
+                if row.event.is_none() {
+                    erased.extend(erased_entry(&view, position, &entry.tag)?);
+                }
+                Ok(row)
+            })?;
             (position, bytes) = (position + 1, bytes + row.size());
             rows.push(row);
             if bytes >= MAX_PAGE_BYTES {
@@ -187,5 +194,5 @@ pub async fn rows(
             .then(|| audit::consistency_proof(view.records, position, snapshot.log_size))
             .transpose()
     })?;
-    Ok(Json(RowPage { rows, proof: proof.ok_or_else(behind)? }))
+    Ok(Json(RowListing::new(RowPage { rows, proof: proof.ok_or_else(behind)? }, erased)))
 }

@@ -127,7 +127,7 @@ impl Older {
 }
 
 /// The place in the log where a file begins, which is its name.
-fn begin(path: &Path) -> io::Result<u64> {
+pub fn begin(path: &Path) -> io::Result<u64> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     chunked_wal::Config::parse_chunk_file_name(&name).map_err(|error| invalid(&error.to_string()))
 }

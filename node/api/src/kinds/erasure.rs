@@ -1,0 +1,54 @@
+//! Erasure and retention.
+
+use super::Type::{Duration, Integer};
+use super::{Field, Kind, Scope, Transition};
+use tercet_core::erasure::{self, ErasureSpec, ExpirySpec, RetentionSpec};
+use tercet_core::queues::forget::{self, QueueRetentionSpec};
+
+pub const KINDS: &[Kind] = &[RETENTION, QUEUE_RETENTION, ERASURE, EXPIRY];
+
+const RETENTION: Kind = Kind::of::<RetentionSpec>(
+    erasure::RETENTION,
+    Scope::Tenant,
+    "How long a tenant's events keep their payloads. Its name is TENANT/events.",
+)
+.fields(&[Field::new("keep", Duration, "Counted from the time when the audit log lists an event.")
+    .required()
+    .example("90d")])
+.on_create("auditing starts if it has not yet, and cannot be turned off again")
+.on_delete("no further events expire; those that have expired stay erased")
+.on_change(retention_effects);
+
+const QUEUE_RETENTION: Kind = Kind::of::<QueueRetentionSpec>(
+    forget::QUEUE_RETENTION,
+    Scope::Tenant,
+    "How long the queue of the same name remembers the ids of ended messages.",
+)
+.fields(&[Field::new("ids", Duration, "For at least this long, a repeated message is a duplicate.")
+    .required()
+    .example("7d")])
+.on_create("a message whose id is forgotten counts as new, and is delivered again")
+.on_delete("the queue forgets no further ids");
+
+const ERASURE: Kind = Kind::of::<ErasureSpec>(
+    erasure::ERASURE,
+    Scope::Tenant,
+    "The order to erase the event with this tag. `tercet event erase ID` writes one.",
+)
+.on_create("every cloud erases the event's payload, id and plain hashes; this cannot be undone");
+
+const EXPIRY: Kind =
+    Kind::of::<ExpirySpec>(erasure::EXPIRY, Scope::Tenant, "How far a tenant's events are older than its retention.")
+        .fields(&[
+            Field::new("position", Integer, "Events below this position of the audit log are erased.").required(),
+            Field::new("keep", Duration, "The retention that the clouds went by.").required(),
+        ])
+        .by_clouds();
+
+fn retention_effects(change: &Transition<'_>) -> Vec<String> {
+    let keep = |spec: Option<&super::Spec>| spec?.get("keepMs")?.as_u64();
+    let is_shorter = |new: &u64| keep(change.before).is_none_or(|old| *new < old);
+    let Some(new) = keep(change.after).filter(is_shorter) else { return Vec::new() };
+    let keep = crate::erasure::period_text(new);
+    vec![format!("every event of the tenant is erased once it is older than {keep}; this cannot be undone")]
+}

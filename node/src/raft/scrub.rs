@@ -1,0 +1,155 @@
+//! Removes erased payloads from this node's files. Deleting a row leaves its bytes in the storage engine, in the Raft log, in the
+//! checkpoint and in any damaged state that was set aside. So after an erasure each node rewrites its store, purges its whole log,
+//! and replaces its checkpoint. One run covers all erasures up to a serial (`tercet_core::erasure`), which is then recorded in a file.
+//!
+//! It unlinks files and does not overwrite them: what a file system or a disk keeps of freed blocks is out of its reach.
+
+use super::apply::Store;
+use super::flush::blocking;
+use super::log_store::off_worker;
+use super::{Replica, spool};
+use anyhow::{Context, Result, ensure};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::alerts::Severity;
+use tercet_core::command::Command;
+use tercet_core::{erasure, mutant};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+/// The file beside the Raft log that holds the serial, as text.
+const SCRUBBED: &str = "scrubbed";
+/// The least time between two checks for erasures.
+const CHECK: Duration = Duration::from_millis(500);
+/// After a rewrite of the store, the next one waits this many times as long as it took.
+const REST: u32 = 4;
+/// The pause after a failure doubles from [`CHECK`] up to this.
+const MAX_RETRY: Duration = Duration::from_secs(60);
+/// Failures raise an alert after this time. A change of leader is shorter.
+const ALERT_AFTER: Duration = Duration::from_secs(30);
+
+/// How far this node's files are free of erased payloads.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Scrubbed {
+    pub serial: u64,
+    /// What the current run does, or why the last one failed.
+    pub activity: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Control {
+    scrubbed: watch::Sender<Scrubbed>,
+    /// Asks `retention.rs` to purge the log up to here, and to drop any checkpoint that was begun before.
+    pub purge_upto: watch::Sender<u64>,
+    /// The last such request for which no older checkpoint is left.
+    pub checkpointed: watch::Sender<u64>,
+}
+
+impl Control {
+    fn report(&self, activity: impl Into<String>) {
+        self.scrubbed.send_modify(|scrubbed| scrubbed.activity = Some(activity.into()));
+    }
+}
+
+impl Replica {
+    pub(crate) fn scrubbed(&self) -> Scrubbed {
+        self.inner.shared.store.scrub.scrubbed.borrow().clone()
+    }
+
+    /// Scrubs after each erasure, until the replica stops. An idle node has no timer for this.
+    pub(crate) async fn keep_scrubbing(&self) {
+        let store = &self.inner.shared.store;
+        let (dir, control) = (store.sessions.spool_dir.as_deref(), &store.scrub);
+        control.scrubbed.send_replace(Scrubbed { serial: dir.map_or(0, recorded), activity: None });
+        let (mut applied, alerts, mut retry) = (self.applied(), self.local_alerts().after(ALERT_AFTER), CHECK);
+        loop {
+            applied.mark_unchanged();
+            let serial = store.read().state.erasure().serial();
+            if serial <= self.scrubbed().serial {
+                if applied.changed().await.is_err() {
+                    return;
+                }
+                sleep(CHECK).await;
+                continue;
+            }
+            match self.scrub(store, serial).await {
+                Ok(rewriting) => {
+                    tracing::info!(serial, "removed erased payloads from this node's files");
+                    control.scrubbed.send_replace(Scrubbed { serial, activity: None });
+                    alerts.clear("node.state", "scrub-fails");
+                    retry = CHECK;
+                    sleep(REST * rewriting).await;
+                }
+                Err(error) => {
+                    control.report(format!("{error:#}"));
+                    let message = format!("erased payloads stay in this node's files: {error:#}");
+                    alerts.raise("node.state", "scrub-fails", Severity::High, message);
+                    sleep(retry).await;
+                    retry = MAX_RETRY.min(2 * retry);
+                }
+            }
+        }
+    }
+
+    /// Returns how long the store took to rewrite. The log comes first, because that step needs a leader and may have to be repeated.
+    async fn scrub(&self, store: &Arc<Store>, serial: u64) -> Result<Duration> {
+        store.flush.flush_now(store).await;
+        let dir = store.sessions.spool_dir.as_deref();
+        let spools = dir.map(spool::files).transpose().context("cannot list the Raft directory")?.unwrap_or_default();
+        if !mutant!(ScrubSkipsLog) {
+            store.scrub.report("purging the Raft log; a member that stopped less than 10 minutes ago holds this up");
+            self.purge_log(store).await?;
+        }
+        store.scrub.report("rewriting the store");
+        // Aborting this task does not stop its blocking thread.
+        let (begun, stopped) = (Instant::now(), CancellationToken::new());
+        let _stop = stopped.clone().drop_guard();
+        let rewritten = blocking(store, move |store| store.engine.scrub(&|| stopped.is_cancelled())).await;
+        ensure!(rewritten.context("cannot rewrite the store")?, "the store changed too much while it was rewritten");
+        let rewriting = begun.elapsed();
+        store.scrub.report("waiting for a snapshot that began before the erasure");
+        while spools.iter().any(|path| path.exists()) {
+            sleep(CHECK).await;
+        }
+        if let Some(dir) = dir {
+            off_worker(true, || record(dir, serial)).with_context(|| format!("cannot write to {}", dir.display()))?;
+        }
+        Ok(rewriting)
+    }
+
+    async fn purge_log(&self, store: &Store) -> Result<()> {
+        let (log, control) = (&store.log, &store.scrub);
+        let closed =
+            off_worker(log.blocks(), || log.close_file()).context("cannot start a new file of the Raft log")?;
+        // A file is removed only by a purge that moves beyond its entries, so the log needs one more.
+        let nothing = Command::Erasure(erasure::Command::Erase { events: Vec::new() });
+        let upto = self.propose_anywhere(None, nothing).await.context("cannot purge the Raft log")?.index;
+        self.applied().wait_for(|applied| *applied >= upto).await?;
+        control.purge_upto.send_replace(upto);
+        control.checkpointed.subscribe().wait_for(|served| *served >= upto).await?;
+        while log.state().purged.is_none_or(|purged| purged.index < upto)
+            || off_worker(log.blocks(), || log.has_files_before(closed)).context("cannot list the Raft log's files")?
+        {
+            sleep(CHECK).await;
+        }
+        Ok(())
+    }
+}
+
+/// 0 if the file is missing or damaged, which only causes another run.
+fn recorded(dir: &Path) -> u64 {
+    let text = fs::read_to_string(dir.join(SCRUBBED)).unwrap_or_default();
+    text.strip_suffix('\n').and_then(|serial| serial.parse().ok()).unwrap_or(0)
+}
+
+fn record(dir: &Path, serial: u64) -> io::Result<()> {
+    // The removal of old files must be durable first.
+    File::open(dir)?.sync_all()?;
+    let mut file = File::create(dir.join(SCRUBBED))?;
+    writeln!(file, "{serial}")?;
+    file.sync_all()
+}
