@@ -361,7 +361,7 @@ impl Client {
     }
 
     /// The clouds in the order in which they are asked.
-    fn order(&self, route: &Route) -> Result<Vec<&Cloud>, Error> {
+    pub(crate) fn order(&self, route: &Route) -> Result<Vec<&Cloud>, Error> {
         let start = match route {
             Route::Only(name) => return Ok(vec![self.cloud(name)?]),
             Route::Prefer(name) => self.clouds.iter().position(|cloud| cloud.name == *name).unwrap_or(self.start),

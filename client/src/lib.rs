@@ -15,6 +15,7 @@ mod accounts;
 pub mod agent;
 mod anchors;
 mod audit_log;
+pub mod backups;
 mod batcher;
 #[cfg(feature = "economics")]
 pub mod books;

@@ -1,9 +1,9 @@
 //! The domains that talk to other clouds or run tasks on the leader. `federation/` calls them only through this file.
 
 use crate::audit;
-use crate::federation::Shared;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::{Topic, topic};
+use crate::federation::{Shared, restore};
 use crate::peer::{Handler, Method};
 use crate::queues;
 use crate::raft::leader;
@@ -26,6 +26,8 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),
     topic::<crate::erasure::AskHoldings>(),
+    topic::<restore::Continuations>(),
+    topic::<restore::ClosedChunk>(),
 ];
 
 /// The requests that this cloud's leader answers for its followers.

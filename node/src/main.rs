@@ -79,6 +79,12 @@ struct Renew {
     /// The cloud that lost its state
     #[arg(long, value_name = "NAME")]
     cloud: CloudId,
+    /// Start from this backup of the cloud, which `tercet backup create` wrote
+    #[arg(long, value_name = "FILE")]
+    from_backup: Option<PathBuf>,
+    /// The file with the passphrase of an encrypted backup
+    #[arg(long, value_name = "FILE", requires = "from_backup")]
+    passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -171,6 +177,9 @@ const RENEW_HELP: &str = "\
 Examples:
   tercetd renew --cloud gcp           after gcp lost its disks; then start its nodes
   tercetd renew --config /etc/tercet/cluster.toml --cloud azure
+  tercetd renew --cloud aws --from-backup aws.backup
+
+If all three clouds lost their state, restore one backup into the cloud that it was taken from, and renew the other two without one. The backup is verified first, and a damaged one changes nothing.
 
 This command needs the cloud's root key (roots/<cloud>.key) and the certificate authorities (ca/) next to cluster.toml. The cloud votes again once both other clouds have closed its old epoch.
 
@@ -193,6 +202,11 @@ fn main() -> ExitCode {
                 Command::Up(args) => up::up(args.options(log)).await,
                 Command::Create(args) => {
                     up::say(&up::create_for_machines(&args.config, &args.data_dir, &tercetd::env::Os)?);
+                    Ok(())
+                }
+                Command::Renew(Renew { config, cloud, from_backup: Some(backup), passphrase_file }) => {
+                    let backup = up::Backup::verify(&backup, passphrase_file.as_deref())?;
+                    up::say(&up::renew_from_backup(&config, &cloud, &backup, &tercetd::env::Os).await?);
                     Ok(())
                 }
                 Command::Renew(args) => {

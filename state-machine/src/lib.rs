@@ -40,6 +40,7 @@ pub mod mutants;
 mod parts;
 pub mod queues;
 pub mod register;
+mod restore;
 pub mod state;
 
 pub use base::{

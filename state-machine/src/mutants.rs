@@ -215,6 +215,12 @@ planted! {
     ErasedUsageLost, Core, "state-machine/src/erasure/apply.rs", "a cloud that counts after an erasure misses that usage";
     QueueForgetsUnread, Core, "state-machine/src/queues/forget.rs", "a queue forgets an id before the other clouds have read of its end";
     ScrubSkipsLog, Simulation, "node/src/raft/scrub.rs", "a node counts as clean while its Raft log has the payload";
+    // ---- backups ----
+    BackupIsNoClosing, Core, "state-machine/src/finality/epochs/restore.rs", "a restored cloud continues from what its peers hold of its log, and ignores its backup";
+    DiscardedVotesRestored, Core, "state-machine/src/finality/epochs/restore.rs", "a backup is restored although a later renewal discarded some of its votes";
+    RestoreKeepsRoleVotes, Core, "state-machine/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
+    LinkWrittenWithoutHistory, Core, "state-machine/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
+    LongStopIgnored, Node, "node/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

@@ -160,6 +160,7 @@ domains! {
     Anchors: anchors, Box<anchors::Command>, Clouds;
     Billing: billing, billing::Command, Clouds, billing::Metering;
     Erasure: erasure, erasure::Command, Clouds, erasure::Erasure;
+    Backups: backups, backups::Command, Clients;
 }
 
 macro_rules! kinds {

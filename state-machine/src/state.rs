@@ -48,8 +48,8 @@ pub struct Applied {
 /// of it goes its own way: model checking forks histories.
 #[derive(Clone)]
 pub struct State {
-    ledger: Ledger,
-    replies: Replies,
+    pub(crate) ledger: Ledger,
+    pub(crate) replies: Replies,
     pub(crate) domains: Domains,
 }
 

@@ -9,6 +9,7 @@ use tercet_tests::Cluster;
 const CONFIG: &str = "package_name_override: tercet_client
 post_hooks: []
 content_type_overrides:
+  application/vnd.tercet.backup: application/octet-stream
   application/vnd.tercet.bundle: application/octet-stream
   application/vnd.tercet.certificate: application/octet-stream
   application/vnd.tercet.evidence: application/octet-stream

@@ -10,6 +10,7 @@ pub mod agents;
 pub mod alerts;
 pub mod anchors;
 pub mod audit_log;
+pub mod backups;
 pub mod billing;
 pub mod changes;
 pub mod clouds;

@@ -4,6 +4,7 @@
 //! verified, and signs what Raft has committed.
 
 mod alerts;
+mod backup;
 mod contact;
 mod elsewhere;
 mod epochs;
@@ -14,11 +15,13 @@ mod ingest;
 mod investigate;
 mod leases;
 mod logs;
+mod long_stop;
 mod peer_status;
 mod pull;
 mod register;
 mod relay;
 pub(crate) mod requests;
+pub(crate) mod restore;
 pub(crate) mod rotation;
 mod serve;
 mod sign;
@@ -31,6 +34,7 @@ mod versions;
 
 pub use crate::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
+pub(crate) use backup::NoBackup;
 pub use elsewhere::Elsewhere;
 pub(crate) use erasure::Subject as ErasureSubject;
 pub use leases::{LeaseAnswer, LeaseStatus};
@@ -98,6 +102,7 @@ pub(crate) struct Shared {
     leases: leases::Clock,
     logs: logs::Requests,
     versions: versions::Versions,
+    backups: backup::Slots,
     probes: Mutex<BTreeMap<CloudId, Duration>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -186,12 +191,16 @@ impl Federation {
             leases: leases::Clock::default(),
             logs: logs::Requests::default(),
             versions: versions::Versions::default(),
+            backups: backup::Slots::default(),
             domains: Domains::default(),
             probes: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             directory,
         });
+        long_stop::check(&shared);
+        let running = shared.clone();
+        shared.tasks.spawn(async move { running.stop.run_until_cancelled(long_stop::run(&running)).await });
         shared.tasks.spawn(follow_leadership(shared.clone()));
         let scrubbing = shared.clone();
         shared.tasks.spawn(async move { scrubbing.stop.run_until_cancelled(scrubbing.replica.keep_scrubbing()).await });
@@ -219,6 +228,7 @@ impl Federation {
             versions::method(self.shared.clone()),
             rotation::method(self.shared.clone()),
             leader::method::<versions::OtherCloudsKnow>(self.shared.clone()),
+            long_stop::method(self.shared.clone()),
             contact,
             alerts,
         ];
@@ -363,6 +373,7 @@ fn start_leading(shared: &Arc<Shared>, work: &mut JoinSet<()>) {
         work.spawn(pull::run(shared.clone(), cloud));
     }
     work.spawn(guard::lead(shared.clone()));
+    work.spawn(restore::lead(shared.clone()));
     work.spawn(sign::lead(shared.clone()));
     work.spawn(leases::lead(shared.clone()));
     work.spawn(register::lead(shared.clone()));

@@ -101,6 +101,8 @@ pub(super) struct Peer {
     /// A valid note of our own log that it showed and that we have not yet found in our log.
     pub shown: Option<SignedNote>,
     pub refusal: Option<String>,
+    /// Why this cloud does not sign yet, if that depends on this peer (`long_stop.rs`, `restore.rs`).
+    pub withheld: Option<String>,
     /// What it knows of this cloud's epochs that is missing here. True for as long as this process lives.
     pub rival: Option<Rival>,
     /// When the stream of its log, from itself, last brought something that fits.
@@ -130,6 +132,10 @@ pub(super) struct PeerStatus {
     pub hunts: Mutex<BTreeSet<CloudId>>,
     /// Whether this process has waited for the others before its first signature.
     pub guarded: AtomicBool,
+    /// Whether one peer's answer is too little, because this cloud was stopped for long (`long_stop.rs`).
+    pub may_be_copy: AtomicBool,
+    /// Whether both peers have confirmed that the backup which this cloud started from may be used (`restore.rs`).
+    pub backup_checked: AtomicBool,
     /// The connection that each node of another cloud opened last.
     pub streams: Mutex<BTreeMap<NodeId, CancellationToken>>,
     /// Signer sets of this cloud that other clouds showed and that its state lacked.
@@ -188,6 +194,8 @@ impl PeerStatus {
             answered: watch::Sender::new(()),
             hunts: Mutex::default(),
             guarded: AtomicBool::new(false),
+            may_be_copy: AtomicBool::new(false),
+            backup_checked: AtomicBool::new(false),
             streams: Mutex::default(),
             own_sets: Mutex::default(),
             stats: Stats::default(),
@@ -267,7 +275,8 @@ impl PeerStatus {
 
     /// Whether enough was shown of our log, since this process started, to tell an old state by it.
     pub fn is_vouched_for(&self) -> bool {
-        self.all_answered() || self.lock().values().any(|peer| peer.vouches)
+        let is_one_enough = !self.may_be_copy.load(Ordering::SeqCst);
+        self.all_answered() || (is_one_enough && self.lock().values().any(|peer| peer.vouches))
     }
 
     /// Whether another cloud showed something that this one signed and does not hold.
@@ -280,7 +289,7 @@ impl PeerStatus {
     pub fn disconnect(&self) {
         for peer in self.lock().values_mut() {
             (peer.link, peer.via, peer.progress, peer.misfit) = (None, None, None, false);
-            (peer.refusal, peer.heard, peer.pinged) = (None, None, None);
+            (peer.refusal, peer.withheld, peer.heard, peer.pinged) = (None, None, None, None);
         }
         lock(&self.hunts).clear();
     }
@@ -290,7 +299,13 @@ impl PeerStatus {
             cloud: cloud.clone(),
             connected: peer.link.is_some(),
             via: peer.via.clone(),
-            refusal: peer.rival.as_ref().map(|rival| rival.why.clone()).or_else(|| peer.refusal.clone()),
+            refusal: peer
+                .rival
+                .as_ref()
+                .map(|rival| &rival.why)
+                .or(peer.refusal.as_ref())
+                .or(peer.withheld.as_ref())
+                .cloned(),
         };
         self.lock().iter().map(row).collect()
     }

@@ -278,6 +278,9 @@ pub(super) fn next_chunk(
     own: Option<&SignedNote>,
 ) -> Result<Option<LogChunk>, Broken> {
     shared.replica.read(|view| {
+        if shared.is_unchecked_backup(view.state) {
+            return Ok(None);
+        }
         let mirrored = || view.state.note_in(cloud, &subscription.epoch);
         let latest = || if *cloud == shared.me { own } else { mirrored() };
         let note = subscription.towards.as_ref().or_else(latest);

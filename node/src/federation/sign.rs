@@ -19,6 +19,7 @@ use tercet_core::ids::NodeId;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tercet_core::signature::SigningKey;
+use tercet_core::state::State;
 use tercet_core::transparency::{NodeSignature, NoteBody, SignedNote};
 use tokio::time::Instant;
 
@@ -163,9 +164,10 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
 }
 
 /// A cloud signs its votes, and before its epoch is open what it holds of the others' closed epochs: one of them may have
-/// lost its state as well, and waits for just that. It has heard somebody's log by then, so what it holds is all that is left.
-fn says_something(body: &NoteBody) -> bool {
-    body.size > 0 || !(body.closings.is_empty() || body.audits.is_empty())
+/// lost its state as well, and waits for just that. It waits until it has a log of another cloud or knows that one has,
+/// so that three empty clouds never start over.
+fn says_something(state: &State, body: &NoteBody) -> bool {
+    body.size > 0 || (!body.closings.is_empty() && (!body.audits.is_empty() || state.has_heard_of_history()))
 }
 
 /// What is to be signed now: the note as it stands after the latest applied index.
@@ -183,7 +185,9 @@ fn due(
     shared.replica.read(|view| {
         let keys = view.state.signing_keys();
         let last = last.filter(|_| keys.map(|keys| keys.number) == signed_by);
-        let Some(body) = view.state.note_body().filter(|body| Some(body) != last && says_something(body)) else {
+        let is_due = |body: &NoteBody| Some(body) != last && says_something(view.state, body);
+        let Some(body) = view.state.note_body().filter(|body| is_due(body) && !shared.is_unchecked_backup(view.state))
+        else {
             return Ok(None);
         };
         Ok(keys.map(|keys| (view.applied, body, keys.clone())))
@@ -191,7 +195,12 @@ fn due(
 }
 
 /// Collects exactly `threshold` signatures over `body`, the own one among them.
-async fn round(shared: &Shared, index: u64, body: NoteBody, opening: &Opening) -> Result<SignedNote, String> {
+pub(super) async fn round(
+    shared: &Shared,
+    index: u64,
+    body: NoteBody,
+    opening: &Opening,
+) -> Result<SignedNote, String> {
     let own = |key: &SigningKey| body.sign(&shared.node, key);
     let valid =
         |node: &NodeId, signed: &NodeSignature| signed.node == *node && body.verify_one(signed, opening).is_ok();

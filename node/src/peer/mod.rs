@@ -78,10 +78,12 @@ pub enum Method {
     NextKey = 24,
     /// A node asks another member whether erased payloads are gone from its files.
     Erasure = 30,
+    /// A node that was stopped for long asks another member whether the cloud is known not to be a copy.
+    NotACopy = 16,
 }
 
 impl Method {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 18] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -99,6 +101,7 @@ impl Method {
         Self::CloudVersions,
         Self::NextKey,
         Self::Erasure,
+        Self::NotACopy,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {

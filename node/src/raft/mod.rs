@@ -5,6 +5,7 @@
 //! `apply.rs` applies it, and `flush.rs` writes its changes to the storage engine.
 
 mod apply;
+mod backup;
 mod boot;
 mod checkpoint;
 mod flush;
@@ -12,6 +13,7 @@ mod flush;
 mod foresee;
 mod handover;
 mod known;
+mod last_run;
 pub mod leader;
 mod log_store;
 mod machine;
@@ -38,6 +40,8 @@ use crate::storage::wal::{Log, MemoryLog, Wal};
 use crate::storage::{Disk, Engine};
 use anyhow::{Context, anyhow};
 use apply::Store;
+pub(crate) use backup::StateReader;
+pub use backup::restore;
 use openraft::ReadPolicy;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;

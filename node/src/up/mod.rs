@@ -20,6 +20,7 @@ mod lamps;
 mod machines;
 mod prepare;
 mod renew;
+mod restore;
 
 use anyhow::Result;
 pub use certificates::renew_certificates;
@@ -27,7 +28,8 @@ pub use children::die_with_parent;
 use children::{Children, Exit};
 pub use context::context;
 pub use machines::create_for_machines;
-pub use renew::renew;
+pub use renew::{renew, renew_from_backup};
+pub use restore::Backup;
 use std::path::{Path, PathBuf};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;

@@ -1,13 +1,14 @@
 //! `tercetd renew`: gives a cloud that permanently lost its state new node keys and a new epoch, signed by its root
 //! key. The cloud votes again only after every other cloud has closed the old epoch; this command cannot shorten that
-//! wait. It never modifies existing state.
+//! wait. It never modifies existing state. With a backup, the nodes start from its state (`restore.rs`).
 
 use super::certificates::Authorities;
 use super::create::{ROOTS, sign_opening, write_json};
 use super::machines::{copying, is_local, is_running};
 use super::prepare::lock_cloud;
 use super::program;
-use crate::config::{CloudSection, ClusterFile, IDENTITY_FILE, Identity, latest_opening};
+use super::restore::Backup;
+use crate::config::{CloudSection, ClusterFile, IDENTITY_FILE, Identity, RAFT_DIR, STATE_DIR, latest_opening};
 use crate::env::Entropy;
 use crate::keys::{self, load_signing_key, make_private_dir, make_signing_key, write_signing_key};
 use anyhow::{Context, Result, bail};
@@ -17,72 +18,141 @@ use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_core::signature::SigningKey;
+
+/// A new epoch that is signed, but not written yet.
+struct Renewal<'a> {
+    config: &'a Path,
+    file: &'a ClusterFile,
+    section: &'a CloudSection,
+    genesis: Genesis,
+    /// Without the new one.
+    openings: Vec<Opening>,
+    opening: Opening,
+    /// Earlier certificates need them.
+    signer_sets: Vec<Opening>,
+    /// In the order of the section's nodes.
+    keys: Vec<SigningKey>,
+}
 
 /// Makes the new epoch in the files beside `config`, and says what to do next.
 pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<String> {
     let file = ClusterFile::read(config)?;
-    let root = file.root();
-    let section = file.clouds.iter().find(|section| section.name == *cloud);
-    let section =
-        section.with_context(|| format!("{}: there is no cloud named {cloud}; check --cloud", config.display()))?;
-    for node in &section.nodes {
-        let raft = file.data_dir(node).join("raft");
-        if raft.exists() {
-            bail!(
-                "{} still exists: start {} instead. If the state is really lost, or was restored from an old backup, \
-                 first move the `raft` and `state` directories of every node of {cloud} away; the cloud will fetch \
-                 what the other clouds hold of its log",
-                raft.display(),
-                node.id.get_ref()
-            );
-        }
-        if is_running(node) {
-            bail!("{} is still running with the old keys in memory; stop it first", node.id.get_ref());
-        }
-    }
-    let genesis: Genesis = read_json(&root.join(&file.federation.genesis))?;
-    let openings_file = root.join(&file.federation.openings);
-    let mut openings: Vec<Opening> = read_json(&openings_file)?;
-    let number = latest_opening(&openings, cloud).map_or(0, |last| last.number + 1);
-    let fed = genesis.fed_id();
-    let root_key = load_signing_key(&root.join(ROOTS).join(format!("{cloud}.key")))
-        .context("a new epoch must be signed with the cloud's root key; copy the key here for this command")?;
-    let authorities = Authorities::renew(root, fed)?;
-    let fresh: Vec<_> = section.nodes.iter().map(|node| (node, make_signing_key(entropy))).collect();
-    let mut node_keys: Vec<_> = fresh.iter().map(|(node, key)| (node.id.get_ref().clone(), key.public())).collect();
-    node_keys.sort_by(|a, b| a.0.cmp(&b.0));
-    let threshold = node_keys.len() as u32 / 2 + 1;
-    let opening = sign_opening(&fed, cloud, number, node_keys, threshold, &root_key);
-    // Before anything is written: the keys that are there may still be needed.
-    opening.check(&genesis)?;
-    let epoch = opening.id(&fed).to_string();
-    for (node, key) in &fresh {
-        let (id, folder) = (node.id.get_ref(), file.data_dir(node));
-        make_private_dir(&folder)?;
-        write_signing_key(&folder.join(keys::SIGNING_KEY), key)?;
-        keys::forget_signer_sets(&folder)?;
-        authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
-        write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
-    }
-    openings.push(opening);
-    // Earlier certificates need the signer sets of the former bundle.
-    let former = read_json::<TrustBundle>(&root.join("trust.json")).map(|former| former.openings).unwrap_or_default();
-    let mut trust = TrustBundle::new(genesis, openings.clone());
-    trust.merge(former.into_iter().filter(|keys| !keys.is_epoch()));
-    write_json(&root.join("trust.json"), &trust)?;
-    // Last, since this is what makes the epoch known.
-    write_json(&openings_file, &openings)?;
-    let next = match section.nodes.iter().all(is_local) {
-        true => starting(config, &file, section),
-        false => bringing(root, section, &epoch),
-    };
+    let renewal = Renewal::prepare(config, &file, cloud, None, entropy)?;
+    let (number, next) = (renewal.opening.number, renewal.write()?);
     Ok(format!(
         "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \
          old epoch's log from them, and vote once both have closed the old epoch. Declared objects are restored \
          automatically. Tenants, roles and agents that were created on each cloud separately must be created again, \
-         for example with `tercet tenant create`. Then give the new trust.json to everyone who verifies \
-         certificates. Keep openings.json: the next renewal needs it.\n\n{next}"
+         for example with `tercet tenant create`. {AFTERWARDS}\n\n{next}"
     ))
+}
+
+/// The same, but the cloud's nodes start with the state in a backup.
+pub async fn renew_from_backup(
+    config: &Path,
+    cloud: &CloudId,
+    backup: &Backup,
+    entropy: &dyn Entropy,
+) -> Result<String> {
+    let file = ClusterFile::read(config)?;
+    let renewal = Renewal::prepare(config, &file, cloud, Some(backup), entropy)?;
+    let folders: Vec<_> = renewal.section.nodes.iter().map(|node| file.data_dir(node)).collect();
+    let drafts = backup.draft(&renewal.opening, &folders, file.storage.engine).await?;
+    let (number, next) = (renewal.opening.number, renewal.write()?);
+    drafts.put_in_place()?;
+    let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
+    let renew = |other: &CloudSection| {
+        format!("\n  {} renew --config {} --cloud {}", program("tercetd"), word(config), other.name)
+    };
+    let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
+    Ok(format!(
+        "Restored the backup of {taken_at}, with {events} events, as epoch {number} of {cloud}. Its nodes fetch anything newer \
+         from the other clouds, and vote once both have closed the old epoch. {AFTERWARDS}\n\n\
+         Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n{next}"
+    ))
+}
+
+const AFTERWARDS: &str = "Then give the new trust.json to everyone who verifies certificates. Keep openings.json: the next renewal needs it.";
+
+impl<'a> Renewal<'a> {
+    /// Checks everything, and writes nothing: the keys that are there may still be needed.
+    fn prepare(
+        config: &'a Path,
+        file: &'a ClusterFile,
+        cloud: &CloudId,
+        backup: Option<&Backup>,
+        entropy: &dyn Entropy,
+    ) -> Result<Self> {
+        let root = file.root();
+        let section = file.clouds.iter().find(|section| section.name == *cloud);
+        let section =
+            section.with_context(|| format!("{}: there is no cloud named {cloud}; check --cloud", config.display()))?;
+        let genesis: Genesis = read_json(&root.join(&file.federation.genesis))?;
+        let mut openings: Vec<Opening> = read_json(&root.join(&file.federation.openings))?;
+        let fed = genesis.fed_id();
+        if let Some(backup) = backup {
+            backup.check(&fed, cloud, &mut openings)?;
+        }
+        for node in &section.nodes {
+            let folder = file.data_dir(node);
+            let mut remains = [RAFT_DIR].into_iter().chain(backup.map(|_| STATE_DIR)).map(|name| folder.join(name));
+            if let Some(remains) = remains.find(|it| it.exists()) {
+                bail!(
+                    "{} still exists: start {} instead. If the state is really lost, or is an old copy, first move the \
+                     `raft` and `state` directories of every node of {cloud} away; the cloud will fetch what the other \
+                     clouds hold of its log",
+                    remains.display(),
+                    node.id.get_ref()
+                );
+            }
+            if is_running(node) {
+                bail!("{} is still running with the old keys in memory; stop it first", node.id.get_ref());
+            }
+        }
+        let number = latest_opening(&openings, cloud).map_or(0, |last| last.number + 1);
+        let root_key = load_signing_key(&root.join(ROOTS).join(format!("{cloud}.key")))
+            .context("a new epoch must be signed with the cloud's root key; copy the key here for this command")?;
+        Authorities::renew(root, fed)?;
+        let keys: Vec<_> = section.nodes.iter().map(|_| make_signing_key(entropy)).collect();
+        let nodes = section.nodes.iter().map(|node| node.id.get_ref().clone());
+        let mut node_keys: Vec<_> = nodes.zip(keys.iter().map(SigningKey::public)).collect();
+        node_keys.sort_by(|a, b| a.0.cmp(&b.0));
+        let threshold = node_keys.len() as u32 / 2 + 1;
+        let opening = sign_opening(&fed, cloud, number, node_keys, threshold, &root_key);
+        opening.check(&genesis)?;
+        let former =
+            read_json::<TrustBundle>(&root.join("trust.json")).map(|former| former.openings).unwrap_or_default();
+        let backed_up = backup.into_iter().flat_map(|backup| backup.summary.trailer.trust.openings.clone());
+        let signer_sets = former.into_iter().chain(backed_up).filter(|keys| !keys.is_epoch()).collect();
+        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys })
+    }
+
+    /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
+    fn write(self) -> Result<String> {
+        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh } = self;
+        let (root, fed) = (file.root(), genesis.fed_id());
+        let authorities = Authorities::renew(root, fed)?;
+        let epoch = opening.id(&fed).to_string();
+        for (node, key) in section.nodes.iter().zip(&fresh) {
+            let (id, folder) = (node.id.get_ref(), file.data_dir(node));
+            make_private_dir(&folder)?;
+            write_signing_key(&folder.join(keys::SIGNING_KEY), key)?;
+            keys::forget_signer_sets(&folder)?;
+            authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
+            write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
+        }
+        openings.push(opening);
+        let mut trust = TrustBundle::new(genesis, openings.clone());
+        trust.merge(signer_sets);
+        write_json(&root.join("trust.json"), &trust)?;
+        // Last, since this is what makes the epoch known.
+        write_json(&root.join(&file.federation.openings), &openings)?;
+        Ok(match section.nodes.iter().all(is_local) {
+            true => starting(config, file, section),
+            false => bringing(root, section, &epoch),
+        })
+    }
 }
 
 /// How nodes that only this machine can reach start again.

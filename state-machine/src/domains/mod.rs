@@ -4,6 +4,7 @@
 
 pub mod agents;
 pub mod alerts;
+pub mod backups;
 pub mod leases;
 pub(crate) mod scope;
 pub mod secrets;

@@ -1,5 +1,6 @@
 //! Decides which cloud writes the next link, and its content. The writer of the last link continues at once. The others wait for
-//! staggered delays, so two rarely write at the same time. This affects only latency, never safety.
+//! staggered delays, so two rarely write at the same time. This affects only latency, with one exception: a
+//! renewed cloud writes nothing until it has its history back.
 
 use super::apply::{Register, Waiting, has_secrets};
 use super::link::{Link, Place};
@@ -18,6 +19,8 @@ const TURN_MS: u64 = 500;
 const MAX_IN_A_ROW: u32 = 4;
 /// The longest pause is 4 s for the first, and 12 s for the last.
 const MAX_DOUBLINGS: u32 = 3;
+/// The rules from which a renewed cloud leaves writing to the others until it has its history back.
+const RESTORED_SINCE: u32 = 8;
 
 /// The next link that this cloud would write.
 pub(super) struct Turn {
@@ -69,6 +72,11 @@ impl Register {
             // no more once that is longer than their messages take.
             false => since.max(self.moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
         };
+        // A renewed cloud that has not got its history back may have forgotten that a link is in force, and would pass it over.
+        let may_have_forgotten = rules::learnt(tx.records)? >= RESTORED_SINCE
+            && tx.ledger.lacks_history(tx.records)?
+            && !mutant!(LinkWrittenWithoutHistory);
+        let from = if may_have_forgotten { from.max(tx.ledger.now().0 + TURN_MS) } else { from };
         let highest = above.last().map_or(tip.number, |link| link.place.number);
         let floor = tx.ledger.cloud().renewals_floor();
         let number = highest.max(floor) + 1;

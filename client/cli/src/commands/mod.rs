@@ -8,6 +8,7 @@ mod agent;
 mod alert;
 mod apply;
 mod audit;
+mod backup;
 mod bench;
 mod completions;
 mod cost;

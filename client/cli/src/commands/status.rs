@@ -25,14 +25,18 @@ pub struct Status {}
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = globals.client(&context, Patience::interactive(NODE_TIMEOUT))?;
-    let (status, down, alerts) = tokio::join!(client.cluster_status(), client.down(), client.cluster_alerts());
+    let (status, down, alerts, backups) =
+        tokio::join!(client.cluster_status(), client.down(), client.cluster_alerts(), client.cluster_backups());
     let alerts = alerts.alerts;
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
-        output::json(&Shown { context: asked, down, alerts, status: &status })?;
+        output::json(&Shown { context: asked, down, alerts, backups, status: &status })?;
     } else {
-        let mut heading =
-            output::fields(&[("cluster", asked), ("federation", status.fed_id.clone().unwrap_or_default())]);
+        let mut heading = output::fields(&[
+            ("cluster", asked),
+            ("federation", status.fed_id.clone().unwrap_or_default()),
+            ("last backup", super::backup::status_line(&backups, status.clouds.len())),
+        ]);
         if let Some(down) = down {
             let text = format!(
                 "DEGRADED MODE: two clouds see {down} as down. Events do not become SEALED, and strict roles are not granted"
@@ -65,6 +69,8 @@ struct Shown<'a> {
     /// The cloud that the other two see as down.
     down: Option<tercet_core::ids::CloudId>,
     alerts: Vec<Alert>,
+    /// Of each cloud that answered.
+    backups: Vec<tercet_api::backups::Backups>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }

@@ -209,6 +209,9 @@ impl Session<'_> {
     /// The current epoch of another cloud, or this cloud's lost one while it recovers. A third cloud is
     /// asked first for what is missing of a closed epoch: its own cloud may have lost it.
     fn epoch_to_pull(&self, cloud: &CloudId) -> io::Result<Option<EpochId>> {
+        if self.shared.replica.read(|view| Ok(self.shared.is_unchecked_backup(view.state))).map_err(io::Error::other)? {
+            return Ok(None);
+        }
         if *cloud == self.shared.me {
             return Ok(self.shared.lost_epoch());
         }

@@ -4,6 +4,7 @@ pub mod agents;
 pub mod alerts;
 pub mod anchors;
 pub mod audit_log;
+pub mod backups;
 pub mod batch;
 pub mod bundles;
 pub mod certificates;
@@ -53,6 +54,7 @@ pub fn routes() -> Routes {
         .and(alerts::routes())
         .and(anchors::routes())
         .and(audit_log::routes())
+        .and(backups::routes())
         .and(batch::routes())
         .and(bundles::routes())
         .and(certificates::routes())

@@ -191,6 +191,31 @@ async fn only_administrators_see_and_send_anchors() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_administrators_take_and_record_backups() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    let record = json!({ "takenAt": 5, "bytes": 6, "events": 7 });
+    let call = async |token: Option<&str>, method: &str, path: &str| {
+        let mut call = json_request(method, path, &record);
+        if let Some(token) = token {
+            call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+        }
+        clouds.call("gcp-1", call).await
+    };
+    let routes = [("GET", "/v1/backups/stream"), ("PUT", "/v1/backups/latest"), ("POST", "/v1/backups/not-a-copy")];
+    for (method, path) in routes {
+        for token in ["a-0-0", "a-1-1", "a-3-3"] {
+            call(Some(token), method, path).await.expect(403);
+        }
+    }
+    assert_eq!(call(Some("a-1-0"), "GET", "/v1/backups").await.expect(200).json()["latest"], Value::Null);
+    for (method, path) in routes {
+        call(None, method, path).await.expect(200);
+    }
+    assert_eq!(call(Some("a-1-0"), "GET", "/v1/backups").await.expect(200).json()["latest"], record);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lists_show_each_account_its_own() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;

@@ -6,7 +6,7 @@ use super::{
     MIN_DURATION_MS, Release, Scope as Voters, Spec, Tenure, Vote, What, ledger,
 };
 use crate::base::ids::{LeaseId, TenantId};
-use crate::base::records::{Broken, Records};
+use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::table::{Record, Table, named};
 use crate::base::time::{Millis, WallMillis};
@@ -229,6 +229,27 @@ fn change(scope: &mut Scope<'_, Fact>, lease: &mut Lease, asked: Asked, what: Wh
     let Asked { by, why, at: time } = asked;
     let change = Change { number, at: scope.now, time, by, why, what };
     CHANGES.put(scope.records, &place(tenant, name, number), &change);
+}
+
+/// Forgets the votes in a backup. Their holders may have been superseded since, and could otherwise renew their old tokens.
+pub(crate) fn drop_votes(records: &mut dyn RecordsMut, now: Millis) -> Result<(), Broken> {
+    if mutant!(RestoreKeepsRoleVotes) {
+        return Ok(());
+    }
+    for table in [LEASES, REMOVED] {
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let page = table.starting(records, &[], after.as_deref(), MAX_LEASES)?;
+            let Some((last, _)) = page.last() else { break };
+            after = Some(last.clone());
+            for (key, mut lease) in page {
+                (lease.vote, lease.released) = (None, None);
+                lease.tenure.iter_mut().for_each(|tenure| tenure.ends = tenure.ends.min(now));
+                table.put(records, &key, &lease);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The key of one row of a lease's history.

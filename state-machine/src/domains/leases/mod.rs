@@ -17,7 +17,7 @@ mod ledger;
 mod waits;
 
 pub use crate::base::limits::MAX_LEASES;
-pub(crate) use apply::{all, apply, find, history};
+pub(crate) use apply::{all, apply, drop_votes, find, history};
 pub use bytes::{CLAIM_BYTES, MAX_GRANT_BYTES};
 pub use campaign::{Campaign, Look, Plan, Unusable};
 

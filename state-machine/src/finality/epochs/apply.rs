@@ -131,10 +131,14 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         return Err(Rejection::BadEpoch(why).into());
     }
     if let Some(old) = tx.ledger.memory.current.get(&cloud).copied() {
+        let is_restoring = tx.ledger.is_restoring();
         let log = tx.ledger.memory.logs.get_mut(&(cloud.clone(), old)).expect("every current epoch has a log");
         log.closed = true;
-        let (size, root) = (log.size(), log.frontier.root());
-        tx.ledger.memory.closings.push(Closing { cloud: cloud.clone(), epoch: old, size, root });
+        let mut closing = Closing { cloud: cloud.clone(), epoch: old, size: log.size(), root: log.frontier.root() };
+        if is_restoring {
+            super::restore::limit_to_note(&mut closing, log);
+        }
+        tx.ledger.memory.closings.push(closing);
         tx.facts.push(Fact::EpochClosed { cloud: cloud.clone(), epoch: old });
     }
     begin(tx, opening, id);

@@ -3,6 +3,7 @@
 
 mod apply;
 mod recovery;
+mod restore;
 mod signers;
 
 pub use crate::base::opening::{Closing, MAX_EPOCHS, MAX_NODES_PER_CLOUD, Opening, OpeningError};
@@ -10,6 +11,8 @@ pub use crate::base::signer_set::{MAX_SIGNER_SETS, SignerSet};
 pub(crate) use apply::{admits, adopted, apply, introduce, open_leaf_fits, stands};
 pub use recovery::Recovery;
 pub(crate) use recovery::{finish_recovery, take_closings};
+pub use restore::Continuation;
+pub(crate) use restore::restore;
 pub(crate) use signers::load_signer_sets;
 
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! `tercet bench`.
 
 mod audit;
+mod backup;
 mod economics;
 mod events;
 mod objects;
@@ -23,6 +24,8 @@ pub enum Command {
     Economics(economics::Economics),
     /// Measure what auditing costs in event throughput, and how snapshots scale with the audit log
     Audit(audit::Audit),
+    /// Measure the time and memory of a backup and of a restore, on a temporary cluster
+    Backup(backup::Backup),
     /// Measure event throughput and latency up to FINAL or SEALED
     Events(events::Events),
     /// Measure the throughput and latency of changes to declared objects
@@ -49,6 +52,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Economics(command) => economics::run(globals, &command),
         Command::Audit(command) => audit::run(globals, &command).await,
+        Command::Backup(command) => backup::run(globals, &command).await,
         Command::Events(command) => events::run(globals, command).await,
         Command::Objects(command) => objects::run(globals, command).await,
         Command::Peers(command) => peers::run(command),

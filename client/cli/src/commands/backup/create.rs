@@ -1,0 +1,162 @@
+//! `tercet backup create`: downloads a backup, verifying and optionally encrypting it on the way.
+
+use super::progress::Progress;
+use crate::exit::{Failure, OTHER, REFUSED};
+use crate::session::Globals;
+use clap::Args;
+use std::fs::File;
+use std::io::{self, Cursor, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use tempfile::TempPath;
+use tercet::backups::Download;
+use tercet_api::backups::BackupRecord;
+use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_backup};
+use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet backup create tercet.backup
+  tercet backup create aws.backup --cloud aws --passphrase-file backup.passphrase
+  tercet backup create - | age -r age1... > tercet.backup.age
+
+The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --from-backup`. You also
+need the cluster folder for that, because a backup holds no root keys.
+
+A backup holds every payload and secret, so only you can read the file. An earlier backup at that path is replaced once the new one is
+complete. Any other file is left alone.")]
+pub struct Create {
+    /// The file to write, or - for stdout
+    file: PathBuf,
+    /// Encrypt the backup with the passphrase in this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+}
+
+pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
+    let passphrase = super::passphrase(command.passphrase_file.as_deref())?;
+    let (context, client) = globals.asking()?;
+    let (name, fed_id) = (command.file.display().to_string(), context.trust_bundle()?.genesis.fed_id());
+    let unwritable = |error: io::Error| Failure::new(OTHER, format!("cannot write {name}: {error}"));
+    let interrupted = interruption().map_err(unwritable)?;
+    let (file, draft) = open(&command.file).map_err(|error| Failure::usage(unwritable(error).message))?;
+    let is_json = globals.is_json();
+    let copied = async {
+        let download = client.download_backup(&globals.reading()).await?;
+        let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default() };
+        let outcome = tokio::task::spawn_blocking(move || copy(input, file, passphrase.as_ref(), is_json));
+        outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| match error {
+            Failed::Write(error) => unwritable(error),
+            Failed::Read(error) => Failure::new(OTHER, format!("the backup failed: {error}; run the command again")),
+        })
+    };
+    let summary = tokio::select! {
+        summary = copied => summary?,
+        () = interrupted => return Err(Failure::new(OTHER, "interrupted; no backup was made")),
+    };
+    if summary.fed_id != fed_id {
+        return Err(Failure::new(REFUSED, "the node sent a backup of another cluster than the one in trust.json"));
+    }
+    let is_file = draft.is_some();
+    draft.map_or(Ok(()), Draft::put_in_place).map_err(unwritable)?;
+    let record = BackupRecord::new(summary.header.taken_at, summary.bytes, summary.events);
+    if let Err(error) = client.record_backup(&summary.header.cloud, &record).await {
+        let warning = format!("the backup is complete, but `tercet status` will not show it: {error}");
+        match is_json {
+            true => tercet::tell!("{}", serde_json::json!({ "warning": warning })),
+            false => tercet::tell!("warning: {warning}"),
+        }
+    }
+    // Otherwise stdout may be the backup itself.
+    if is_file { super::show(globals, &command.file, &summary) } else { Ok(()) }
+}
+
+/// Resolves on Ctrl-C or SIGTERM, so that the unfinished file can be removed.
+fn interruption() -> io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}
+
+/// A private file beside the target. Dropping it removes it.
+struct Draft {
+    path: TempPath,
+    target: PathBuf,
+}
+
+impl Draft {
+    fn put_in_place(self) -> io::Result<()> {
+        File::open(&self.path)?.sync_all()?;
+        self.path.persist(&self.target)?;
+        File::open(self.target.parent().unwrap_or(Path::new("/")))?.sync_all()
+    }
+}
+
+/// Opens stdout, a pipe or a device as it is, and a draft for a regular file.
+fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
+    let stream = |file: File| match file.is_terminal() {
+        true => Err(io::Error::other("a backup is binary; name a file, or redirect stdout")),
+        false => Ok((file, None)),
+    };
+    if path == Path::new("-") || path == Path::new("/dev/stdout") {
+        return stream(io::stdout().as_fd().try_clone_to_owned()?.into());
+    }
+    match std::fs::metadata(path) {
+        Ok(old) if old.is_dir() => return Err(io::Error::other("it is a directory; name a file in it")),
+        Ok(old) if !old.is_file() => return stream(File::options().write(true).open(path)?),
+        Ok(old) if old.len() > 0 && !is_backup(File::open(path)?)? => {
+            return Err(io::Error::other("it exists and is not a backup; choose another name"));
+        }
+        _ => {}
+    }
+    // A link stays one: the file that it names is replaced.
+    let target = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    let folder = target.parent().unwrap_or(Path::new("/"));
+    std::fs::metadata(folder)?;
+    let (file, path) = tempfile::Builder::new().prefix(".tercet-backup-").tempfile_in(folder)?.into_parts();
+    Ok((file, Some(Draft { path, target })))
+}
+
+enum Failed {
+    Read(Error),
+    Write(io::Error),
+}
+
+/// Writes the trailer only after everything was verified, so whoever reads a pipe cannot take a failed backup for a complete one.
+fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_json: bool) -> Result<Summary, Failed> {
+    let mut salt = [0; SALT_BYTES];
+    getrandom::fill(&mut salt).map_err(|error| Failed::Write(io::Error::other(error.to_string())))?;
+    let mut progress = Progress::new(None, is_json);
+    let mut reader = Reader::new(input, None).map_err(Failed::Read)?;
+    let mut writer = Writer::new(out, reader.header(), passphrase.map(|it| (it, salt))).map_err(Failed::Write)?;
+    while let Some(rows) = reader.next_rows().map_err(Failed::Read)? {
+        writer.rows(&rows).map_err(Failed::Write)?;
+        progress.set(writer.bytes());
+    }
+    let mut summary = reader.finish().map_err(Failed::Read)?;
+    writer.finish(&summary.trailer).and_then(|()| writer.get_mut().flush()).map_err(Failed::Write)?;
+    (summary.bytes, summary.is_encrypted) = (writer.bytes(), passphrase.is_some());
+    Ok(summary)
+}
+
+/// A download for a thread outside the runtime.
+struct Blocking {
+    download: Download,
+    runtime: Handle,
+    chunk: Cursor<Vec<u8>>,
+}
+
+impl Read for Blocking {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            let Some(chunk) = self.runtime.block_on(self.download.chunk())? else { return Ok(0) };
+            self.chunk = Cursor::new(chunk.into());
+        }
+        self.chunk.read(buffer)
+    }
+}

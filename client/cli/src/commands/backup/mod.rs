@@ -1,0 +1,95 @@
+//! `tercet backup`.
+
+mod create;
+mod not_a_copy;
+mod progress;
+mod verify;
+
+use crate::exit::Failure;
+use crate::output::{self, grouped};
+use crate::session::Globals;
+use clap::Subcommand;
+use indicatif::{HumanBytes, HumanDuration};
+use serde_json::json;
+use std::path::Path;
+use std::time::Duration;
+use tercet_api::backups::Backups;
+use tercet_backup::{Passphrase, Summary};
+
+/// Back up a cloud, and verify backups
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Write a consistent backup of a running cloud to a file (administrators only)
+    Create(create::Create),
+    /// Check a backup offline
+    Verify(verify::Verify),
+    /// State that a cloud which was stopped for over an hour runs on its original disks
+    NotACopy(not_a_copy::NotACopy),
+}
+
+pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Create(command) => create::run(globals, command).await,
+        Command::Verify(command) => verify::run(globals, &command),
+        Command::NotACopy(_) => not_a_copy::run(globals).await,
+    }
+}
+
+/// The line of `tercet status` about backups, given the answers of `clouds` clouds or fewer. It is empty if none answered.
+pub fn status_line(answers: &[Backups], clouds: usize) -> String {
+    let youngest = answers.iter().filter_map(|it| Some((it.age_ms?, &it.cloud, it.latest?))).min_by_key(|it| it.0);
+    let partly = if answers.len() < clouds { ", in the clouds that answer" } else { "" };
+    match youngest {
+        Some((age_ms, cloud, latest)) => {
+            let age = HumanDuration(Duration::from_millis(age_ms));
+            format!("{age} ago, of {cloud}, {}{partly}", HumanBytes(latest.bytes))
+        }
+        None if answers.is_empty() => String::new(),
+        None => format!("none{partly}"),
+    }
+}
+
+fn passphrase(file: Option<&Path>) -> Result<Option<Passphrase>, Failure> {
+    file.map(Passphrase::read).transpose().map_err(Failure::usage)
+}
+
+fn show(globals: &Globals, file: &Path, summary: &Summary) -> Result<(), Failure> {
+    let Summary { header, fed_id, epoch, events, register_height, bytes, is_encrypted, note, .. } = summary;
+    if globals.is_json() {
+        return output::json(&json!({
+            "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "epoch": epoch,
+            "takenAt": header.taken_at, "events": events, "registerHeight": register_height, "logSize": note.body.size,
+            "logRoot": note.body.root, "bytes": bytes, "encrypted": is_encrypted,
+        }));
+    }
+    let signers: Vec<&str> = note.signatures.iter().map(|signature| signature.node.as_str()).collect();
+    output::print(&output::fields(&[
+        ("file", file.display().to_string()),
+        ("size", format!("{}, {}", HumanBytes(*bytes), if *is_encrypted { "encrypted" } else { "not encrypted" })),
+        ("taken", header.taken_at.to_rfc3339()),
+        ("cloud", format!("{}, epoch {epoch}", header.cloud)),
+        ("federation", fed_id.to_string()),
+        ("events", grouped(*events)),
+        ("log", format!("{} entries, signed by {}", grouped(note.body.size), signers.join(", "))),
+    ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tercet_api::backups::BackupRecord;
+    use tercet_core::ids::CloudId;
+    use tercet_core::time::WallMillis;
+
+    #[test]
+    fn status_shows_the_youngest_backup_and_says_when_a_cloud_is_missing() {
+        let answer = |cloud: &str, hours: Option<u64>| {
+            let latest = hours.map(|hours| BackupRecord::new(WallMillis((100 - hours) * 3_600_000), 2048, 7));
+            Backups::new(CloudId::new(cloud).unwrap(), latest, WallMillis(100 * 3_600_000))
+        };
+        let all = [answer("aws", Some(9)), answer("azure", None), answer("gcp", Some(3))];
+        assert_eq!(status_line(&all, 3), "3 hours ago, of gcp, 2.00 KiB");
+        assert_eq!(status_line(&all[1..2], 3), "none, in the clouds that answer");
+        assert_eq!(status_line(&[], 3), "");
+    }
+}

@@ -1,0 +1,62 @@
+//! `tercet backup verify`: checks a backup without a cluster.
+
+use super::progress::Progress;
+use crate::exit::{Failure, REFUSED};
+use crate::session::Globals;
+use clap::Args;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use tercet_backup::{Error, Reader};
+use tercet_core::ids::FedId;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet backup verify aws.backup
+  tercet backup verify aws.backup --passphrase-file backup.passphrase
+  age -d -i key.txt aws.backup.age | tercet backup verify -
+
+Reads the whole file, checks every checksum, and checks that the cloud's nodes signed the heads of the logs in it. It needs no
+cluster and no context. The exit code is 3 if the backup is damaged, truncated or of another cluster than --federation.")]
+pub struct Verify {
+    /// The backup, or - for stdin
+    file: PathBuf,
+    /// The file with the passphrase of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Refuse a backup of any cluster but this one; `tercet status` shows the ID
+    #[arg(long, value_name = "ID")]
+    federation: Option<FedId>,
+}
+
+pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
+    let (passphrase, name) = (super::passphrase(command.passphrase_file.as_deref())?, command.file.display());
+    let verify = || {
+        let (input, length): (Box<dyn Read>, _) = if command.file == Path::new("-") {
+            (Box::new(std::io::stdin().lock()), None)
+        } else {
+            let file = File::open(&command.file)?;
+            let metadata = file.metadata()?;
+            (Box::new(file), metadata.is_file().then_some(metadata.len()))
+        };
+        let mut progress = Progress::new(length, globals.is_json());
+        let mut reader = Reader::new(input, passphrase.as_ref())?;
+        while reader.next_rows()?.is_some() {
+            progress.set(reader.bytes());
+        }
+        reader.finish()
+    };
+    let summary = verify().map_err(|error| match error {
+        Error::Io(_) | Error::Encrypted => Failure::usage(format!("cannot read {name}: {error}")),
+        _ => Failure::new(REFUSED, format!("{name} cannot be restored: {error}")),
+    })?;
+    if let Some(wanted) = command.federation.filter(|wanted| *wanted != summary.fed_id) {
+        let text = format!("{name} is a backup of federation {}, not of {wanted}", summary.fed_id);
+        return Err(Failure::new(REFUSED, text));
+    }
+    super::show(globals, &command.file, &summary)?;
+    if !globals.is_json() {
+        crate::output::print("\nThe backup is complete and intact.")?;
+    }
+    Ok(())
+}

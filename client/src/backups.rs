@@ -1,0 +1,87 @@
+//! Backups: downloading one, and the record of the latest. The crate `tercet-backup` reads and verifies the bytes.
+
+use crate::client::{Client, Patience, Route};
+use crate::error::Error;
+use crate::http::{Call, Failure, cause};
+use crate::status::NODE_TIMEOUT;
+use bytes::Bytes;
+use futures::future::join_all;
+use reqwest::Method;
+use std::io;
+use std::time::Duration;
+use tercet_api::backups::{BackupRecord, Backups, NotACopy};
+use tercet_core::ids::CloudId;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a leader may take to begin; it first flushes its state.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// A node that sends nothing for so long has failed.
+const SILENCE: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A backup that a node is sending. The node gives up if nothing is read for 30 s.
+#[derive(Debug)]
+pub struct Download(reqwest::Response);
+
+impl Download {
+    /// The next bytes; `None` at the end.
+    pub async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
+        let chunk = timeout(SILENCE, self.0.chunk()).await.map_err(|_| io::Error::other("the node stopped sending"))?;
+        chunk.map_err(|error| io::Error::other(format!("the connection broke: {}", cause(&error))))
+    }
+}
+
+impl Client {
+    /// Starts a backup at the leader of the first cloud that can make one. Only for administrators.
+    pub async fn download_backup(&self, route: &Route) -> Result<Download, Error> {
+        let (call, begun, patience) = (Call::get(&["v1", "backups", "stream"]), Instant::now(), self.patience());
+        loop {
+            let (mut refusal, mut silence) = (None, None);
+            for node in self.order(route)?.into_iter().flat_map(|cloud| &cloud.nodes) {
+                match self.transport().open(&node.url, &call, OPEN_TIMEOUT).await {
+                    Ok(response) => return Ok(Download(response)),
+                    Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
+                        refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
+                    }
+                    Err(Failure::Refused { problem, .. }) if !problem.retryable => return Err(Error::Refused(problem)),
+                    Err(Failure::Refused { problem, .. }) => refusal = Some(format!("{}: {problem}", node.id)),
+                    Err(Failure::Unsent(why) | Failure::Lost(why)) => silence = Some(format!("{}: {why}", node.id)),
+                }
+            }
+            let limit = patience.nobody_listens.filter(|_| refusal.is_none()).or(patience.total);
+            if !patience.again || limit.is_some_and(|limit| begun.elapsed() + RETRY_PAUSE >= limit) {
+                let why = refusal.or(silence).unwrap_or_default();
+                return Err(Error::NoQuorum(format!("no node could start a backup: {why}")));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Tells a cloud that its backup was stored and verified. Only for administrators.
+    pub async fn record_backup(&self, cloud: &CloudId, record: &BackupRecord) -> Result<Backups, Error> {
+        let call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
+        self.send(&Route::Only(cloud.clone()), &call).await?.json()
+    }
+
+    /// The latest backup of one cloud.
+    pub async fn backups(&self, route: &Route) -> Result<Backups, Error> {
+        self.send(route, &Call::get(&["v1", "backups"])).await?.json()
+    }
+
+    /// The same of every cloud that answers at once.
+    pub async fn cluster_backups(&self) -> Vec<Backups> {
+        let ask = |cloud: CloudId| async move {
+            let (route, call) = (Route::Only(cloud), Call::get(&["v1", "backups"]));
+            self.send_for(&route, &call, Patience::once(NODE_TIMEOUT)).await.and_then(|answer| answer.json()).ok()
+        };
+        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// States that a cloud runs on its original disks, so that it signs after a long stop although another cloud is away. Only for
+    /// administrators.
+    pub async fn declare_not_a_copy(&self, cloud: &CloudId) -> Result<NotACopy, Error> {
+        let call = Call::new(Method::POST, &["v1", "backups", "not-a-copy"]);
+        self.send(&Route::Only(cloud.clone()), &call).await?.json()
+    }
+}

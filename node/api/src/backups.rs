@@ -1,0 +1,60 @@
+//! The record of a cloud's latest backup. A backup itself is binary (docs/backup.md).
+
+use serde::{Deserialize, Serialize};
+use tercet_core::ids::CloudId;
+use tercet_core::time::WallMillis;
+
+pub const MEDIA_TYPE: &str = "application/vnd.tercet.backup";
+
+/// A backup that was stored and verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BackupRecord {
+    /// Unix time in milliseconds, from the backup's header.
+    #[cfg_attr(feature = "schemas", schema(value_type = u64))]
+    pub taken_at: WallMillis,
+    pub bytes: u64,
+    pub events: u64,
+}
+
+impl BackupRecord {
+    pub fn new(taken_at: WallMillis, bytes: u64, events: u64) -> Self {
+        Self { taken_at, bytes, events }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Backups {
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub cloud: CloudId,
+    /// The latest backup of this cloud. One backup of any cloud can restore the cluster.
+    pub latest: Option<BackupRecord>,
+    /// Its age, by the answering node's clock.
+    pub age_ms: Option<u64>,
+}
+
+impl Backups {
+    pub fn new(cloud: CloudId, latest: Option<BackupRecord>, now: WallMillis) -> Self {
+        Self { cloud, latest, age_ms: latest.map(|latest| now.0.saturating_sub(latest.taken_at.0)) }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct NotACopy {
+    /// Whether the node was waiting for both other clouds after a long stop.
+    pub was_waiting: bool,
+}
+
+impl NotACopy {
+    pub fn new(was_waiting: bool) -> Self {
+        Self { was_waiting }
+    }
+}

@@ -1,0 +1,131 @@
+//! Backups of this cloud: taking one, and the record of the latest.
+
+use super::metrics::{Measure, Seconds};
+use crate::federation::NoBackup;
+use crate::http::Context;
+use crate::http::error::Problem;
+use crate::http::request::{expect_plain, read_json};
+use crate::http::rights::Caller;
+use crate::http::routes::{Routes, routes};
+use crate::raft::ProposeError;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
+use prometheus_client::registry::Registry;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tercet_api::backups::{BackupRecord, Backups, MEDIA_TYPE, NotACopy};
+use tercet_api::schemas::Bytes;
+use tercet_core::backups::{self, Backup, SINCE};
+use tercet_core::command::Command;
+use tercet_core::rejection::Code;
+
+const MAX_RECORD_BYTES: usize = 1 << 10;
+/// How far a recorded backup may lie ahead of this node's clock, in milliseconds.
+const MAX_AHEAD_MS: u64 = 300_000;
+
+pub fn routes() -> Routes {
+    routes![
+        get(Account, LocalState),
+        record(Account, LocalState): [Forbidden],
+        stream(Account, LocalState): [EpochNotOpen, Forbidden, NotLeader],
+        not_a_copy(Account, LocalState): [Forbidden]
+    ]
+    .measure(measure)
+}
+
+fn measure(registry: &mut Registry) -> Measure {
+    let taken = Seconds::default();
+    let help = "When this cloud's latest backup was taken, in Unix time; 0 if there is none";
+    registry.register("backup_timestamp_seconds", help, taken.clone());
+    Box::new(move |context| {
+        let latest = context.api.replica.read(|view| backups::latest(view.records))?;
+        taken.set(latest.map_or(0.0, |latest| latest.taken_at.0 as f64 / 1000.0));
+        Ok(())
+    })
+}
+
+fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
+    let detail = "a backup holds the data and secrets of all tenants, so only a cluster administrator may do this";
+    matches!(caller, Caller::Administrator(_)).then_some(()).ok_or_else(|| Problem::new(Code::Forbidden, detail))
+}
+
+async fn expect_upgraded(context: &Context) -> Result<(), Problem> {
+    let detail = "a node of this cloud runs a version without backups, or has just stopped; finish the upgrade";
+    let is_upgraded = context.api.federation.all_nodes_know(SINCE).await;
+    is_upgraded.then_some(()).ok_or_else(|| Problem::new(Code::NoLeader, detail))
+}
+
+/// Returns the time and size of this cloud's latest backup.
+#[utoipa::path(get, path = "/v1/backups", tag = "backups", responses((status = 200, body = Backups)))]
+pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Backups>, Problem> {
+    let latest = context.api.replica.read(|view| backups::latest(view.records))?;
+    let latest = latest.map(|it| BackupRecord::new(it.taken_at, it.bytes, it.events));
+    Ok(Json(Backups::new(context.cloud.clone(), latest, context.api.env.wall.now())))
+}
+
+/// Records that a backup of this cloud was stored and verified. Only for cluster administrators.
+#[utoipa::path(
+    put, path = "/v1/backups/latest", tag = "backups", request_body = BackupRecord,
+    responses((status = 200, body = Backups)),
+)]
+pub async fn record(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Backups>, Problem> {
+    expect_administrator(&caller)?;
+    let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
+    if record.taken_at.0 > context.api.env.wall.now().0 + MAX_AHEAD_MS {
+        return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
+    }
+    expect_upgraded(&context).await?;
+    let command = Command::Backups(backups::Command::Record(Backup::new(record.taken_at, record.bytes, record.events)));
+    let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
+    committed.reply?;
+    context.applied_up_to(committed.index).await;
+    get(State(context)).await
+}
+
+/// Streams a new backup of this cloud, with all secrets. Only for cluster administrators, and only the leader answers.
+///
+/// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`.
+#[utoipa::path(
+    get, path = "/v1/backups/stream", tag = "backups",
+    responses((status = 200, content_type = "application/vnd.tercet.backup", body = Bytes)),
+)]
+pub async fn stream(State(context): State<Arc<Context>>, caller: Caller) -> Result<Response, Problem> {
+    expect_administrator(&caller)?;
+    expect_upgraded(&context).await?;
+    let backup = context.api.federation.backup().await.map_err(|refusal| match refusal {
+        NoBackup::Raft(ProposeError::NotLeader { leader }) => Problem::not_leader(leader, &context.api.directory),
+        NoBackup::Raft(error) => error.into(),
+        NoBackup::Broken(broken) => broken.into(),
+        NoBackup::Busy => Problem::new(Code::Overloaded, refusal.to_string()),
+        NoBackup::NotReady(_) => Problem::new(Code::EpochNotOpen, refusal.to_string()),
+    })?;
+    tracing::info!(account = ?caller.account(&context)?.map(|id| id.to_string()), "sending a backup");
+    let headers = [(header::CONTENT_TYPE, MEDIA_TYPE), (header::CACHE_CONTROL, "no-store")];
+    Ok((headers, Body::from_stream(backup.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// States that this cloud runs on its original disks, so that after a long stop it need not wait for both other clouds. Only for
+/// cluster administrators.
+#[utoipa::path(post, path = "/v1/backups/not-a-copy", tag = "backups", responses((status = 200, body = NotACopy)))]
+pub async fn not_a_copy(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Json<NotACopy>, Problem> {
+    expect_administrator(&caller)?;
+    expect_plain(&headers)?;
+    let was_waiting = context.api.federation.declare_not_a_copy();
+    if was_waiting {
+        tracing::warn!("an administrator has stated that this cloud is not a copy");
+    }
+    Ok(Json(NotACopy::new(was_waiting)))
+}

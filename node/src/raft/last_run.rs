@@ -1,0 +1,29 @@
+//! When this node last ran, by its wall clock. The time is stored beside the applied state, so a copy of the disk carries it along.
+//! Installing a snapshot removes it, because that state comes from a running node.
+
+use super::{Replica, flush};
+use tercet_core::codec;
+use tercet_core::records::Broken;
+use tercet_core::time::WallMillis;
+
+const KEY: &[u8] = b"\xfflast-run";
+
+impl Replica {
+    pub(crate) fn last_run(&self) -> Result<Option<WallMillis>, Broken> {
+        self.read_flushed(|records| Ok(records.get(KEY)?.map(|bytes| codec::decode(&bytes)).transpose()?))
+    }
+
+    /// A failed write stops the replica, as a failed flush does.
+    pub(crate) async fn store_last_run(&self, now: WallMillis) {
+        let store = self.inner.shared.store.clone();
+        // The write must keep its turn at the engine even if the caller is cancelled.
+        let exclusive = store.flush.exclude().await;
+        let written = flush::blocking(&store, move |store| {
+            let _exclusive = exclusive;
+            store.engine.write(&[(KEY, &codec::encode(&now))])
+        });
+        if let Err(broken) = written.await {
+            store.fail(format!("applied state cannot be written: {broken}"));
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! `tercetd renew --from-backup`: verifies a backup, and makes each node's first `raft` and `state` from it.
+//!
+//! The whole file is verified before anything is written. The directories are then built under another name and renamed at the end,
+//! so a failure leaves nothing that a node would start from.
+
+use crate::config::{EngineKind, RAFT_DIR, STATE_DIR};
+use crate::keys::make_private_dir;
+use crate::{raft, storage};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tercet_backup::{Passphrase, Reader, Summary};
+use tercet_core::epochs::Opening;
+use tercet_core::ids::{CloudId, FedId};
+use tercet_core::quote::word;
+
+/// In a node's folder while its state is being restored.
+const DRAFT_DIR: &str = "restoring";
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// A backup that was verified.
+pub struct Backup {
+    path: PathBuf,
+    passphrase: Option<Passphrase>,
+    pub(super) summary: Summary,
+}
+
+impl Backup {
+    pub fn verify(path: &Path, passphrase_file: Option<&Path>) -> Result<Self> {
+        let passphrase = passphrase_file.map(Passphrase::read).transpose().map_err(|why| anyhow!(why))?;
+        let verify = || -> Result<Summary> { Ok(open(path, passphrase.as_ref(), "verifying".into())?.finish()?) };
+        let summary = verify().with_context(|| format!("cannot restore {}, so nothing was changed", word(path)))?;
+        Ok(Self { path: path.to_owned(), passphrase, summary })
+    }
+
+    /// Refuses a backup of another cluster or cloud, and adds the epochs that only the backup knows to `openings`.
+    pub(super) fn check(&self, fed: &FedId, cloud: &CloudId, openings: &mut Vec<Opening>) -> Result<()> {
+        let (name, Summary { fed_id, header, trailer, .. }) = (word(&self.path), &self.summary);
+        ensure!(fed_id == fed, "{name} is a backup of another cluster: its federation is {fed_id}, not {fed}");
+        ensure!(
+            header.cloud == *cloud,
+            "{name} is a backup of cloud {of}, not of {cloud}: restore it with --cloud {of}. If {cloud} lost its state too, \
+             renew it without --from-backup, and it fetches everything from the other clouds",
+            of = header.cloud
+        );
+        for opening in trailer.trust.openings.iter().filter(|keys| keys.is_epoch()) {
+            match openings.iter().find(|known| (&known.cloud, known.number) == (&opening.cloud, opening.number)) {
+                None => openings.push(opening.clone()),
+                Some(known) if known == opening => {}
+                Some(_) => bail!(
+                    "openings.json and {name} have different epochs with number {} of cloud {}, so that cloud was renewed from an \
+                     outdated openings.json. Put the latest openings.json back, restore the backup first, and then renew the others",
+                    opening.number,
+                    opening.cloud
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the state and log of `opening` in each of its nodes' folders.
+    pub(super) async fn draft(&self, opening: &Opening, folders: &[PathBuf], engine: EngineKind) -> Result<Drafts> {
+        let mut drafts = Drafts(Vec::new());
+        for folder in folders {
+            let draft = folder.join(DRAFT_DIR);
+            let restore = async {
+                // An interrupted run may have left one.
+                if draft.exists() {
+                    fs::remove_dir_all(&draft)?;
+                }
+                drafts.0.push(draft.clone());
+                make_private_dir(&draft.join(RAFT_DIR))?;
+                make_private_dir(&draft.join(STATE_DIR))?;
+                let backup = open(&self.path, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
+                ensure!(*backup.header() == self.summary.header, "the file was replaced meanwhile");
+                let log = raft::open_log(Some(draft.join(RAFT_DIR))).await?;
+                raft::restore(backup, opening, storage::open(engine, &draft.join(STATE_DIR))?, &*log).await
+            };
+            let failed =
+                || format!("cannot restore {} into {}, so nothing was changed", word(&self.path), word(folder));
+            restore.await.with_context(failed)?;
+        }
+        Ok(drafts)
+    }
+}
+
+/// Restored directories that are not in place yet. Dropping them removes them.
+pub(super) struct Drafts(Vec<PathBuf>);
+
+impl Drafts {
+    pub fn put_in_place(self) -> Result<()> {
+        for draft in &self.0 {
+            let folder = draft.parent().expect("it is in a node's folder");
+            let moved =
+                [STATE_DIR, RAFT_DIR].iter().try_for_each(|name| fs::rename(draft.join(name), folder.join(name)));
+            let synced = moved.and_then(|()| File::open(folder)?.sync_all());
+            synced.with_context(|| format!("cannot move the restored state into {}", folder.display()))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Drafts {
+    fn drop(&mut self) {
+        // What cannot be removed now is removed by the next run.
+        self.0.iter().for_each(|draft| drop(fs::remove_dir_all(draft)));
+    }
+}
+
+fn open(path: &Path, passphrase: Option<&Passphrase>, what: String) -> Result<Reader<Progress>> {
+    let metadata = fs::metadata(path)?;
+    ensure!(
+        metadata.is_file(),
+        "it is not a regular file; a backup is read more than once, so save it to a file first"
+    );
+    let progress = Progress { file: File::open(path)?, what, read: 0, total: metadata.len(), told: Instant::now() };
+    Ok(Reader::new(progress, passphrase)?)
+}
+
+/// A file that reports on stderr how much of it was read.
+struct Progress {
+    file: File,
+    what: String,
+    read: u64,
+    total: u64,
+    told: Instant,
+}
+
+impl Read for Progress {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(buffer)?;
+        self.read += count as u64;
+        if self.told.elapsed() >= PROGRESS_EVERY {
+            self.told = Instant::now();
+            // Nobody may be reading.
+            let _ = writeln!(io::stderr(), "{}: {} %", self.what, self.read * 100 / self.total.max(1));
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,120 @@
+//! Continues from a backup. A restore is a renewal that starts with old state instead of none: the backup's note counts as one more
+//! closing of the old epoch, and the cloud serves that log under it. Whatever the other clouds hold beyond it is fetched as in any
+//! recovery.
+//!
+//! A backup from before an earlier renewal may hold votes which that renewal discarded. They would contradict later votes of honest
+//! clouds, so the node compares it with the other clouds' [`Continuation`]s before it takes or serves any leaf.
+
+use super::apply::{apply, predecessor};
+use super::{Closing, Command, Opening};
+use crate::base::ids::{CloudId, EpochId};
+use crate::base::records::{Broken, Records};
+use crate::base::rejection::{Answer, Rejection};
+use crate::base::transparency::{SignedNote, empty_root};
+use crate::finality::ledger::{Ledger, Tx};
+use crate::finality::logs::Log;
+use serde::{Deserialize, Serialize};
+
+/// Where an epoch continues its cloud's history, as its first leaf says. Epochs are named by number.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Continuation {
+    pub cloud: CloudId,
+    pub epoch: u32,
+    /// The earlier epoch, and how many of its leaves stand. The rest of it is void, and so are the epochs in between.
+    pub previous: u32,
+    pub size: u64,
+}
+
+/// Begins the recovery of a cloud whose state is a backup with this note.
+pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> Answer {
+    if tx.ledger.note_body().as_ref() != Some(&note.body) || !tx.ledger.may_vote() {
+        return Err(Rejection::BadEpoch("the backup's signed checkpoint does not describe its state".into()).into());
+    }
+    let (me, epoch) = (tx.ledger.me.clone(), note.body.origin.epoch);
+    let memory = &mut tx.ledger.memory;
+    memory.logs.get_mut(&(me.clone(), epoch)).expect("it may vote").note = Some(note.clone());
+    // The new epoch has promised nothing yet, so it may promise less than the old one.
+    for closing in &mut memory.closings {
+        if let Some(log) = memory.logs.get(&(closing.cloud.clone(), closing.epoch)) {
+            limit_to_note(closing, log);
+        }
+    }
+    apply(tx, &Command::Open(opening.clone()))?;
+    let Some(recovery) = &mut tx.ledger.memory.recovery else {
+        return Err(Rejection::BadEpoch("a backup must be restored into a new epoch".into()).into());
+    };
+    let mut closing = Closing { cloud: me.clone(), epoch, size: note.body.size, root: note.body.root };
+    if mutant!(BackupIsNoClosing) {
+        (closing.size, closing.root) = (0, empty_root());
+    }
+    recovery.closings.insert((me, epoch), closing);
+    Ok(())
+}
+
+/// A backup may be the only copy of a log, and leaves can be passed on only under a note. A closing beyond the last one would make
+/// that log's cloud wait forever.
+pub(super) fn limit_to_note(closing: &mut Closing, log: &Log) {
+    let (size, root) = log.note.as_ref().map_or((0, empty_root()), |note| (note.body.size, note.body.root));
+    if size < closing.size {
+        (closing.size, closing.root) = (size, root);
+    }
+}
+
+impl Ledger {
+    /// Whether this cloud started from a backup and has not opened its new epoch yet.
+    pub fn is_restoring(&self) -> bool {
+        self.memory.recovery.as_ref().is_some_and(|recovery| recovery.closings.keys().any(|(by, _)| *by == self.me))
+    }
+
+    /// Whether another cloud has shown that it holds any history. Three clouds without one must not start over.
+    pub fn has_heard_of_history(&self) -> bool {
+        let mut notes = self.genesis.clouds().filter(|cloud| **cloud != self.me).filter_map(|cloud| self.note(cloud));
+        notes.any(|note| !note.body.audits.is_empty())
+    }
+
+    /// Whether this cloud was renewed and still lacks parts of other clouds' closed epochs that it may have known before.
+    pub fn lacks_history(&self, records: &dyn Records) -> Result<bool, Broken> {
+        if self.opening(&self.me).is_none_or(|opening| opening.number == 0) {
+            return Ok(false);
+        }
+        for cloud in self.genesis.clouds().filter(|cloud| **cloud != self.me && !self.is_flagged(cloud)) {
+            let mut closed = self.memory.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
+            let audited_more = |log: &Log| log.claims.get(&self.me).is_some_and(|(size, _)| *size > log.size());
+            if closed.any(|(_, log)| audited_more(log)) || self.unfinished_past(records, cloud)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The continuation of every epoch whose first leaf is here.
+    pub fn continuations(&self, records: &dyn Records) -> Result<Vec<Continuation>, Broken> {
+        let mut found = Vec::new();
+        for (opening, (cloud, epoch)) in self.memory.openings.iter().zip(&self.epochs) {
+            let Some(head) = predecessor(records, cloud, epoch)? else { continue };
+            let Some(previous) = self.opening_of(&head.epoch) else { continue };
+            let (cloud, previous) = (cloud.clone(), previous.number);
+            found.push(Continuation { cloud, epoch: opening.number, previous, size: head.size });
+        }
+        Ok(found)
+    }
+
+    /// The first of another cloud's continuations that is new here and discards signed leaves which this state holds.
+    pub fn discarding<'c>(
+        &self,
+        records: &dyn Records,
+        theirs: &'c [Continuation],
+    ) -> Result<Option<&'c Continuation>, Broken> {
+        let known = self.continuations(records)?;
+        let discards = |next: &Continuation, opening: &Opening, epoch: &EpochId| {
+            let signed = self.note_in(&opening.cloud, epoch).map_or(0, |note| note.body.size);
+            let kept = if opening.number == next.previous { next.size } else { 0 };
+            let first = if next.size == 0 { 0 } else { next.previous };
+            opening.cloud == next.cloud && (first..next.epoch).contains(&opening.number) && signed > kept
+        };
+        let epochs = || self.memory.openings.iter().zip(&self.epochs);
+        let mut new = theirs.iter().filter(|next| !known.contains(next) && !mutant!(DiscardedVotesRestored));
+        Ok(new.find(|next| epochs().any(|(opening, (_, epoch))| discards(next, opening, epoch))))
+    }
+}
