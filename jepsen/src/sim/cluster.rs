@@ -361,13 +361,19 @@ impl Cluster {
         }
     }
 
+    /// The epoch that the next renewal of a cloud opens.
+    pub fn next_opening(&self, cloud: &str) -> Opening {
+        let directory = self.directory();
+        let entry = directory.clouds.iter().find(|entry| entry.cloud.as_str() == cloud).expect("a cloud of this run");
+        let number = directory.openings.iter().filter(|opening| opening.cloud == entry.cloud).count() as u32;
+        opening(&directory.genesis, entry, number)
+    }
+
     /// The operator gives a cloud that lost everything a new epoch: fresh keys, certified by its root.
     pub fn renew(&self, cloud: &str) {
-        let mut current = lock(&self.directory);
+        let fresh = self.next_opening(cloud);
+        let (number, mut current) = (fresh.number, lock(&self.directory));
         let mut renewed = Directory::clone(&current);
-        let entry = renewed.clouds.iter().find(|entry| entry.cloud.as_str() == cloud).expect("a cloud of this run");
-        let number = renewed.openings.iter().filter(|opening| opening.cloud == entry.cloud).count() as u32;
-        let fresh = opening(&renewed.genesis, entry, number);
         renewed.openings.push(fresh);
         *current = Arc::new(renewed);
         for seat in self.seats_of(cloud) {

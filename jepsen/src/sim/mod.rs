@@ -2,6 +2,7 @@
 //! disk, clock and random source, with clients, observers, a nemesis and Byzantine clouds. The clock jumps from event
 //! to event, and the seed determines the whole run.
 
+mod backups;
 pub mod cluster;
 pub mod deletions;
 pub mod disk;
@@ -14,6 +15,7 @@ mod nemesis;
 pub mod network;
 pub mod overload;
 pub mod port;
+pub mod restores;
 pub mod run;
 pub mod summary;
 pub mod swarm;

@@ -3,7 +3,9 @@
 
 mod links;
 mod loss;
+mod restore;
 
+use super::backups::Taken;
 use super::cluster::{CLOUDS, Cluster};
 use super::disk::{Disk, Trouble};
 use super::lane::Seat;
@@ -52,6 +54,8 @@ pub struct Nemesis {
     /// How many epochs ended so far, and whether one is ending now.
     ended: Arc<Mutex<(usize, bool)>>,
     renewed: Arc<Mutex<BTreeSet<String>>>,
+    /// Every backup that was restored, and may be restored again.
+    backups: Arc<Mutex<Vec<Arc<Taken>>>>,
 }
 
 /// What a fault did so far.
@@ -72,8 +76,8 @@ impl Nemesis {
         swarm: Arc<Swarm>,
         until: Instant,
     ) -> Self {
-        let (numbers, damaged, ended, renewed) = Default::default();
-        Self { cluster, port, monitor, recorder, swarm, numbers, until, damaged, ended, renewed }
+        let (numbers, damaged, ended, renewed, backups) = Default::default();
+        Self { cluster, port, monitor, recorder, swarm, numbers, until, damaged, ended, renewed, backups }
     }
 
     /// Harms until the time is over, then ends what still lasts.
@@ -156,6 +160,7 @@ impl Nemesis {
             Fault::LostCloud | Fault::RestoredCloud | Fault::LostClouds => {
                 self.lose_cloud(fault, storm, &mut random).await
             }
+            Fault::FromBackup | Fault::LostAll => self.restore(fault, storm, &mut random).await,
             _ => self.partition(fault, storm, &mut random).await,
         }
     }

@@ -42,10 +42,14 @@ pub enum Fault {
     RestoredCloud,
     /// Two clouds at once; the third holds what is left.
     LostClouds,
+    /// One cloud, which is renewed from a backup. That may be from before earlier renewals.
+    FromBackup,
+    /// All three clouds; one backup holds what is left.
+    LostAll,
 }
 
 impl Fault {
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 30] = [
         Self::KillNode,
         Self::KillLeader,
         Self::KillMajority,
@@ -74,6 +78,8 @@ impl Fault {
         Self::LostCloud,
         Self::RestoredCloud,
         Self::LostClouds,
+        Self::FromBackup,
+        Self::LostAll,
     ];
 
     pub fn name(self) -> &'static str {
@@ -106,13 +112,15 @@ impl Fault {
             Self::LostCloud => "lost-state",
             Self::RestoredCloud => "lost-state-restored",
             Self::LostClouds => "lost-state-of-two",
+            Self::FromBackup => "lost-state-with-backup",
+            Self::LostAll => "lost-state-of-all",
         }
     }
 
     /// These cost a cloud what it promised to others, so they happen one after the other, and not
     /// beside a liar: with state lost and a liar among those who give it back, nothing is promised.
     pub fn ends_an_epoch(self) -> bool {
-        matches!(self, Self::LostCloud | Self::RestoredCloud | Self::LostClouds)
+        matches!(self, Self::LostCloud | Self::RestoredCloud | Self::LostClouds | Self::FromBackup | Self::LostAll)
     }
 }
 
@@ -218,7 +226,7 @@ impl Swarm {
         let liar = liar.map(|cloud| (cloud, told));
         // What came later has a stream of its own as well, so that the other seeds go on telling what they told.
         let mut later = Random::new(seed, 6);
-        let mut chance = |fault: &Fault| if *fault == Fault::LostClouds { later.below(3) } else { random.below(3) };
+        let mut chance = |fault: &Fault| if *fault >= Fault::LostClouds { later.below(3) } else { random.below(3) };
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| chance(fault) > 0).collect();
         faults.retain(|fault| liar.is_none() || !fault.ends_an_epoch());
         if faults.is_empty() {

@@ -2,11 +2,17 @@
 //! Installing a snapshot removes it, because that state comes from a running node.
 
 use super::{Replica, flush};
+use crate::storage::refs;
 use tercet_core::codec;
-use tercet_core::records::Broken;
+use tercet_core::records::{Broken, Row};
 use tercet_core::time::WallMillis;
 
 const KEY: &[u8] = b"\xfflast-run";
+
+/// The row of a node that last ran at this time.
+pub(crate) fn last_run_row(at: WallMillis) -> Row {
+    (KEY.to_vec(), codec::encode(&at))
+}
 
 impl Replica {
     pub(crate) fn last_run(&self) -> Result<Option<WallMillis>, Broken> {
@@ -20,7 +26,7 @@ impl Replica {
         let exclusive = store.flush.exclude().await;
         let written = flush::blocking(&store, move |store| {
             let _exclusive = exclusive;
-            store.engine.write(&[(KEY, &codec::encode(&now))])
+            store.engine.write(&refs(&[last_run_row(now)]))
         });
         if let Err(broken) = written.await {
             store.fail(format!("applied state cannot be written: {broken}"));

@@ -13,7 +13,7 @@ mod flush;
 mod foresee;
 mod handover;
 mod known;
-mod last_run;
+pub(crate) mod last_run;
 pub mod leader;
 mod log_store;
 mod machine;

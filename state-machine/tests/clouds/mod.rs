@@ -34,6 +34,14 @@ pub struct Cloud {
     hot: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
+/// A cloud's rows, and the note that it signed for them.
+#[derive(Clone)]
+pub struct Backup {
+    pub records: MemoryRecords,
+    pub note: SignedNote,
+    index: u64,
+}
+
 pub struct Clouds {
     pub genesis: Genesis,
     pub fed: FedId,
@@ -175,6 +183,35 @@ impl Clouds {
             self.must(label, Command::Tenants(tenants::Command::Put(self.tenant(name, confirm))));
         }
         self.openings.push(renewed);
+    }
+
+    pub fn back_up(&self, label: &str) -> Backup {
+        let (cloud, state) = &self.clouds[label];
+        let mut records = cloud.records.clone();
+        records.0.extend(state.hot_rows());
+        Backup { records, note: self.note(label).expect("its epoch is open"), index: cloud.index }
+    }
+
+    /// The backup's cloud loses everything, and begins its next epoch from the backup.
+    pub fn restore(&mut self, backup: &Backup) {
+        let Backup { mut records, note, index } = backup.clone();
+        let id = note.body.origin.cloud.clone();
+        let (label, (renewed, key)) = (id.to_string(), self.renewal(id.as_str()));
+        let mut state = State::load(self.genesis.clone(), id.clone(), "restored".into(), &records).unwrap();
+        state.restore(&mut records, &note, &renewed).unwrap().expect("the note is of this state");
+        self.clouds.insert(label.clone(), (Cloud { id, key, records, index, hot: Vec::new() }, state));
+        self.openings.push(renewed);
+        self.reopen(&label);
+    }
+
+    /// All three lose everything. One is restored and the others are renewed, but nothing is sent yet.
+    pub fn restore_all(&mut self, backup: &Backup) {
+        for label in NAMES.into_iter().filter(|label| id(label) != backup.note.body.origin.cloud) {
+            self.lose(label);
+            self.reopen(label);
+        }
+        self.restore(backup);
+        NAMES.iter().for_each(|label| self.introduce_all(label));
     }
 
     /// The lost cloud opens its new epoch.

@@ -282,6 +282,21 @@ fn a_renewed_cloud_joins_no_tenure_from_before() {
 }
 
 #[test]
+fn a_holder_from_a_backup_cannot_renew_and_the_next_token_exceeds_every_lost_one() {
+    let mut world = World::new("cloud:gcp");
+    world.0.exchange(&NAMES);
+    world.vote("gcp", &claim("ann", 1, 0), None).unwrap();
+    let backup = world.0.back_up("gcp");
+    world.vote("gcp", &claim("bob", 2, 0), Some(Ballot { token: 1, renewal: 0 })).unwrap();
+    world.0.restore_all(&backup);
+    world.0.exchange(&NAMES);
+    assert_eq!(world.refused("gcp", &claim("ann", 1, 1), None), "stale_token");
+    let least = world.0.clouds["gcp"].1.least_token(&world.lease("gcp"));
+    assert_eq!(least, (3 << 32) + 1);
+    world.vote("gcp", &claim("ann", least, 0), None).unwrap();
+}
+
+#[test]
 fn no_token_reaches_the_floor_of_a_cloud_that_is_renewed_later() {
     let mut world = World::new("global");
     for token in [BLOCK, u64::MAX] {

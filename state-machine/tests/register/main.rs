@@ -17,6 +17,7 @@ mod motions;
 mod pricing;
 mod queues;
 mod replay;
+mod restored;
 mod rights;
 mod secrets;
 mod traffic;

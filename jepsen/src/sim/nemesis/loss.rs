@@ -97,7 +97,7 @@ impl Nemesis {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(cloud);
     }
 
-    fn take(&self, cloud: &str) -> bool {
+    pub(super) fn take(&self, cloud: &str) -> bool {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(cloud.to_owned())
     }
 
@@ -113,7 +113,7 @@ impl Nemesis {
 
     /// What has to come true, whatever else is harmed meanwhile: faults end, and nodes are started again. A panic fails the run
     /// in any case, and often is the reason why it never comes true, so it ends the wait.
-    async fn must(&self, done: impl Fn() -> bool, what: &str, seats: &[Seat]) {
+    pub(super) async fn must(&self, done: impl Fn() -> bool, what: &str, seats: &[Seat]) {
         let begun = Instant::now();
         let limit = RECOVERY.min(self.until.saturating_duration_since(begun) + LAST_RECOVERY);
         self.until(limit, || done() || has_panicked()).await;
@@ -133,7 +133,7 @@ impl Nemesis {
         format!("{seat} in term {} with {leader}, applied {applied}{part}", leadership.term)
     }
 
-    async fn until(&self, limit: Duration, done: impl Fn() -> bool) -> bool {
+    pub(super) async fn until(&self, limit: Duration, done: impl Fn() -> bool) -> bool {
         let looking = async {
             while !done() {
                 tokio::time::sleep(LOOK).await;
@@ -168,13 +168,13 @@ impl Nemesis {
         self.renewed.lock().unwrap_or_else(PoisonError::into_inner).contains(cloud)
     }
 
-    fn renew(&self, cloud: &str) {
+    pub(super) fn renew(&self, cloud: &str) {
         self.renewed.lock().unwrap_or_else(PoisonError::into_inner).insert(cloud.to_owned());
         self.cluster.renew(cloud);
     }
 
     /// One loss at a time: what one cloud gives back, another may not have lost.
-    fn take_epoch(&self) -> bool {
+    pub(super) fn take_epoch(&self) -> bool {
         let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
         let free = !ended.1 && ended.0 < MAX_ENDED;
         ended.1 |= free;
@@ -241,7 +241,7 @@ impl Nemesis {
     }
 
     /// As its operator does after a renewal.
-    async fn put_tenants(&self, cloud: &str) {
+    pub(super) async fn put_tenants(&self, cloud: &str) {
         let begun = Instant::now();
         while let Err(why) = self.port.put_tenants(cloud).await {
             self.cluster.trace.note(|| format!("tenants at {cloud}: {why}"));
@@ -253,7 +253,7 @@ impl Nemesis {
     }
 
     /// Both other clouds hold this cloud's whole log, of all its epochs, with the bodies.
-    fn is_mirrored(&self, cloud: &str) -> bool {
+    pub(super) fn is_mirrored(&self, cloud: &str) -> bool {
         let id = self.cluster.with(&format!("{cloud}-1"), |place| place.cloud.clone());
         let size = |at: &str| {
             let running = self.cluster.running(&self.cluster.leader(&self.cluster.seats_of(at))?)?;

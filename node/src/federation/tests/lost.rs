@@ -101,3 +101,64 @@ async fn a_new_leader_takes_the_word_of_one_cloud_that_signs() {
     assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
     sim.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_waits_for_the_only_cloud_that_knows_it_is_old() {
+    let mut sim = Sim::start(1).await;
+    sim.until_heads_agree().await;
+    let copy = sim.logs_of("gcp").into_iter().map(|(node, log)| (node, log.copied())).collect();
+    sim.isolate("azure");
+    sim.submit("gcp", "forgotten").await;
+    sim.until_level(&["aws", "gcp"], "forgotten", Level::Final).await;
+    sim.restart_much_later(copy).await;
+    sim.heal();
+    sim.isolate("aws");
+    sim.submit("gcp", "in-its-place").await;
+    sleep(Duration::from_secs(60)).await;
+    assert!(sim.signed("gcp").await.is_none());
+    let refusal = sim.peers("gcp").await.into_iter().find_map(|peer| peer.refusal).unwrap();
+    assert!(refusal.contains("cloud aws has not answered") && refusal.contains("not-a-copy --cloud gcp"), "{refusal}");
+    sim.heal();
+    sleep(Duration::from_secs(20)).await;
+    assert!(CLOUDS.iter().all(|at| sim.evidence(at) == 0), "an honest cloud is convicted");
+    assert!(sim.signed("gcp").await.is_none());
+    sim.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_long_stop_a_cloud_signs_once_both_peers_have_answered_or_its_operator_has_spoken() {
+    for is_declared in [false, true] {
+        let mut sim = Sim::start(3).await;
+        sim.isolate("aws");
+        sim.restart_much_later(sim.logs_of("gcp")).await;
+        sim.submit("gcp", "after").await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(sim.level("gcp", "after"), Some(Level::Pending));
+        if is_declared {
+            assert!(sim.federation("gcp").await.declare_not_a_copy())
+        } else {
+            sim.heal()
+        }
+        sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
+        // The followers have learned of it.
+        sleep(Duration::from_secs(2)).await;
+        sim.isolate("aws");
+        sim.kill(&sim.leader("gcp").await).await;
+        sim.submit("gcp", "next").await;
+        sim.until_level(&["azure", "gcp"], "next", Level::Final).await;
+        sim.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_stop_of_some_nodes_does_not_hold_up_their_cloud() {
+    let mut sim = Sim::start(3).await;
+    sim.isolate("aws");
+    let leader = sim.leader("gcp").await;
+    sim.restart_much_later(sim.logs_of("gcp").into_iter().filter(|(node, _)| *node != leader).collect()).await;
+    sleep(Duration::from_secs(10)).await;
+    sim.kill(&sim.leader("gcp").await).await;
+    sim.submit("gcp", "after").await;
+    sim.until_level(&["azure", "gcp"], "after", Level::Final).await;
+    sim.stop().await;
+}

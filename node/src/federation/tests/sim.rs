@@ -6,9 +6,10 @@ use crate::env::Connection;
 use crate::env::memory::MemoryNetwork;
 use crate::federation::{Federation, PeerCloud};
 use crate::peer::{PeerClient, PeerServer};
+use crate::raft::last_run::last_run_row;
 use crate::raft::{ProposeError, Replica, ReplicaConfig, Retention};
-use crate::storage::MemoryEngine;
 use crate::storage::wal::LateLog;
+use crate::storage::{Engine, MemoryEngine, refs};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,6 +136,10 @@ impl Sim {
     }
 
     async fn start_node(&mut self, node: &NodeId, log: LateLog) {
+        self.start_node_on(node, log, Arc::default()).await;
+    }
+
+    async fn start_node_on(&mut self, node: &NodeId, log: LateLog, engine: Arc<MemoryEngine>) {
         self.starts += 1;
         let mut env = self.network.env(node.clone(), self.starts);
         env.network = Arc::new(Watched { inner: env.network.clone(), me: node.clone(), wires: self.wires.clone() });
@@ -149,7 +154,7 @@ impl Sim {
             node: node.clone(),
             members: members.clone(),
             log_dir: None,
-            engine: Arc::new(MemoryEngine::default()),
+            engine,
             heartbeat: Duration::from_millis(300),
             election_min: Duration::from_millis(1_500),
             election_max: Duration::from_millis(3_000),
@@ -196,6 +201,27 @@ impl Sim {
         for (node, log) in copies {
             self.start_node(&node, log).await;
         }
+    }
+
+    /// Stops these nodes, and starts each from this log as if it had last run years ago.
+    pub async fn restart_much_later(&mut self, copies: Vec<(NodeId, LateLog)>) {
+        for (node, _) in &copies {
+            self.kill(node).await;
+        }
+        for (node, log) in copies {
+            let engine = Arc::new(MemoryEngine::default());
+            // A store without an applied state is cleared only if it has records.
+            engine.write(&refs(&[last_run_row(WallMillis(1))])).unwrap();
+            self.start_node_on(&node, log, engine).await;
+        }
+    }
+
+    /// The running nodes of a cloud, each with its log.
+    pub fn logs_of(&self, name: &str) -> Vec<(NodeId, LateLog)> {
+        self.nodes_of(name)
+            .into_iter()
+            .filter_map(|node| Some((node.clone(), self.nodes.get(&node)?.log.clone())))
+            .collect()
     }
 
     /// The operator of a cloud that lost its state gives it a new epoch.
