@@ -6,3 +6,8 @@ verify:
 regenerate:
     UPDATE_GOLDENFILES=1 cargo test -p tercet-core --test scenarios
     UPDATE_VECTORS=1 cargo test -p tercet-core --test vectors
+
+# Rewrites docs/images from a run of `tercet demo`. It takes about five minutes.
+screenshots:
+    bash tests/browser/setup
+    cargo test -p tercet-tests --test ui -- --ignored screenshots

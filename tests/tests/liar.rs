@@ -1,181 +1,97 @@
-//! A Byzantine cloud, simulated by a second gcp (its twin) with gcp's real keys and data. aws talks to gcp, azure talks
-//! to the twin, and aws and azure are partitioned until the test heals their link. Both copies of gcp run the
-//! unmodified program, so every message is genuine.
+//! A cloud lies. [`Deceived`] sets the cluster up.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::signature::SigningKey;
 use tercet_core::transparency::{Leaf, SignedNote};
-use tercet_tests::config::{address, free_addresses, set};
 use tercet_tests::events::Author;
-use tercet_tests::proxy::Proxy;
+use tercet_tests::liar::Deceived;
 use tercet_tests::wait::check;
 use tercet_tests::{Cli, Cluster, eventually};
 
 const LIMIT: Duration = Duration::from_secs(40);
 const HONEST: [&str; 2] = ["aws", "azure"];
 
-/// The cluster of the lie.
-struct Deceived {
-    cluster: Cluster,
-    /// Where the twin takes events.
-    twin_url: String,
-    /// From aws to azure, and back.
-    links: [Proxy; 2],
-    _dead: [Proxy; 2],
+/// gcp's vote on an event and the proof that it stands in gcp's log, as an honest cloud holds it.
+fn statement(lie: &Deceived, cloud: &str, event: &Value) -> Statement {
+    let base = format!("{}/v1/clouds/gcp", lie.cluster.leader_url(cloud));
+    let get = |path: String| lie.cluster.api().get(&format!("{base}/{path}")).send();
+    let note = SignedNote::parse(&get("checkpoint".into()).text()).expect("a signed note");
+    let vote = event["votes"].as_array().unwrap().iter().find(|vote| vote["cloud"] == "gcp").expect("gcp voted");
+    let index = vote["index"].as_u64().unwrap();
+    let leaf = get(format!("leaves?from={index}&limit=1")).ok()["leaves"][0].as_str().unwrap().to_owned();
+    let proof = get(format!("proof?index={index}&size={}", note.body.size)).ok();
+    Statement {
+        leaf: Leaf::decode(&hex::decode(leaf).unwrap()).unwrap(),
+        proof: serde_json::from_value(proof["path"].clone()).unwrap(),
+        note,
+        index,
+    }
 }
 
-impl Deceived {
-    fn start() -> Self {
-        let mut cluster = Cluster::small();
-        cluster.equal_heads(LIMIT);
-        assert!(cluster.stop().success());
-        let data = cluster.data_dir();
-        let twin_folder = data.join("twin");
-        copy(&data.join("nodes/gcp-1"), &twin_folder);
-        let text = std::fs::read_to_string(data.join("cluster.toml")).unwrap();
-        let config: toml::Table = text.parse().unwrap();
+/// Hands evidence to a cloud, as any stranger can.
+fn tell(lie: &Deceived, cloud: &str, evidence: &Evidence) {
+    let url = format!("{}/v1/evidence", lie.cluster.leader_url(cloud));
+    let told = lie.cluster.api().post(&url).body("application/vnd.tercet.evidence", evidence.bytes()).send();
+    assert!((200..300).contains(&told.status), "{}: {}", told.status, told.text());
+}
 
-        let peer = |node: &str| -> SocketAddr { address(&config, node, "peer_addr") };
-        let links = [Proxy::start(peer("azure-1"), true), Proxy::start(peer("aws-1"), true)];
-        let dead = [Proxy::start(peer("azure-1"), true), Proxy::start(peer("aws-1"), true)];
-        let [twin_peer, twin_client] = free_addresses(peer("gcp-1").ip());
-
-        let write = |name: &str, changes: &[(&str, &str, String)]| -> PathBuf {
-            let mut config = config.clone();
-            for (node, key, value) in changes {
-                set(&mut config, node, key, value);
-            }
-            let file = data.join(name);
-            std::fs::write(&file, config.to_string()).unwrap();
-            file
-        };
-        let aws = write("aws.toml", &[("azure-1", "peer_addr", links[0].address.to_string())]);
-        let azure = write(
-            "azure.toml",
-            &[
-                ("aws-1", "peer_addr", links[1].address.to_string()),
-                ("gcp-1", "peer_addr", twin_peer.to_string()),
-                ("gcp-1", "client_addr", twin_client.to_string()),
-            ],
-        );
-        let gcp = write("gcp.toml", &[("azure-1", "peer_addr", dead[0].address.to_string())]);
-        let twin = write(
-            "twin.toml",
-            &[
-                ("aws-1", "peer_addr", dead[1].address.to_string()),
-                ("gcp-1", "peer_addr", twin_peer.to_string()),
-                ("gcp-1", "client_addr", twin_client.to_string()),
-                ("gcp-1", "data_dir", twin_folder.to_str().unwrap().to_owned()),
-            ],
-        );
-        let twin_url = format!("https://{twin_client}");
-        cluster.run_with("aws-1", &aws);
-        cluster.run_with("azure-1", &azure);
-        cluster.run_with("gcp-1", &gcp);
-        cluster.run_as("gcp-1 (twin)", "gcp-1", &twin, &twin_url);
-        Self { cluster, twin_url, links, _dead: dead }
-    }
-
-    fn submit_to_twin(&self, id: &str, payload: &Value) -> Value {
-        let event = self.cluster.author().plain(id, payload);
-        let url = format!("{}/v1/tenants/default/events", self.twin_url);
-        eventually("the twin takes an event", LIMIT, || {
-            let reply = self.cluster.api().post(&url).json(&event).try_send()?;
-            check(reply.status == 200 || reply.status == 201, || reply.text())?;
-            Ok(reply.json())
-        })
-    }
-
-    /// gcp's vote on an event and the proof that it stands in gcp's log, as an honest cloud holds it.
-    fn statement(&self, cloud: &str, event: &Value) -> Statement {
-        let base = format!("{}/v1/clouds/gcp", self.cluster.leader_url(cloud));
-        let get = |path: String| self.cluster.api().get(&format!("{base}/{path}")).send();
-        let note = SignedNote::parse(&get("checkpoint".into()).text()).expect("a signed note");
-        let vote = event["votes"].as_array().unwrap().iter().find(|vote| vote["cloud"] == "gcp").expect("gcp voted");
-        let index = vote["index"].as_u64().unwrap();
-        let leaf = get(format!("leaves?from={index}&limit=1")).ok()["leaves"][0].as_str().unwrap().to_owned();
-        let proof = get(format!("proof?index={index}&size={}", note.body.size)).ok();
-        Statement {
-            leaf: Leaf::decode(&hex::decode(leaf).unwrap()).unwrap(),
-            proof: serde_json::from_value(proof["path"].clone()).unwrap(),
-            note,
-            index,
+/// Waits until an honest cloud flags gcp, and checks its evidence as an outsider would.
+fn convicted_at(lie: &Deceived, cloud: &str) -> BTreeSet<String> {
+    let base = lie.cluster.leader_url(cloud);
+    let evidence = eventually(&format!("{cloud} holds evidence"), LIMIT, || {
+        let list = lie.cluster.api().get(&format!("{base}/v1/evidence")).try_send()?.json()["evidence"].clone();
+        check(list.as_array().is_some_and(|list| !list.is_empty()), || list.to_string())?;
+        Ok(list)
+    });
+    eventually(&format!("{cloud} flags gcp"), LIMIT, || {
+        let status = lie.cluster.status(&format!("{cloud}-1"))?;
+        let flagged = |name: &str| seen(&status, name)["flagged"].clone();
+        check(flagged("gcp") == true, || status.to_string())?;
+        for honest in HONEST {
+            assert_eq!(flagged(honest), false, "nobody else is accused: {status}");
         }
-    }
+        Ok(())
+    });
+    let elsewhere = tempfile::tempdir().unwrap();
+    let trust = elsewhere.path().join("trust.json");
+    std::fs::copy(lie.cluster.data_dir().join("trust.json"), &trust).unwrap();
+    let check_one = |item: &Value| {
+        assert_eq!(item["cloud"], "gcp", "{item}");
+        let id = item["id"].as_str().unwrap();
+        let file = elsewhere.path().join("lie.evidence");
+        let bytes = lie.cluster.api().get(&format!("{base}/v1/evidence/{id}")).send();
+        assert_eq!(bytes.status, 200, "{}", bytes.text());
+        std::fs::write(&file, &bytes.body).unwrap();
+        let arguments = ["verify", file.to_str().unwrap(), "--trust", trust.to_str().unwrap()];
+        let verified = Cli::offline().json(&arguments);
+        assert_eq!((&verified["kind"], &verified["cloud"]), (&json!("evidence"), &json!("gcp")), "{verified}");
+        let mut changed = bytes.body.clone();
+        let middle = changed.len() / 2;
+        changed[middle] ^= 1;
+        std::fs::write(&file, changed).unwrap();
+        Cli::offline().run(&arguments).expect(3);
+        verified["lie"].as_str().unwrap().to_owned()
+    };
+    evidence.as_array().unwrap().iter().map(check_one).collect()
+}
 
-    /// Hands evidence to a cloud, as any stranger can.
-    fn tell(&self, cloud: &str, evidence: &Evidence) {
-        let url = format!("{}/v1/evidence", self.cluster.leader_url(cloud));
-        let told = self.cluster.api().post(&url).body("application/vnd.tercet.evidence", evidence.bytes()).send();
-        assert!((200..300).contains(&told.status), "{}: {}", told.status, told.text());
-    }
+/// Waits until both honest clouds say the same about an event, and it is as wanted.
+fn agreed(lie: &Deceived, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    eventually(&format!("aws and azure agree that {id} is {what}"), LIMIT, || {
+        let [aws, azure] = HONEST.map(|cloud| lie.cluster.event(cloud, id).map(|event| essence(&event)));
+        let (aws, azure) = (aws?, azure?);
+        check(aws == azure && holds(&aws), || format!("\naws   {aws}\nazure {azure}"))?;
+        Ok(aws)
+    })
+}
 
-    fn heal(&self) {
-        for link in &self.links {
-            link.heal();
-        }
-    }
-
-    /// Waits until an honest cloud flags gcp, and checks its evidence as an outsider would.
-    fn convicted_at(&self, cloud: &str) -> BTreeSet<String> {
-        let base = self.cluster.leader_url(cloud);
-        let evidence = eventually(&format!("{cloud} holds evidence"), LIMIT, || {
-            let list = self.cluster.api().get(&format!("{base}/v1/evidence")).try_send()?.json()["evidence"].clone();
-            check(list.as_array().is_some_and(|list| !list.is_empty()), || list.to_string())?;
-            Ok(list)
-        });
-        eventually(&format!("{cloud} flags gcp"), LIMIT, || {
-            let status = self.cluster.status(&format!("{cloud}-1"))?;
-            let flagged = |name: &str| seen(&status, name)["flagged"].clone();
-            check(flagged("gcp") == true, || status.to_string())?;
-            for honest in HONEST {
-                assert_eq!(flagged(honest), false, "nobody else is accused: {status}");
-            }
-            Ok(())
-        });
-        let elsewhere = tempfile::tempdir().unwrap();
-        let trust = elsewhere.path().join("trust.json");
-        std::fs::copy(self.cluster.data_dir().join("trust.json"), &trust).unwrap();
-        let check_one = |item: &Value| {
-            assert_eq!(item["cloud"], "gcp", "{item}");
-            let id = item["id"].as_str().unwrap();
-            let file = elsewhere.path().join("lie.evidence");
-            let bytes = self.cluster.api().get(&format!("{base}/v1/evidence/{id}")).send();
-            assert_eq!(bytes.status, 200, "{}", bytes.text());
-            std::fs::write(&file, &bytes.body).unwrap();
-            let arguments = ["verify", file.to_str().unwrap(), "--trust", trust.to_str().unwrap()];
-            let verified = Cli::offline().json(&arguments);
-            assert_eq!((&verified["kind"], &verified["cloud"]), (&json!("evidence"), &json!("gcp")), "{verified}");
-            let mut changed = bytes.body.clone();
-            let middle = changed.len() / 2;
-            changed[middle] ^= 1;
-            std::fs::write(&file, changed).unwrap();
-            Cli::offline().run(&arguments).expect(3);
-            verified["lie"].as_str().unwrap().to_owned()
-        };
-        evidence.as_array().unwrap().iter().map(check_one).collect()
-    }
-
-    /// Waits until both honest clouds say the same about an event, and it is as wanted.
-    fn agreed(&self, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        eventually(&format!("aws and azure agree that {id} is {what}"), LIMIT, || {
-            let [aws, azure] = HONEST.map(|cloud| self.cluster.event(cloud, id).map(|event| essence(&event)));
-            let (aws, azure) = (aws?, azure?);
-            check(aws == azure && holds(&aws), || format!("\naws   {aws}\nazure {azure}"))?;
-            Ok(aws)
-        })
-    }
-
-    /// How far an honest cloud has audited gcp's log, and how much of it it holds.
-    fn audited(&self, cloud: &str) -> u64 {
-        let status = self.cluster.status(&format!("{cloud}-1")).unwrap();
-        seen(&status, "gcp")["audited"][cloud].as_u64().unwrap_or_default()
-    }
+/// How far an honest cloud has audited gcp's log, and how much of it it holds.
+fn audited(lie: &Deceived, cloud: &str) -> u64 {
+    let status = lie.cluster.status(&format!("{cloud}-1")).unwrap();
+    seen(&status, "gcp")["audited"][cloud].as_u64().unwrap_or_default()
 }
 
 /// What the honest clouds must agree on: level, marks, and who voted what.
@@ -207,18 +123,18 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
     assert_ne!(at_aws["contentHash"], at_azure["contentHash"], "each side was told another content");
 
     // Two different votes for one event, at two places: whoever has seen both can prove it.
-    let statements = [(&at_aws, "aws"), (&at_azure, "azure")].map(|(event, cloud)| lie.statement(cloud, event));
+    let statements = [(&at_aws, "aws"), (&at_azure, "azure")].map(|(event, cloud)| statement(&lie, cloud, event));
     assert_ne!(statements[0].index, statements[1].index, "the twin had one event more");
     let [first, second] = statements;
-    lie.tell("aws", &Evidence::double_vote(first, second));
-    assert_eq!(lie.convicted_at("aws"), BTreeSet::from(["double-vote".to_owned()]));
+    tell(&lie, "aws", &Evidence::double_vote(first, second));
+    assert_eq!(convicted_at(&lie, "aws"), BTreeSet::from(["double-vote".to_owned()]));
     let event = lie.cluster.event("aws", "order-1").unwrap();
     assert_eq!((&event["level"], &event["marks"]["review"]), (&json!("FINAL"), &json!(true)), "{event}");
 
     lie.heal();
-    let lies: Vec<BTreeSet<String>> = HONEST.iter().map(|cloud| lie.convicted_at(cloud)).collect();
+    let lies: Vec<BTreeSet<String>> = HONEST.iter().map(|cloud| convicted_at(&lie, cloud)).collect();
     eprintln!("proven at aws and azure: {lies:?}");
-    let event = lie.agreed("order-1", "FINAL, in CONFLICT and in REVIEW", |event| {
+    let event = agreed(&lie, "order-1", "FINAL, in CONFLICT and in REVIEW", |event| {
         event["level"] == "FINAL" && event["marks"]["conflict"] == true && event["marks"]["review"] == true
     });
     assert_eq!(event["votes"].as_array().unwrap().len(), 4, "gcp's two votes and the honest ones: {event}");
@@ -228,7 +144,7 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
     });
     an_operator_decides(&lie.cluster, at_aws["contentHash"].as_str().unwrap());
 
-    let audited = HONEST.map(|cloud| lie.audited(cloud));
+    let before = HONEST.map(|cloud| audited(&lie, cloud));
     lie.cluster.submit("aws", "order-2", &json!("C")).ok();
     lie.cluster.submit("gcp", "order-3", &json!("D")).ok();
     for cloud in HONEST {
@@ -241,7 +157,7 @@ fn a_cloud_that_votes_twice_is_convicted_and_the_honest_clouds_agree() {
             });
         }
     }
-    assert_eq!(HONEST.map(|cloud| lie.audited(cloud)), audited, "its epoch is never audited again");
+    assert_eq!(HONEST.map(|cloud| audited(&lie, cloud)), before, "its epoch is never audited again");
 }
 
 /// Sees both contents with who votes for them, and records which one holds, as the command line advises.
@@ -301,8 +217,8 @@ fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
         Ok(Evidence::fork_at_size(a, b))
     });
     // azure learns of the lie from a stranger, before it can talk to aws.
-    lie.tell("azure", &evidence);
-    assert_eq!(lie.convicted_at("azure"), BTreeSet::from(["fork-at-size".to_owned()]));
+    tell(&lie, "azure", &evidence);
+    assert_eq!(convicted_at(&lie, "azure"), BTreeSet::from(["fork-at-size".to_owned()]));
     let reviewed = eventually("order-1 is in REVIEW at azure", LIMIT, || {
         let event = lie.cluster.event("azure", "order-1")?;
         check(event["marks"]["review"] == true, || event.to_string())?;
@@ -312,10 +228,10 @@ fn a_forked_log_puts_finals_in_review_until_the_third_vote_stands() {
 
     lie.heal();
     for cloud in HONEST {
-        eprintln!("proven at {cloud}: {:?}", lie.convicted_at(cloud));
+        eprintln!("proven at {cloud}: {:?}", convicted_at(&lie, cloud));
     }
     for id in ["order-1", "order-2"] {
-        lie.agreed(id, "FINAL or SEALED, and no longer in REVIEW", |event| {
+        agreed(&lie, id, "FINAL or SEALED, and no longer in REVIEW", |event| {
             let level = event["level"].as_str().unwrap_or_default();
             (level == "FINAL" || level == "SEALED")
                 && event["marks"]["review"] == false
@@ -367,19 +283,4 @@ fn a_cloud_that_votes_without_the_tenants_signature_achieves_nothing() {
     let later = cluster.api().post(&format!("{}?wait=final&timeoutMs=10000", events("azure")));
     let later = later.json(&honest.plain("raced-2", &json!("genuine"))).send().ok();
     assert!(later["level"] == "FINAL" || later["level"] == "SEALED", "{later}");
-}
-
-// ---- files ----
-
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    std::fs::set_permissions(to, std::fs::metadata(from).unwrap().permissions()).unwrap();
-    for entry in std::fs::read_dir(from).unwrap().flatten() {
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() {
-            copy(&path, &target);
-        } else {
-            std::fs::copy(&path, &target).unwrap();
-        }
-    }
 }

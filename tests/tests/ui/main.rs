@@ -1,0 +1,13 @@
+//! The dashboard, over plain HTTP and in Chromium. `tests/browser/setup` installs what the browser tests need.
+
+mod access;
+mod benchmark;
+mod browser;
+mod cluster;
+mod dashboard;
+mod evidence;
+mod tour;
+
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(60);
