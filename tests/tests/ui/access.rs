@@ -146,7 +146,7 @@ pub fn a_page_of_another_origin_can_neither_read_nor_act(cluster: &Cluster, ui: 
 }
 
 pub fn a_shared_screen_works_under_the_prefix_of_a_proxy(cluster: &Cluster, browser: &Browser) {
-    let [listen] = free_addresses(Ipv4Addr::LOCALHOST.into());
+    let [listen, _] = free_addresses(Ipv4Addr::LOCALHOST.into());
     let proxy = Proxy::start(listen, false);
     let url = format!("http://{}/ops/tercet/", proxy.address);
     let arguments = ["ui", "-o", "json", "--read-only", "--listen", &listen.to_string(), "--public-url", &url];
