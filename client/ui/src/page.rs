@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use maud::Markup;
 use tercet::Error;
+use tercet::error::OperationError;
 
 #[derive(Default)]
 pub struct Page {
@@ -101,6 +102,16 @@ impl From<Error> for Failure {
             },
             Error::Context(_) | Error::Invalid(_) => Self::invalid(error),
             _ => Self::unavailable(error),
+        }
+    }
+}
+
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Self {
+        match error {
+            OperationError::Call(error) => error.into(),
+            OperationError::Refused(why) => Self::invalid(why),
+            other => Self::unavailable(other),
         }
     }
 }

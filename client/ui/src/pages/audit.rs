@@ -1,7 +1,129 @@
-//! The Audit page.
+//! The Audit page: the snapshots of the audit log, and the state of their anchors in each cloud.
 
 use crate::prelude::*;
+use std::collections::BTreeMap;
+use tercet_api::anchors::{AnchorStatus, Anchors};
+use tercet_api::snapshots::{SnapshotList, SnapshotView};
+use tercet_core::certificate::MEDIA_TYPE;
 
-pub async fn page(_: &View) -> Result<Page, Failure> {
-    Err(Failure::not_found("This page does not exist yet."))
+pub async fn page(view: &View) -> Result<Page, Failure> {
+    if let Some(number) = view.parsed::<u64>("certificate")? {
+        let certificate = view.client().snapshot_certificate(&view.route(), number).await?;
+        return Ok(Page::download(&format!("snapshot-{number}.cert"), MEDIA_TYPE, certificate));
+    }
+    let latest = Call::get(&["v1", "audit", "snapshots"]).query("limit", ROWS);
+    // The cursor is the oldest snapshot of the previous page.
+    let older = view.parsed::<u64>("after")?.map_or(latest.clone(), |before| {
+        let after = before.saturating_sub(1 + ROWS as u64);
+        Call::get(&["v1", "audit", "snapshots"])
+            .query("after", after)
+            .query("limit", (before.saturating_sub(1) - after).max(1))
+    });
+    let (latest, shown, anchors) = futures::join!(
+        view.get::<SnapshotList>(latest),
+        view.get::<SnapshotList>(older),
+        view.get::<Anchors>(Call::get(&["v1", "audit", "anchors"])),
+    );
+    view.compare("the latest snapshot", &latest, |list| {
+        list.snapshots.last().map_or("none".into(), |it| format!("{} ({:.12})", it.number, it.digest.to_string()))
+    });
+    let (list, shown) = (latest.best_by(|list| list.latest)?, shown.best_by(|list| list.latest)?);
+    let page = |body| {
+        Page::new("Audit", body)
+            .lead("Snapshots fix the order of all confirmed events. Anchors prove their age to outsiders.")
+    };
+    let Some(newest) = list.snapshots.last() else {
+        return Ok(page(match list.auditing {
+            true => none("The clouds are working on the first snapshot."),
+            false => empty("No snapshots yet. The first one starts auditing.", "tercet audit snapshot"),
+        }));
+    };
+    let anchored = list.snapshots.iter().rev().find(|it| it.anchored_by.is_some());
+    let points = Vec::from_iter(list.snapshots.iter().map(|it| (it.snapshot.time.0, it.snapshot.log_size as f64)));
+    let next = shown.snapshots.first().filter(|oldest| oldest.number > 1).map(|oldest| oldest.number.to_string());
+    let header = [">Snapshot", "Made", ">Events", "Digest", "State", "Anchors", "Download"];
+    Ok(page(html! {
+        (anchor_problems(&anchors))
+        (stats([
+            stat("Latest snapshot", number(newest.number), if newest.provisional { "not seen by all clouds yet" } else { "seen by all three clouds" }),
+            stat("Made", view.ago(newest.snapshot.time), "by two clouds or more"),
+            stat("Events covered", number(newest.snapshot.log_size), "of all tenants"),
+            stat("Anchored up to", anchored.map_or("–".into(), |it| number(it.number)), if anchored.is_some() { "and all earlier snapshots" } else { "no recent snapshot" }),
+        ]))
+        .grid {
+            @if !anchors.is_refused("forbidden") { (card("Anchors", anchor_table(view, &anchors, newest.number))) }
+            @if points.len() > 1 {
+                (card("Events in the audit log", line_chart("Events at each snapshot", &[Series { name: "Events".into(), points }], |y| number(y as u64))))
+            }
+        }
+        (card("Snapshots", html! {
+            (table("Snapshots", &header, html! { @for snapshot in shown.snapshots.iter().rev() { (row(view, snapshot)) } }))
+            (view.pager(next.as_deref()))
+        }))
+    }))
+}
+
+fn row(view: &View, it: &SnapshotView) -> Markup {
+    html! {
+        tr {
+            td.num { (number(it.number)) }
+            td.nowrap { (view.ago(it.snapshot.time)) }
+            td.num { (number(it.snapshot.log_size)) }
+            td { (hash(it.digest)) }
+            td { @if it.provisional { (badge(Tone::Warn, "provisional")) } @else { (badge(Tone::Ok, "final")) } }
+            td {
+                @for method in &it.anchors { (badge(Tone::Info, method)) " " }
+                @if it.anchors.is_empty() {
+                    span.muted { @if let Some(later) = it.anchored_by { "through snapshot " (later) } @else { "none" } }
+                }
+            }
+            td { a href=(Href::to("audit").with("certificate", it.number)) download { "Certificate" } }
+        }
+    }
+}
+
+/// Each cloud has its own anchors.toml and its own attempts.
+fn anchor_problems(reads: &Reads<Anchors>) -> Markup {
+    html! {
+        @for (cloud, anchors) in reads.each().filter_map(|(cloud, anchors)| Some((cloud, anchors?))) {
+            @for error in &anchors.errors { (notice(Tone::Bad, text(format!("anchors.toml in {cloud}: {error}")))) }
+            @for status in &anchors.anchors {
+                @if let Some(why) = status.attempts.iter().find_map(|attempt| attempt.problem.as_ref()) {
+                    (notice(Tone::Warn, text(format!("{cloud} cannot anchor with {} and keeps trying: {why}", status.method))))
+                }
+            }
+        }
+    }
+}
+
+fn anchor_table(view: &View, reads: &Reads<Anchors>, latest: u64) -> Markup {
+    let mut methods = BTreeMap::<&str, Vec<&AnchorStatus>>::new();
+    for status in reads.credible().flat_map(|anchors| &anchors.anchors) {
+        methods.entry(status.method.as_str()).or_default().push(status);
+    }
+    if methods.is_empty() {
+        return none("No anchor is configured. Name a time-stamping authority or a chain in a cloud's anchors.toml.");
+    }
+    table(
+        "Anchors",
+        &["Method", "State", "Every", ">Snapshot", "Proven time"],
+        html! {
+            @for (method, clouds) in methods {
+                @let receipt = clouds.iter().filter_map(|it| it.receipt.as_ref()).max_by_key(|receipt| receipt.snapshot);
+                @let attempts = Vec::from_iter(clouds.iter().flat_map(|it| &it.attempts));
+                tr {
+                    td { (name(method)) }
+                    td {
+                        @if attempts.iter().any(|attempt| attempt.problem.is_some()) { (badge(Tone::Bad, "failing")) }
+                        @else if receipt.is_some_and(|receipt| receipt.snapshot >= latest) { (badge(Tone::Ok, "up to date")) }
+                        @else if !attempts.is_empty() { (badge(Tone::Info, "in progress")) }
+                        @else { (badge(Tone::Muted, "idle")) }
+                    }
+                    td { (text(clouds.iter().find_map(|it| it.every.as_deref()).unwrap_or("–"))) }
+                    td.num { (receipt.map_or("–".into(), |receipt| number(receipt.snapshot))) }
+                    td.nowrap { @if let Some(receipt) = receipt { (view.ago(receipt.time)) } @else { "–" } }
+                }
+            }
+        },
+    )
 }

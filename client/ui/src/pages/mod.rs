@@ -8,6 +8,7 @@ mod events;
 mod leaders;
 mod overview;
 mod queues;
+mod rights;
 mod services;
 mod traffic;
 
@@ -36,6 +37,13 @@ pub async fn plan(view: &View, action: &str) -> Result<Plan, Failure> {
         "roll-back" => changes::plan_roll_back(view).await,
         "control" => overview::plan_control(view),
 
+        "handover" => leaders::plan_handover(view).await,
+        "rollback" => services::plan_rollback(view).await,
+        "shift" => traffic::plan_shift(view).await,
+        "release" => traffic::plan_release(view).await,
+        "redrive" => queues::plan_redrive(view).await,
+        "approve" => billing::plan_approve(view).await,
+        "reject" => billing::plan_reject(view).await,
         _ => Err(Failure::not_found("There is no such action.")),
     }
 }

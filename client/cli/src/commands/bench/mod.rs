@@ -9,6 +9,7 @@ mod peers;
 mod placement;
 mod routing;
 mod traffic;
+mod ui;
 mod usage;
 
 use crate::exit::{Failure, OTHER};
@@ -36,6 +37,8 @@ pub enum Command {
     Placement(placement::Placement),
     /// Simulate offline how each routing policy spreads requests, including when an endpoint slows down
     Routing(routing::Routing),
+    /// Measure how fast the dashboard's pages load on a large cluster, and what open tabs cost the nodes
+    Ui(ui::Ui),
     /// Measure how fast usage is metered, beside the rate of plain events
     Usage(usage::Args),
 }
@@ -58,6 +61,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Peers(command) => peers::run(command),
         Command::Placement(command) => placement::run(globals, &command),
         Command::Routing(command) => routing::run(globals, &command),
+        Command::Ui(command) => ui::run(globals, &command).await,
         Command::Usage(args) => usage::run(globals, args).await,
     }
 }
