@@ -123,9 +123,35 @@ fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
     if Command::new("python3").arg("--version").output().is_err() {
         return eprintln!("skipped: python3 is not installed");
     }
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let script = script(&["docs/python.md"]).replace("127.0.0.1:7900", &free.to_string());
-    run(&script, &["billing with token", "billing with token", "token 1 is fenced off", "host-c leads with token"]);
+    let expected = [
+        "{'amount': 19.99}",
+        "sending to ann@example.com",
+        "host-c leads with token",
+        "host-d leads with token",
+        "stop acting",
+        "billing with token",
+        "billing with token",
+        "token 1 is fenced off",
+    ];
+    run(&script(&["docs/python.md"]), &expected);
+}
+
+#[test]
+fn the_curl_examples_of_the_proxy_run_as_typed() {
+    let expected = [
+        r#""payload":{"amount":19.99}"#,
+        r#""planned":true"#,
+        r#""standing":"in-force""#,
+        r#""payload":{"resize":"cat.png"}"#,
+        r#""id":"request-81""#,
+        r#""allowed":true"#,
+        r#""fencingToken":"#,
+        r#""released":true"#,
+        r#""rests_on":"declared""#,
+        r#""success":true"#,
+        r#""id":"order-1""#,
+    ];
+    run(&script(&["docs/proxy.md"]), &expected);
 }
 
 #[test]

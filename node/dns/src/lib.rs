@@ -36,6 +36,13 @@ impl Zone {
         content::Content::of(self)?.faults.into_iter().next().map_or(Ok(()), Err)
     }
 
+    /// Like [`Zone::check`], for a zone that has only these records, each as its absolute name, its type and its value.
+    pub fn check_records(name: &str, records: impl Iterator<Item = (String, String, String)>) -> Result<(), String> {
+        let records = records.map(|(name, kind, value)| Record { name, kind: kind.to_uppercase(), value }).collect();
+        let (serial, ttl, name_servers, hosts) = Default::default();
+        Self { name: name.into(), records, serial, ttl, name_servers, hosts }.check()
+    }
+
     /// Everything that is left out when the zone is served or published, including the records that a host hides.
     pub fn problems(&self) -> Vec<String> {
         content::Content::of(self).map_or_else(|why| vec![why], |content| [content.faults, content.hidden].concat())

@@ -31,6 +31,7 @@ mod keep;
 mod lease;
 mod man;
 mod pricing;
+mod proxy;
 mod queue;
 mod role;
 mod rollback;
@@ -123,6 +124,8 @@ enum Command {
     Watch(watch::Watch),
     /// Run a command only if a given candidate holds a role
     Guard(guard::Guard),
+    /// Serve a local HTTP API that signs, fails over and verifies, for programs in any language
+    Proxy(proxy::Proxy),
     #[command(flatten, next_display_order = None)]
     Noun(Noun),
     /// Print a shell completion script
@@ -190,6 +193,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Ui(command) => ui::run(globals, command).await,
         Command::Watch(command) => watch::run(globals, command).await,
         Command::Guard(command) => guard::run(globals, &command).await,
+        Command::Proxy(command) => proxy::run(globals, command).await,
         Command::Completions(command) => completions::run(&command),
         Command::Man(command) => man::run(&command),
         Command::AgentWatchdog(_) => agent::watchdog::run().await,

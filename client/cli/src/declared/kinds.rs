@@ -8,7 +8,7 @@ use tercet_api::kinds::{Scope, find, known, text};
 use tercet_core::quote::escape;
 use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
-use tercet_dns::{Record, Zone};
+use tercet_dns::Zone;
 
 pub use tercet_api::kinds::Spec;
 pub use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
@@ -80,11 +80,7 @@ fn given(entry: &Entry) -> Result<Spec, Wrong> {
 /// Nodes leave out a record that they cannot parse, so it is refused here. The descriptors do not depend on the DNS parser.
 fn check_records(zone: &str, records: &Value) -> Result<(), String> {
     let read: Vec<RecordSpec> = serde_json::from_value(records.clone()).map_err(|error| error.to_string())?;
-    let record = |it: RecordSpec| Record { name: it.name_in(zone), kind: it.r#type.to_uppercase(), value: it.value };
-    let (serial, ttl, name_servers, hosts) = Default::default();
-    Zone { name: zone.into(), records: read.into_iter().map(record).collect(), serial, ttl, name_servers, hosts }
-        .check()?;
-    Ok(())
+    Zone::check_records(zone, read.into_iter().map(|it| (it.name_in(zone), it.r#type, it.value)))
 }
 
 /// A field as a file would have it: its name, and its value as text.

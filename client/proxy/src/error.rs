@@ -1,0 +1,99 @@
+//! The proxy's errors. They are problem documents with the codes of a node, so a program handles both alike.
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::json;
+use tercet::Error;
+use tercet::context::ContextError;
+use tercet_api::problem::{MEDIA_TYPE, Outcome, Problem};
+use tercet_core::ids::InvalidId;
+use tercet_core::rejection::Code;
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Failure(pub Box<Problem>);
+
+impl Failure {
+    pub fn new(code: Code, detail: impl ToString) -> Self {
+        Self(Box::new(Problem {
+            kind: format!("urn:tercet:problem:{code}"),
+            title: code.title().to_owned(),
+            status: code.status(),
+            code: code.as_str().to_owned(),
+            detail: detail.to_string(),
+            retryable: code.retryable(),
+            outcome: if code.has_no_side_effects() { Outcome::None } else { Outcome::Unknown },
+            extra: serde_json::Map::new(),
+        }))
+    }
+
+    pub fn invalid(detail: impl ToString) -> Self {
+        Self::new(Code::InvalidRequest, detail)
+    }
+
+    /// Adds a member to the document.
+    #[must_use]
+    pub fn with(mut self, name: &str, value: impl Serialize) -> Self {
+        self.0.extra.insert(name.to_owned(), json!(value));
+        self
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.0.code == code.as_str()
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            // A 401 would tell the program that its own token is wrong.
+            Error::Refused(problem) if problem.code == Code::Unauthenticated.as_str() => {
+                let detail =
+                    "the cluster refuses the token of the proxy's context; put a valid token in its token file";
+                let mut failure = Self::new(Code::Forbidden, detail);
+                failure.0.outcome = problem.outcome;
+                failure
+            }
+            Error::Refused(problem) => Self(problem),
+            Error::Context(error) => error.into(),
+            Error::Invalid(why) => Self::invalid(why),
+            Error::NotLeader(_) | Error::NoQuorum(_) => Self::new(Code::NoLeader, error),
+            Error::OutcomeUnknown(why) => Self::new(Code::OutcomeUnknown, why),
+            Error::Protocol { .. } => Self::new(Code::Internal, error),
+        }
+    }
+}
+
+/// The proxy lacks a key that the request needs.
+impl From<ContextError> for Failure {
+    fn from(error: ContextError) -> Self {
+        let detail = match error {
+            ContextError::NoTenantKey { tenant, path } => {
+                format!(
+                    "the proxy has no key for tenant {tenant}; check the name, or copy the key to {}",
+                    path.display()
+                )
+            }
+            error => error.to_string(),
+        };
+        Self::new(Code::Forbidden, detail)
+    }
+}
+
+impl From<InvalidId> for Failure {
+    fn from(error: InvalidId) -> Self {
+        Self::invalid(error)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.0.status).ok().filter(|it| it.as_u16() >= 400);
+        let status = status.unwrap_or(StatusCode::BAD_GATEWAY);
+        let mut response = (status, [(header::CONTENT_TYPE, MEDIA_TYPE)], json!(self).to_string()).into_response();
+        if self.0.retryable {
+            response.headers_mut().insert(header::RETRY_AFTER, 1.into());
+        }
+        response
+    }
+}

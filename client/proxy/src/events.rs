@@ -1,0 +1,320 @@
+//! Submits and reads events. A level is reported only if a certificate proves it for the content that the program sent.
+
+use crate::cluster::{AT_ONCE, Cluster, PAUSE, Proof, TURN};
+use crate::error::Failure;
+use crate::reads::relay;
+use crate::request::{self, Body, Params, Search};
+use axum::Router;
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::Response;
+use axum::routing::{get, post};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures::stream::{StreamExt, iter};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tercet::client::Route;
+use tercet::events::{BatchItem, ItemResult, MAX_BATCH_EVENTS, Receipt, Wait, level_name};
+use tercet::http::Call;
+use tercet::import::Prepared;
+use tercet::sign::Signer;
+use tercet_core::canonical::{self, Json};
+use tercet_core::certificate::Verified;
+use tercet_core::cloudevents;
+use tercet_core::content::Content;
+use tercet_core::events::Level;
+use tercet_core::ids::{CloudId, EventKey, Hash, TenantId};
+use tercet_core::rejection::Code;
+use tokio::time::{Instant, sleep};
+
+pub fn routes() -> Router<Arc<Cluster>> {
+    Router::new()
+        .route("/v1/tenants/{tenant}/events", post(submit))
+        .route("/v1/tenants/{tenant}/events/{id}", get(read))
+        .route("/v1/tenants/{tenant}/events/{id}/certificate", get(certificate))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SubmitSearch {
+    wait: Option<String>,
+    timeout_ms: Option<u64>,
+}
+
+impl SubmitSearch {
+    fn wait(&self) -> Result<Option<Wait>, Failure> {
+        match self.wait.as_deref().map(str::to_ascii_lowercase).as_deref() {
+            None | Some("final") => Ok(Some(Wait::Final)),
+            Some("sealed") => Ok(Some(Wait::Sealed)),
+            Some("none") => Ok(None),
+            Some(_) => Err(Failure::invalid("wait must be final, sealed or none")),
+        }
+    }
+}
+
+/// An event that is ready to be signed.
+pub struct Event {
+    pub content: Content,
+    item: BatchItem,
+}
+
+impl Event {
+    /// Reads the plain form or a structured CloudEvent. The node gets the same text, and parses it with the same code.
+    pub fn parse(tenant: &TenantId, text: &str) -> Result<Self, Failure> {
+        let json = canonical::parse(text.as_bytes()).map_err(Failure::invalid)?;
+        if has_member(&json, "specversion") {
+            let content = cloudevents::from_structured_json(tenant, json).map_err(Failure::invalid)?;
+            let item = Prepared::new(tenant, 1, text).map_err(|bad| Failure::invalid(bad.why))?.item;
+            return Ok(Self { content, item });
+        }
+        let (content, signature) = cloudevents::from_plain_json(tenant, json).map_err(Failure::invalid)?;
+        if signature.is_some() {
+            return Err(Failure::invalid("the proxy signs events itself; remove \"signature\""));
+        }
+        let json = RawValue::from_string(text.to_owned()).map_err(Failure::invalid)?;
+        Ok(Self { item: BatchItem { json, content: content.hash() }, content })
+    }
+}
+
+pub fn has_member(json: &Json<'_>, wanted: &str) -> bool {
+    matches!(json, Json::Object(members) if members.iter().any(|(name, _)| name == wanted))
+}
+
+async fn submit(
+    State(cluster): State<Arc<Cluster>>,
+    Params(tenant): Params<TenantId>,
+    Search(search): Search<SubmitSearch>,
+    body: Body,
+) -> Result<Response, Failure> {
+    submit_body(&cluster, &tenant, &search, &body, |text| Event::parse(&tenant, text)).await
+}
+
+/// Submits the event or the batch in a body. In a batch each event has its own result.
+pub async fn submit_body(
+    cluster: &Cluster,
+    tenant: &TenantId,
+    search: &SubmitSearch,
+    body: &Body,
+    parse: impl Fn(&str) -> Result<Event, Failure>,
+) -> Result<Response, Failure> {
+    let (wait, batch) = (search.wait()?, body.batch("events", MAX_BATCH_EVENTS)?);
+    let is_batch = batch.is_some();
+    let (mut events, mut invalid) = (Vec::new(), Vec::new());
+    for text in batch.unwrap_or_else(|| vec![&body.0]) {
+        invalid.push(parse(text).map(|event| events.push(event)).err());
+    }
+    let deadline = Instant::now() + request::wait(search.timeout_ms, cluster.timeout);
+    let submission = Submission { cluster, signer: cluster.signer(tenant)?, wait, deadline };
+    let results = submission.run(&events).await?;
+    respond(if wait.is_some() { Proof::Certificate } else { Proof::No }, is_batch, invalid, results)
+}
+
+/// Puts the results of the valid items between the errors of the invalid ones. A single item's error is the response.
+pub fn respond<T: Serialize>(
+    proof: Proof,
+    is_batch: bool,
+    invalid: Vec<Option<Failure>>,
+    results: Vec<Result<T, Failure>>,
+) -> Result<Response, Failure> {
+    let mut results = results.into_iter();
+    let mut all = invalid.into_iter().filter_map(|invalid| invalid.map(Err).or_else(|| results.next()));
+    if !is_batch && let Some(result) = all.next() {
+        return Ok(proof.json(result?));
+    }
+    let all = all.map(|result| result.map_or_else(|error| json!({ "error": error }), |ok| json!({ "ok": ok })));
+    Ok(proof.json(json!({ "results": all.collect::<Vec<_>>() })))
+}
+
+struct Submission<'a> {
+    cluster: &'a Cluster,
+    signer: Signer,
+    wait: Option<Wait>,
+    deadline: Instant,
+}
+
+/// What one cloud did with one event.
+enum Progress {
+    Done(Result<Receipt, Failure>),
+    /// It was accepted, but its level is not proven, for this reason.
+    Open(Receipt, String),
+}
+
+impl Submission<'_> {
+    /// Goes from cloud to cloud until each event is proven or refused. A cloud that is cut off or lies accepts an event and proves nothing.
+    async fn run(&self, events: &[Event]) -> Result<Vec<Result<Receipt, Failure>>, Failure> {
+        let client = &self.cluster.client;
+        let mut progress: Vec<Option<Progress>> = events.iter().map(|_| None).collect();
+        let clouds = self.cluster.clouds();
+        for (turn, cloud) in clouds.iter().cycle().enumerate() {
+            let open: Vec<usize> =
+                (0..events.len()).filter(|at| !matches!(progress[*at], Some(Progress::Done(_)))).collect();
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            if open.is_empty() || (turn > 0 && left <= PAUSE) {
+                break;
+            }
+            if turn >= clouds.len() {
+                sleep(PAUSE).await;
+            }
+            let items: Vec<BatchItem> = open.iter().map(|at| events[*at].item.clone()).collect();
+            let (route, wait) = (Route::Prefer(cloud.clone()), self.wait.map(|wait| (wait, left.min(TURN))));
+            // One cloud gets half of this, which must cover its wait.
+            let patience = tercet::client::Patience { total: Some(left.max(3 * TURN)), ..client.patience() };
+            let results = match client.submit_batch(&route, &self.signer, &items, wait, patience).await {
+                Ok(results) => results,
+                Err(error) if turn == 0 => return Err(error.into()),
+                Err(_) => continue,
+            };
+            let mut judged = Vec::new();
+            for (at, result) in open.into_iter().zip(results) {
+                judged.push(self.judge(cloud, at, &events[at], progress[at].take(), result));
+            }
+            for (at, now) in iter(judged).buffered(AT_ONCE).collect::<Vec<_>>().await {
+                if turn > 0 && matches!(now, Progress::Done(Ok(_))) {
+                    self.cluster.prefer(cloud);
+                }
+                progress[at] = Some(now);
+            }
+        }
+        Ok(progress.into_iter().flatten().map(Progress::end).collect())
+    }
+
+    async fn judge(
+        &self,
+        cloud: &CloudId,
+        at: usize,
+        event: &Event,
+        before: Option<Progress>,
+        result: ItemResult,
+    ) -> (usize, Progress) {
+        let receipt = match (result, before) {
+            (Ok(receipt), Some(Progress::Open(first, _))) => Receipt { new: first.new, ..receipt },
+            (Ok(receipt), _) => receipt,
+            // Another cloud has accepted it, so this refusal does not mean that nothing happened.
+            (Err(problem), Some(Progress::Open(first, _))) if problem.code != Code::IdReuse.as_str() => {
+                return (at, Progress::Open(first, problem.to_string()));
+            }
+            (Err(problem), _) => return (at, Progress::Done(Err(Failure(problem)))),
+        };
+        (at, self.prove(cloud, event, receipt).await)
+    }
+
+    async fn prove(&self, cloud: &CloudId, event: &Event, receipt: Receipt) -> Progress {
+        let (tenant, key) = (&event.content.tenant, &event.content.key);
+        let taken = || {
+            let detail =
+                format!("the clouds did not confirm this content of event {key}, because another one has its id");
+            Progress::Done(Err(Failure::new(Code::IdReuse, detail)))
+        };
+        let Some(wait) = self.wait else { return Progress::Done(Ok(receipt)) };
+        let missed = |level| format!("it is {}, and waits for more clouds", level_name(level));
+        match receipt.level {
+            Level::Quarantined => return taken(),
+            level if !wait.is_met_by(level) => return Progress::Open(receipt, missed(level)),
+            _ => {}
+        }
+        match self.cluster.certificate_from(cloud, tenant, key).await {
+            Ok((proven, _)) if proven.content.settled_hash() != event.content.settled_hash() => taken(),
+            Ok((proven, _)) if !wait.is_met_by(proven.level) => Progress::Open(receipt, missed(proven.level)),
+            Ok((Verified { level, content, envelope, content_hash, hash, .. }, _)) => {
+                let (id, source) = (content.key.id().to_owned(), content.key.source().to_owned());
+                let (tenant, origin_cloud) = (content.tenant, envelope.origin_cloud);
+                Progress::Done(Ok(Receipt { tenant, id, source, content_hash, hash, origin_cloud, level, ..receipt }))
+            }
+            Err(failure) => Progress::Open(receipt, failure.0.detail),
+        }
+    }
+}
+
+impl Progress {
+    fn end(self) -> Result<Receipt, Failure> {
+        match self {
+            Self::Done(result) => result,
+            Self::Open(_, why) => {
+                let detail =
+                    format!("the event was accepted, but its level was not proven in time: {why}; send it again");
+                Err(Failure::new(Code::OutcomeUnknown, detail))
+            }
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReadSearch {
+    #[serde(default)]
+    source: String,
+    verify: Option<bool>,
+}
+
+/// An event as its certificate proves it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Proven {
+    tenant: TenantId,
+    id: String,
+    source: String,
+    level: Level,
+    content_hash: Hash,
+    content_type: String,
+    attributes: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    supersedes: Option<EventKey>,
+    origin_cloud: CloudId,
+    created_at: String,
+    voters: Vec<CloudId>,
+}
+
+impl From<Verified> for Proven {
+    fn from(Verified { level, content, envelope, content_hash, voters, .. }: Verified) -> Self {
+        let Content { tenant, key, attributes, content_type, payload: bytes, supersedes } = content;
+        let payload = match std::str::from_utf8(&bytes) {
+            Ok(json) if cloudevents::is_json(&content_type) => RawValue::from_string(json.to_owned()).ok(),
+            Ok(text) if content_type.starts_with("text/") => to_raw_value(text).ok(),
+            _ => None,
+        };
+        Self {
+            tenant,
+            id: key.id().to_owned(),
+            source: key.source().to_owned(),
+            level,
+            content_hash,
+            content_type,
+            attributes: attributes.into_iter().collect(),
+            payload_base64: (payload.is_none() && !bytes.is_empty()).then(|| BASE64_STANDARD.encode(&bytes)),
+            payload,
+            supersedes,
+            origin_cloud: envelope.origin_cloud,
+            created_at: envelope.created_at.to_rfc3339(),
+            voters,
+        }
+    }
+}
+
+async fn read(
+    State(cluster): State<Arc<Cluster>>,
+    Params((tenant, id)): Params<(TenantId, String)>,
+    Search(search): Search<ReadSearch>,
+) -> Result<Response, Failure> {
+    let key = EventKey::new(search.source, id)?;
+    if search.verify == Some(false) {
+        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", key.id()]);
+        return relay(&cluster, &call.query_unless_empty("source", key.source())).await;
+    }
+    Ok(Proof::Certificate.json(Proven::from(cluster.certificate(&tenant, &key).await?.0)))
+}
+
+async fn certificate(
+    State(cluster): State<Arc<Cluster>>,
+    Params((tenant, id)): Params<(TenantId, String)>,
+    Search(search): Search<ReadSearch>,
+) -> Result<Response, Failure> {
+    let (_, answer) = cluster.certificate(&tenant, &EventKey::new(search.source, id)?).await?;
+    Ok(Proof::Certificate.of(([(CONTENT_TYPE, "application/vnd.tercet.certificate")], answer.body)))
+}

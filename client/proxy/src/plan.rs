@@ -1,0 +1,244 @@
+//! Turns the objects that a program wants into one signed change. Fields are read as `tercet apply` reads them, and laid over the stored
+//! object as a quorum of clouds reports it: otherwise one cloud could slip its own fields under the user's signature.
+
+use crate::cluster::{AT_ONCE, Cluster, TURN};
+use crate::error::Failure;
+use futures::stream::{StreamExt, TryStreamExt, iter};
+use serde::Serialize;
+use serde_json::value::to_raw_value;
+use serde_json::{Value, json};
+use tercet::Error;
+use tercet::client::Route;
+use tercet::http::Call;
+use tercet::objects::Draft;
+use tercet_api::dry_runs::DryRunRequest;
+use tercet_api::kinds::{self, Kind, Scope, Spec};
+use tercet_api::objects::{ChangeAnswer, Object, Standing};
+use tercet_core::accounts::ADMINISTRATORS;
+use tercet_core::canonical::canonicalise;
+use tercet_core::declared::ObjectId;
+use tercet_core::ids::CloudId;
+use tercet_core::leases::Asked;
+use tercet_core::register::MAX_OPERATIONS;
+use tercet_core::register::change::Operation;
+use tercet_core::rejection::Code;
+use tercet_core::secrets::SECRET;
+use tercet_core::traffic::{RecordSpec, ZONE};
+
+/// How often a change is planned again because somebody else changed one of its objects first.
+pub const ATTEMPTS: usize = 5;
+
+/// An object as the program wants it.
+#[derive(Debug, Clone)]
+pub struct Wanted {
+    pub id: ObjectId,
+    /// The fields to set, as files write them. `None` deletes the object.
+    pub fields: Option<Spec>,
+    /// Change it only if it is at this version; 0 stands for an object that does not exist.
+    pub version: Option<u64>,
+}
+
+/// One object that changes.
+#[derive(Debug, Serialize)]
+pub struct Step {
+    pub kind: String,
+    pub name: String,
+    action: &'static str,
+    before: Option<Spec>,
+    pub after: Option<Spec>,
+    effects: Vec<String>,
+    #[serde(skip)]
+    replaces: Option<tercet_core::ids::Hash>,
+}
+
+/// The answer to a change.
+#[derive(Debug, Serialize)]
+pub struct Applied {
+    changes: Vec<Step>,
+    /// True if nothing was sent, because only the plan was asked for.
+    planned: bool,
+    /// Absent if nothing was sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<ChangeAnswer>,
+    /// A cloud that has the change.
+    #[serde(skip)]
+    pub cloud: Option<CloudId>,
+}
+
+impl Step {
+    /// `None` if the object is as wanted already. That is checked before the version, so that a retry succeeds.
+    pub fn new(wanted: &Wanted, stored: Option<&Object>) -> Result<Option<Self>, Failure> {
+        let Wanted { id, fields, version } = wanted;
+        let kind = writable(&id.kind)?;
+        let before = stored.and_then(|it| it.spec.as_ref()?.as_object().cloned());
+        let before = before.map(|spec| kind.canonical(spec.clone()).unwrap_or(spec));
+        let after = fields.as_ref().map(|fields| merge(kind, id, before.clone(), fields)).transpose();
+        let after = after.map_err(|why| Failure::invalid(format!("{id}: {why}")))?;
+        if before == after {
+            return Ok(None);
+        }
+        let current = stored.filter(|_| before.is_some()).map_or(0, |it| it.version);
+        if let Some(version) = version.filter(|version| *version != current) {
+            let detail = format!("{id} is at version {current}, not {version}; read it again");
+            return Err(Failure::new(Code::ChangeConflict, detail).with("version", current));
+        }
+        let action = match (&before, &after) {
+            (None, _) => "create",
+            (_, None) => "delete",
+            _ => "update",
+        };
+        let (effects, replaces) = (kind.effects(id, before.as_ref(), after.as_ref()), stored.map(|it| it.hash));
+        Ok(Some(Self { kind: id.kind.clone(), name: id.name.clone(), action, before, after, effects, replaces }))
+    }
+
+    fn operation(&self) -> Result<Operation, Failure> {
+        let spec = self.after.as_ref().map(to_raw_value).transpose().map_err(Failure::invalid)?;
+        // A unit can make a number too large for JSON, as in `memory = "16384TiB"`.
+        let checked = spec.as_ref().map(|spec| canonicalise(spec.get().as_bytes())).transpose();
+        checked.map_err(|error| Failure::invalid(format!("{} {}: {}", self.kind, self.name, error.problem)))?;
+        Ok(Operation { kind: self.kind.clone(), name: self.name.clone(), replaces: self.replaces, spec })
+    }
+}
+
+/// Kinds that hold credentials are left to the CLI, which writes key files. It also keeps a program from giving itself lasting access.
+fn writable(kind: &str) -> Result<&'static Kind, Failure> {
+    let kind = kinds::known(kind).map_err(Failure::invalid)?;
+    if kind.fields.iter().any(|field| field.is_generated) || [SECRET, ADMINISTRATORS].contains(&kind.name) {
+        let command = if kind.name == SECRET { "`tercet secret set`" } else { "`tercet apply`" };
+        let detail =
+            format!("objects of kind {} hold credentials, so the proxy does not change them; use {command}", kind.name);
+        return Err(Failure::new(Code::Forbidden, detail));
+    }
+    Ok(kind)
+}
+
+fn merge(kind: &Kind, id: &ObjectId, stored: Option<Spec>, fields: &Spec) -> Result<Spec, String> {
+    let mut given = Spec::new();
+    for (name, value) in fields {
+        let (wire, value) = kind.read(name, value, &mut Vec::new())?;
+        if given.insert(wire, value).is_some() {
+            return Err(format!("{name}: the field is written twice, in two spellings; remove one"));
+        }
+    }
+    if let Some(records) = given.get("records").filter(|records| kind.name == ZONE && !records.is_null()) {
+        let records: Vec<RecordSpec> = serde_json::from_value(records.clone()).map_err(|error| error.to_string())?;
+        let records = records.into_iter().map(|it| (it.name_in(&id.name), it.r#type, it.value));
+        tercet_dns::Zone::check_records(&id.name, records).map_err(|why| format!("records: {why}"))?;
+    }
+    Ok(kind.merge(stored, given)?.spec)
+}
+
+impl Cluster {
+    /// An object as a program names it. A tenant's object without `TENANT/` belongs to the context's tenant.
+    pub fn object_id(&self, kind: &str, name: &str) -> Result<ObjectId, Failure> {
+        let kind = kinds::known(kind).map_err(Failure::invalid)?;
+        match &self.context.tenant {
+            _ if matches!(name, "" | "." | "..") => Err(Failure::invalid(format!("this {} needs a name", kind.name))),
+            Some(tenant) if kind.scope == Scope::Tenant && !name.contains('/') => {
+                Ok(ObjectId::new(kind.name, format!("{tenant}/{name}")))
+            }
+            _ => Ok(ObjectId::new(kind.name, name)),
+        }
+    }
+
+    /// The latest version of an object that a quorum agrees on, also if it is a deletion.
+    pub async fn object(&self, id: &ObjectId) -> Result<Option<Object>, Failure> {
+        match self.agreed(&Call::get(&["v1", "objects", &id.kind, &id.name]), Some).await {
+            Ok(answer) => Ok(Some(answer.json()?)),
+            Err(failure) if failure.is(Code::NotFound) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    pub async fn objects(&self, ids: &[ObjectId]) -> Result<Vec<Option<Object>>, Failure> {
+        if ids.len() > MAX_OPERATIONS {
+            let detail =
+                format!("a change has at most {MAX_OPERATIONS} objects, and this one has {}; split it", ids.len());
+            return Err(Failure::new(Code::TooLarge, detail));
+        }
+        let mut reads = Vec::new();
+        for (at, id) in ids.iter().enumerate() {
+            if ids[..at].contains(id) {
+                return Err(Failure::invalid(format!("{id} is named twice; remove one of them")));
+            }
+            reads.push(self.object(id));
+        }
+        iter(reads).buffered(AT_ONCE).try_collect().await
+    }
+
+    /// Signs the steps as one change, and returns once a quorum has it in force. With `is_plan`, a node only judges it.
+    pub async fn change(&self, steps: Vec<Step>, why: &str, is_plan: bool) -> Result<Applied, Failure> {
+        let why = why.to_owned();
+        Asked { why: Some(why.clone()).filter(|it| !it.is_empty()), ..Asked::default() }
+            .check()
+            .map_err(Failure::invalid)?;
+        let operations = steps.iter().map(Step::operation).collect::<Result<Vec<_>, _>>()?;
+        let mut applied = Applied { changes: steps, planned: is_plan, change: None, cloud: None };
+        if operations.is_empty() {
+            return Ok(applied);
+        }
+        // The third cloud may not have the objects that the steps were planned on.
+        let latest =
+            self.agreed(&Call::get(&["v1", "objects"]).query("limit", 1), |page| page.get("height").cloned()).await?;
+        let (author, route) = (self.author()?, Route::Prefer(self.client.cloud_of(&latest).clone()));
+        if is_plan {
+            let judged =
+                self.client.dry_run(&route, &DryRunRequest::new(Some(author.public()), vec![operations])).await?;
+            let too_old = || Failure::new(Code::NotFound, "the node is too old to check a plan; upgrade it");
+            return match judged.ok_or_else(too_old)?.refusals.pop() {
+                Some(refusal) => Err(Error::Refused(Box::new(refusal.problem)).into()),
+                None => Ok(applied),
+            };
+        }
+        let after = latest.json::<tercet_api::objects::Objects>()?.height;
+        let sent = self.client.change(&route, &author, Draft { after, operations, secrets: Vec::new(), why }).await?;
+        let unknown = || {
+            let detail = "the change was accepted, but no quorum of clouds has it in force yet; send the request again";
+            Failure::new(Code::OutcomeUnknown, detail).with("change", sent.id)
+        };
+        if sent.standing == Standing::Waiting {
+            return Err(unknown());
+        }
+        let call = Call::get(&["v1", "changes", &sent.id.to_string()]).query("timeoutMs", TURN.as_millis());
+        let in_force =
+            |answer: Value| (answer["standing"] == json!(Standing::InForce)).then(|| answer["height"].clone());
+        let confirmed = self.agreed(&call, in_force).await.map_err(|_| unknown())?;
+        (applied.change, applied.cloud) = (Some(confirmed.json()?), Some(self.client.cloud_of(&confirmed).clone()));
+        Ok(applied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(kind: &str, fields: Value, version: Option<u64>, stored: Option<&Step>) -> Result<Option<Step>, Failure> {
+        let hash = "0".repeat(64);
+        let stored = stored.map(|step| {
+            json!({ "kind": kind, "name": "t/x", "version": 3, "hash": hash, "spec": step.after, "change": hash, "height": 1, "time": 0 })
+        });
+        let stored: Option<Object> = stored.map(|it| serde_json::from_value(it).unwrap());
+        Step::new(
+            &Wanted { id: ObjectId::new(kind, "t/x"), fields: fields.as_object().cloned(), version },
+            stored.as_ref(),
+        )
+    }
+
+    #[test]
+    fn fields_are_laid_over_the_stored_ones_and_a_repeated_request_changes_nothing() {
+        let created = step("queue", json!({ "home": "aws", "lease": "1m" }), Some(0), None).unwrap().unwrap();
+        assert_eq!((created.action, &created.after.as_ref().unwrap()["leaseMs"]), ("create", &json!(60_000)));
+        assert!(step("queue", json!({ "lease": "60s" }), Some(0), Some(&created)).unwrap().is_none());
+        assert!(step("queue", json!({ "lease": "2m" }), Some(2), Some(&created)).unwrap_err().is(Code::ChangeConflict));
+        let updated = step("queue", json!({ "lease": "2m" }), Some(3), Some(&created)).unwrap().unwrap();
+        assert_eq!((updated.action, &updated.after.unwrap()["home"]), ("update", &json!("aws")));
+        assert!(step("queue", Value::Null, None, None).unwrap().is_none());
+    }
+
+    #[test]
+    fn credentials_cannot_be_changed() {
+        for kind in ["tenant", "account", "agent", "secret", "administrators"] {
+            assert!(step(kind, json!({}), None, None).unwrap_err().is(Code::Forbidden), "{kind}");
+        }
+    }
+}

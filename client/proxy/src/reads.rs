@@ -1,0 +1,99 @@
+//! Reads that are passed to a node as they are. They carry no signature, so they are one cloud's word. Only the listed routes are passed
+//! on: a program with access to the proxy does not get everything that the context's token opens.
+
+use crate::cluster::{Cluster, Proof, TURN};
+use crate::error::Failure;
+use crate::request::{Params, Search};
+use axum::Router;
+use axum::extract::{MatchedPath, State};
+use axum::http::HeaderValue;
+use axum::response::Response;
+use axum::routing::get;
+use std::cell::Cell;
+use std::sync::Arc;
+use tercet::Client;
+use tercet::client::{Patience, Route};
+use tercet::http::Call;
+use tercet_api::health::{STALE_HEADER, Stale};
+use tercet_core::quote::shown;
+
+const ROUTES: [&str; 16] = [
+    "/v1/alerts",
+    "/v1/customers/{name}/allowance",
+    "/v1/customers/{name}/invoices/{month}",
+    "/v1/customers/{name}/usage",
+    "/v1/metering",
+    "/v1/objects",
+    "/v1/queues",
+    "/v1/queues/{tenant}/{queue}",
+    "/v1/queues/{tenant}/{queue}/messages",
+    "/v1/queues/{tenant}/{queue}/messages/{id}",
+    "/v1/services",
+    "/v1/status",
+    "/v1/tenants/{tenant}/audit/log",
+    "/v1/tenants/{tenant}/events",
+    "/v1/tenants/{tenant}/services/{name}",
+    "/v1/tenants/{tenant}/services/{name}/compliance",
+];
+/// The query parameters of those routes.
+const PARAMETERS: [&str; 9] = ["after", "deleted", "from", "kind", "level", "limit", "month", "running", "stage"];
+
+tokio::task_local! {
+    /// Why the answer that this task just got may be stale.
+    static STALE: Cell<Option<Stale>>;
+}
+
+pub fn watch_for_stale(client: &Client) {
+    client.transport().on_stale(|_, stale| {
+        // Only `relay` listens.
+        let _ = STALE.try_with(|cell| cell.set(Some(stale)));
+    });
+}
+
+pub fn routes() -> Router<Arc<Cluster>> {
+    ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, get(read)))
+}
+
+async fn read(
+    State(cluster): State<Arc<Cluster>>,
+    route: MatchedPath,
+    Params(params): Params<Vec<String>>,
+    Search(search): Search<Vec<(String, String)>>,
+) -> Result<Response, Failure> {
+    let mut call = Call::get(&[]);
+    let mut params = params.into_iter();
+    for segment in route.as_str().split('/').skip(1) {
+        call.path.push(if segment.starts_with('{') { params.next().unwrap_or_default() } else { segment.to_owned() });
+    }
+    for (name, value) in search {
+        let known = PARAMETERS.into_iter().find(|known| *known == name);
+        let unknown = || Failure::invalid(format!("unknown query parameter {}", shown(&name)));
+        call = call.query(known.ok_or_else(unknown)?, value);
+    }
+    relay(&cluster, &call).await
+}
+
+/// Reads from the first cloud that does not mark its answer as stale. If all that answer do, the response carries the mark.
+pub async fn relay(cluster: &Cluster, call: &Call) -> Result<Response, Failure> {
+    // A URL cannot carry these segments, so the node would get another path.
+    if call.path.iter().any(|segment| matches!(segment.as_str(), "." | "..")) {
+        return Err(Failure::invalid("a name in the path cannot be . or .."));
+    }
+    let mut fallback = None;
+    for cloud in cluster.clouds() {
+        let (route, patience) = match fallback {
+            None => (Route::Prefer(cloud), cluster.client.patience()),
+            Some(_) => (Route::Only(cloud), Patience::once(TURN)),
+        };
+        let asked = async { (cluster.client.send_for(&route, call, patience).await, STALE.with(Cell::take)) };
+        match STALE.scope(Cell::new(None), asked).await {
+            (answer, Some(stale)) => fallback = fallback.or(Some((answer, stale))),
+            (Err(error), None) if fallback.is_some() && error.is_retryable() => {}
+            (answer, None) => return Ok(Proof::No.relay(answer?)),
+        }
+    }
+    let (answer, stale) = fallback.expect("a context has a cloud");
+    let mut response = Proof::No.relay(answer?);
+    response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static(stale.as_str()));
+    Ok(response)
+}

@@ -1,0 +1,117 @@
+//! Reads the path, query and body of a request. Every mistake becomes a problem document.
+
+use crate::error::Failure;
+use axum::body::to_bytes;
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::http::header::CONTENT_ENCODING;
+use axum::http::request::Parts;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tercet_core::rejection::Code;
+use tercet_core::{canonical, text};
+
+/// The largest request body. A node takes twice as much, which leaves room for the proxy's wrapping.
+const MAX_BODY_BYTES: usize = 4 << 20;
+/// The longest that a request may ask to wait.
+const MAX_WAIT: Duration = Duration::from_secs(60);
+/// The shortest wait in which the clouds can answer.
+const MIN_WAIT: Duration = Duration::from_secs(1);
+
+/// The parameters in the path.
+pub struct Params<T>(pub T);
+
+/// The parameters in the query.
+pub struct Search<T>(pub T);
+
+/// The query of a route that takes no parameters.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Nothing {}
+
+/// The body as text. It is JSON whatever its `Content-Type` says, because curl and urllib label a body as a form by default.
+pub struct Body(pub String);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Params<T> {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+        let read = Path::from_request_parts(parts, state).await;
+        read.map(|Path(params)| Self(params)).map_err(|error| Failure::invalid(error.body_text()))
+    }
+}
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Search<T> {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        let read = Query::try_from_uri(&parts.uri);
+        read.map(|Query(search)| Self(search)).map_err(|error| Failure::invalid(error.body_text()))
+    }
+}
+
+impl<S: Send + Sync> FromRequest<S> for Body {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Failure> {
+        if request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+            return Err(Failure::new(Code::UnsupportedMediaType, "send the body without a Content-Encoding"));
+        }
+        let bytes = to_bytes(request.into_body(), MAX_BODY_BYTES).await.map_err(|_| {
+            let detail = format!("the body is incomplete, or larger than the limit of {MAX_BODY_BYTES} bytes");
+            Failure::new(Code::BodyTooLarge, detail)
+        })?;
+        let text = text::decode(&bytes).map_err(|error| Failure::invalid(format!("the body: {error}")))?;
+        Ok(Self(text.into_owned()))
+    }
+}
+
+impl Body {
+    /// Parses the body; an empty one is `{}`. Duplicate names, and numbers that a double would change, are refused.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        let text = if self.0.trim().is_empty() { "{}" } else { &self.0 };
+        canonical::parse(text.as_bytes()).map_err(Failure::invalid)?;
+        serde_json::from_str(text).map_err(Failure::invalid)
+    }
+
+    /// Splits a batch, which is an array or `{MEMBER: [...]}`, into the texts of its items. `None` if the body is one item.
+    pub fn batch(&self, member: &str, max: usize) -> Result<Option<Vec<&str>>, Failure> {
+        let list = if self.0.trim_start().starts_with('[') {
+            self.0.as_str()
+        } else {
+            let members: BTreeMap<String, &RawValue> = serde_json::from_str(&self.0).unwrap_or_default();
+            match members.get(member).copied() {
+                Some(list) if members.len() == 1 => list.get(),
+                _ => return Ok(None),
+            }
+        };
+        let items: Vec<&RawValue> = serde_json::from_str(list).map_err(Failure::invalid)?;
+        if items.len() > max {
+            let detail = format!("the batch has {} {member}, and the limit is {max}; split it", items.len());
+            return Err(Failure::new(Code::TooLarge, detail));
+        }
+        Ok(Some(items.into_iter().map(RawValue::get).collect()))
+    }
+}
+
+/// The wait that a request asks for, within its bounds.
+pub fn wait(millis: Option<u64>, default: Duration) -> Duration {
+    millis.map_or(default, |millis| Duration::from_millis(millis).clamp(MIN_WAIT, MAX_WAIT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_keeps_the_text_of_each_item_however_wrong_its_neighbour_is() {
+        let items = [r#"{"n": 0.30000000000000004}"#, r#"{"n": 1e400, "n": 18446744073709551617}"#];
+        for text in [format!(" [{}]", items.join(", ")), format!(r#"{{"events": [{}]}}"#, items.join(","))] {
+            assert_eq!(Body(text.clone()).batch("events", 2).unwrap().unwrap(), items);
+            assert!(Body(text).batch("events", 1).unwrap_err().is(Code::TooLarge));
+        }
+        assert!(Body(r#"{"id": "a", "events": []}"#.into()).batch("events", 2).unwrap().is_none());
+    }
+}

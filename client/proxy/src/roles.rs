@@ -1,0 +1,251 @@
+//! Holds roles for programs. The proxy campaigns, verifies the votes and renews the lease, but only while the program keeps calling
+//! `renew`: one lease after its last call, the role is released.
+//!
+//! Each answer says for how long the program may act, as a duration that the program counts from before its request, so no clock is
+//! shared. That time never exceeds what is left of the lease, and the role is never released before it is over unless the program asks.
+
+use crate::cluster::{Cluster, Proof};
+use crate::error::Failure;
+use crate::lock;
+use crate::reads::relay;
+use crate::request::{self, Body, Nothing, Params, Search};
+use axum::Router;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Response;
+use axum::routing::{get, post};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tercet::http::Call;
+use tercet::leases::{Candidate, Held, Waiting, boottime};
+use tercet::{loopback, tell};
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tercet_core::rejection::Code;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+/// The most roles that one proxy holds.
+const MAX_SESSIONS: usize = 1024;
+/// How long `acquire` waits by default.
+const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+/// This fraction of the lease is not promised to the program, in case its clock runs slower.
+const MARGIN_DIVISOR: u32 = 20;
+
+type Role = (TenantId, LeaseId);
+
+struct Roles {
+    cluster: Arc<Cluster>,
+    /// By their random ids.
+    sessions: Mutex<BTreeMap<String, Session>>,
+}
+
+/// One tenure of one program.
+struct Session {
+    role: Role,
+    candidate: HolderId,
+    idempotency_key: Option<String>,
+    held: Held,
+    /// The time of the program's last call.
+    heard: Duration,
+}
+
+/// The answer to `acquire` and `renew`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Tenure {
+    session: String,
+    fencing_token: u64,
+    valid_for_ms: u64,
+    lease_ms: u64,
+    /// The clouds' signed votes, for a resource that verifies them itself.
+    grant: String,
+}
+
+pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
+    Router::new()
+        .route("/v1/tenants/{tenant}/roles/{name}", get(leader))
+        .route("/v1/tenants/{tenant}/roles/{name}/acquire", post(acquire))
+        .route("/v1/tenants/{tenant}/roles/{name}/renew", post(renew))
+        .route("/v1/tenants/{tenant}/roles/{name}/release", post(release))
+        .with_state(Arc::new(Roles { cluster: cluster.clone(), sessions: Mutex::default() }))
+}
+
+impl Session {
+    /// The time until the program counts as dead.
+    fn expires_in(&self) -> Duration {
+        (self.heard + self.held.duration()).saturating_sub(boottime())
+    }
+
+    /// Records a sign of life, unless it comes too late or the lease is lost.
+    fn renew(&mut self, id: &str) -> Option<Tenure> {
+        let grant = self.held.check().ok().filter(|_| !self.expires_in().is_zero())?;
+        let lease = self.held.duration();
+        let valid_for = self.held.left().min(lease).saturating_sub(lease / MARGIN_DIVISOR);
+        self.heard = boottime();
+        Some(Tenure {
+            session: id.to_owned(),
+            fencing_token: grant.claim.token,
+            valid_for_ms: valid_for.as_millis() as u64,
+            lease_ms: lease.as_millis() as u64,
+            grant: grant.to_text(),
+        })
+    }
+
+    async fn end(self, why: &str) {
+        tell!("{} no longer holds {}/{}: {why}", self.candidate, self.role.0, self.role.1);
+        self.held.release(None).await;
+    }
+}
+
+async fn leader(
+    State(roles): State<Arc<Roles>>,
+    Params((tenant, name)): Params<Role>,
+    _: Search<Nothing>,
+) -> Result<Response, Failure> {
+    relay(&roles.cluster, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Acquire {
+    candidate: HolderId,
+    wait_ms: Option<u64>,
+}
+
+async fn acquire(
+    State(roles): State<Arc<Roles>>,
+    Params(role): Params<Role>,
+    _: Search<Nothing>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Failure> {
+    let asked: Acquire = body.parse()?;
+    let key = headers.get("idempotency-key").map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
+    if let Some(tenure) = roles.resume(&role, &asked.candidate, key.as_deref())? {
+        return Ok(Proof::Quorum.json(tenure));
+    }
+    // A task of its own, because votes must be given back even if the program hangs up.
+    let (mut reply, answer) = oneshot::channel();
+    tokio::spawn(async move {
+        let won = roles.campaign(&role, &asked, reply.closed()).await;
+        let _ = reply.send(won.and_then(|held| {
+            roles.admit(Session { role, candidate: asked.candidate, idempotency_key: key, held, heard: boottime() })
+        }));
+    });
+    Ok(Proof::Quorum.json(answer.await.map_err(|error| Failure::new(Code::Internal, error))??))
+}
+
+impl Roles {
+    /// Finds the session of an `acquire` that is repeated because its answer was lost. Otherwise checks that there is room for a new one.
+    fn resume(&self, role: &Role, candidate: &HolderId, key: Option<&str>) -> Result<Option<Tenure>, Failure> {
+        let mut sessions = lock(&self.sessions);
+        let is_full = sessions.len() >= MAX_SESSIONS;
+        let same = sessions.iter_mut().find(|(_, session)| {
+            key.is_some()
+                && (&session.role, &session.candidate, session.idempotency_key.as_deref()) == (role, candidate, key)
+        });
+        match same.and_then(|(id, session)| session.renew(id)) {
+            None if is_full => {
+                Err(Failure::new(Code::Overloaded, format!("a proxy holds at most {MAX_SESSIONS} roles")))
+            }
+            tenure => Ok(tenure),
+        }
+    }
+
+    async fn campaign(&self, role: &Role, asked: &Acquire, hung_up: impl Future<Output = ()>) -> Result<Held, Failure> {
+        let (tenant, name) = role.clone();
+        let (client, trust) = (self.cluster.client.clone(), self.cluster.trust());
+        // Each campaign has a key of its own, so two programs with one candidate name never share a tenure.
+        let candidate =
+            Candidate::new(client, Arc::unwrap_or_clone(trust), tenant, name, asked.candidate.clone()).await?;
+        tokio::select! {
+            held = candidate.acquire(None) => return Ok(held?),
+            () = sleep(request::wait(asked.wait_ms, DEFAULT_WAIT)) => {}
+            () = hung_up => {}
+        }
+        candidate.withdraw().await;
+        let (waiting, name) = (candidate.waiting().borrow().clone(), format!("role {}/{}", role.0, role.1));
+        Err(match waiting {
+            Waiting::Turn => Failure::new(Code::LeaseHeld, format!("{name} was not free in time; ask again")),
+            Waiting::Frozen => Failure::new(Code::LeaseFrozen, format!("{name} is frozen; ask again")),
+            Waiting::Clouds(why) => Failure::new(Code::NoLeader, format!("too few clouds vote on {name}: {why}")),
+        })
+    }
+
+    fn admit(self: &Arc<Self>, mut session: Session) -> Result<Tenure, Failure> {
+        let id = loopback::token();
+        let too_slow = || Failure::new(Code::NoLeader, "the votes arrived after the lease had ended; ask again");
+        let tenure = session.renew(&id).ok_or_else(too_slow)?;
+        let (candidate, (tenant, name)) = (&session.candidate, &session.role);
+        tell!("{candidate} holds {tenant}/{name} with fencing token {}", tenure.fencing_token);
+        lock(&self.sessions).insert(id.clone(), session);
+        tokio::spawn(self.clone().expire(id));
+        Ok(tenure)
+    }
+
+    /// Releases the role once its program has been silent for a whole lease.
+    async fn expire(self: Arc<Self>, id: String) {
+        let expired = loop {
+            let left = {
+                let mut sessions = lock(&self.sessions);
+                match sessions.get(&id).map(Session::expires_in) {
+                    Some(left) if !left.is_zero() => left,
+                    _ => break sessions.remove(&id),
+                }
+            };
+            sleep(left).await;
+        };
+        if let Some(session) = expired {
+            session.end("the program did not renew it in time").await;
+        }
+    }
+
+    fn remove(&self, role: &Role, id: &str) -> Option<Session> {
+        let mut sessions = lock(&self.sessions);
+        sessions.get(id).filter(|session| session.role == *role)?;
+        sessions.remove(id)
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OfSession {
+    session: String,
+}
+
+async fn renew(
+    State(roles): State<Arc<Roles>>,
+    Params(role): Params<Role>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let OfSession { session: id } = body.parse()?;
+    let tenure = lock(&roles.sessions).get_mut(&id).filter(|it| it.role == role).and_then(|it| it.renew(&id));
+    if let Some(tenure) = tenure {
+        return Ok(Proof::Quorum.json(tenure));
+    }
+    // A loss is final, even if a late round of votes would still extend the lease.
+    if let Some(session) = roles.remove(&role, &id) {
+        tokio::spawn(session.end("the lease ended before it was renewed"));
+    }
+    let detail = format!("this session does not hold role {}/{}; stop acting, and acquire it again", role.0, role.1);
+    Err(Failure::new(Code::StaleToken, detail))
+}
+
+async fn release(
+    State(roles): State<Arc<Roles>>,
+    Params(role): Params<Role>,
+    _: Search<Nothing>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let OfSession { session: id } = body.parse()?;
+    let session = roles.remove(&role, &id);
+    let was_held = session.is_some();
+    if let Some(session) = session {
+        session.end("the program released it").await;
+    }
+    Ok(Proof::No.json(json!({ "released": was_held })))
+}

@@ -1,0 +1,3 @@
+//! The programs that run beside a cluster on a user's machine.
+
+mod proxy;

@@ -1,0 +1,344 @@
+//! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
+
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tercet_tests::process::Process;
+use tercet_tests::wait::check;
+use tercet_tests::{Cli, Cluster, eventually};
+
+const LIMIT: Duration = Duration::from_secs(30);
+const EVENTS: &str = "tenants/default/events";
+
+struct Sidecar {
+    process: Process,
+    /// The line that it printed once it listened.
+    listens: Value,
+}
+
+#[derive(Debug)]
+struct Reply {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Sidecar {
+    fn start(cli: &Cli, options: &[&str]) -> Self {
+        let process = cli.start(&[&["proxy", "-o", "json"], options].concat());
+        let listens = eventually("the proxy listens", LIMIT, || {
+            serde_json::from_str::<Value>(&process.output()).map_err(|_| process.output())
+        });
+        assert!(listens.get("error").is_none(), "{listens}");
+        Self { process, listens }
+    }
+
+    fn on(cli: &Cli, socket: &Path, options: &[&str]) -> Self {
+        Self::start(cli, &[&["--socket", socket.to_str().unwrap()], options].concat())
+    }
+
+    fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> Reply {
+        let length = body.len();
+        let request = format!(
+            "{method} /v1/{path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
+        fn exchange(mut stream: impl Read + Write, request: &str) -> String {
+            let mut answer = String::new();
+            stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).unwrap();
+            answer
+        }
+        let answer = match self.listens["socket"].as_str() {
+            Some(socket) => exchange(UnixStream::connect(socket).unwrap(), &request),
+            None => exchange(TcpStream::connect(self.address()).unwrap(), &request),
+        };
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        Reply { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
+    }
+
+    fn address(&self) -> &str {
+        self.listens["url"].as_str().unwrap().trim_start_matches("http://")
+    }
+
+    fn call(&self, method: &str, path: &str, body: impl ToString) -> Reply {
+        self.send(method, path, "host: proxy\r\n", &body.to_string())
+    }
+
+    fn get(&self, path: &str) -> Reply {
+        self.call("GET", path, "")
+    }
+
+    fn post(&self, path: &str, body: impl ToString) -> Reply {
+        self.call("POST", path, body)
+    }
+}
+
+impl Reply {
+    #[track_caller]
+    fn ok(&self, verified: &str) -> Value {
+        assert!(self.status == 200 && self.head.contains(&format!("tercet-verified: {verified}\r")), "{self:?}");
+        serde_json::from_str(&self.body).unwrap()
+    }
+
+    #[track_caller]
+    fn refused(&self, code: &str, says: &str) {
+        let problem: Value = serde_json::from_str(&self.body).unwrap_or_default();
+        assert!(self.status >= 400 && problem["code"] == code && self.body.contains(says), "{self:?}");
+    }
+}
+
+#[test]
+fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
+    let mut cluster = Cluster::small();
+    let socket = cluster.scratch().join("proxy.sock");
+    let proxy = Sidecar::on(&cluster.cli(), &socket, &["--cloud", "aws"]);
+    assert_eq!(std::fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o600);
+    events_arrive_unchanged_and_once(&proxy);
+    objects_are_planned_and_changed_once(&proxy);
+    messages_are_delivered_unchanged(&proxy);
+    a_service_is_placed_only_on_the_available_devices(&proxy);
+    a_role_outlives_neither_its_program_nor_its_promise(&cluster, &proxy);
+    only_callers_with_the_token_and_no_page_get_through(&cluster, &proxy);
+    a_viewer_of_another_tenant_gains_nothing(&cluster);
+    an_answer_that_the_trusted_keys_do_not_prove_is_no_success(&cluster);
+
+    cluster.kill_cloud("aws");
+    assert_eq!(proxy.post(EVENTS, json!({ "id": "without-aws" })).ok("certificate")["level"], "FINAL");
+    proxy.call("PUT", "objects/role/default/later", json!({ "lease": "3s" })).ok("quorum");
+    proxy.post("tenants/default/roles/later/acquire", json!({ "candidate": "a", "waitMs": 30_000 })).ok("quorum");
+    proxy.get("queues").ok("no");
+    proxy
+        .post(&format!("{EVENTS}?wait=sealed&timeoutMs=1000"), json!({ "id": "without-aws" }))
+        .refused("outcome_unknown", "FINAL");
+
+    cluster.kill_cloud("azure");
+    proxy.post(&format!("{EVENTS}?timeoutMs=1000"), json!({ "id": "alone" })).refused("outcome_unknown", "PENDING");
+    assert_eq!(proxy.get(&format!("{EVENTS}/alone?verify=false")).ok("no")["level"], "PENDING");
+    let impatient = Sidecar::on(&cluster.cli(), &cluster.scratch().join("other.sock"), &["--timeout", "1s"]);
+    impatient.get("objects/role/default/later").refused("no_leader", "no quorum");
+}
+
+fn events_arrive_unchanged_and_once(proxy: &Sidecar) {
+    // In canonical form. A reader that goes through doubles carelessly changes the last digit of the second and third number.
+    let payload = r#"{"n":[9007199254740992,0.30000000000000004,2.2250738585072014e-308,1e+21],"text":"<script>\n😀"}"#;
+    let event = format!(r#"{{"id": "a/b ü", "source": "/s", "payload": {payload}}}"#);
+    assert_eq!(proxy.post(EVENTS, &event).ok("certificate")["new"], true);
+    assert_eq!(proxy.post(EVENTS, &event).ok("certificate")["new"], false);
+    let read = proxy.get(&format!("{EVENTS}/a%2Fb%20%C3%BC?source=/s"));
+    read.ok("certificate");
+    assert!(read.body.contains(payload), "{read:?}");
+    proxy.post(EVENTS, json!({ "id": "a/b ü", "source": "/s", "payload": 1 })).refused("id_reuse", "");
+    proxy
+        .post(EVENTS, r#"{"id": "big", "payload": 9007199254740993}"#)
+        .refused("invalid_request", "send it as a string");
+    proxy.get(&format!("{EVENTS}/big")).refused("unknown_event", "");
+    proxy.post("tenants/nobody/events", json!({ "id": "x" })).refused("forbidden", "no key for tenant nobody");
+
+    let batch = r#"[{"id": "five", "payload": 5.0}, {"payload": 1}, {"id": "raw", "contentType": "image/png", "payloadBase64": "AP8="},
+        {"specversion": "1.0", "id": "ce", "source": "/s", "type": "t", "time": "2026-01-01T01:00:00+01:00"}]"#;
+    let results = proxy.post(&format!("{EVENTS}?wait=sealed"), batch).ok("certificate")["results"].take();
+    let levels: Vec<_> = results.as_array().unwrap().iter().map(|it| it["ok"]["level"].as_str()).collect();
+    assert_eq!(levels, [Some("SEALED"), None, Some("SEALED"), Some("SEALED")], "{results}");
+    assert_eq!(proxy.get(&format!("{EVENTS}/raw")).ok("certificate")["payloadBase64"], "AP8=");
+}
+
+fn objects_are_planned_and_changed_once(proxy: &Sidecar) {
+    let (path, queue) = ("objects/queue/default/jobs", json!({ "home": "gcp", "lease": "30s" }));
+    assert_eq!(proxy.call("PUT", &format!("{path}?plan=true"), &queue).ok("no")["changes"][0]["action"], "create");
+    proxy.get(path).refused("not_found", "");
+    for plan in ["true", "false"] {
+        proxy.call("PUT", &format!("objects/queue/nobody/q?plan={plan}"), &queue).refused("missing_reference", "");
+    }
+    proxy.call("PUT", &format!("{path}?pln=true"), &queue).refused("invalid_request", "pln");
+    proxy.call("PUT", path, json!({ "home": "gcp", "leese": "1s" })).refused("invalid_request", "did you mean `lease`");
+    for changes in [1, 0] {
+        let answer = proxy.call("PUT", &format!("{path}?version=0"), &queue).ok("quorum");
+        assert_eq!(answer["changes"].as_array().unwrap().len(), changes, "{answer}");
+    }
+    assert_eq!(proxy.get(path).ok("quorum")["spec"]["leaseMs"], 30_000);
+    proxy.call("PUT", &format!("{path}?version=7"), json!({ "lease": "1m" })).refused("change_conflict", "version 1");
+    proxy.call("PUT", "objects/account/eve", json!({})).refused("forbidden", "credentials");
+
+    proxy.call("PUT", "objects/role/gone", json!({})).ok("quorum");
+    assert_eq!(proxy.call("DELETE", "objects/role/gone", "").ok("quorum")["changes"][0]["name"], "default/gone");
+    assert_eq!(proxy.call("DELETE", "objects/role/gone", "").ok("quorum")["changes"], json!([]));
+    proxy.get("objects/role/gone").refused("not_found", "");
+}
+
+fn messages_are_delivered_unchanged(proxy: &Sidecar) {
+    proxy.call("PUT", "objects/queue/default/pay", json!({ "home": "gcp", "guarantee": "global-quorum" })).ok("quorum");
+    for (queue, verified) in [("jobs", "no"), ("pay", "certificate")] {
+        let path = format!("queues/default/{queue}/messages");
+        let message = r#"{"id": "m-1", "group": "g", "payload": [2.2250738585072014e-308]}"#;
+        assert_eq!(proxy.post(&path, message).ok(verified)["new"], true);
+        assert_eq!(proxy.post(&path, message).ok(verified)["new"], false);
+        proxy.post(&path, json!({ "payload": 1 })).refused("invalid_request", "retry");
+        let received = proxy.post(&format!("{path}:receive"), json!({ "max": 5, "waitMs": 20_000 }));
+        let messages = received.ok(verified)["messages"].take();
+        assert!(
+            messages.as_array().unwrap().len() == 1 && received.body.contains("[2.2250738585072014e-308]"),
+            "{received:?}"
+        );
+        for _ in 0..2 {
+            proxy.post(&format!("{path}:acknowledge"), json!({ "receipts": [messages[0]["receipt"]] })).ok("no");
+        }
+        assert_eq!(proxy.get(&format!("{path}/m-1")).ok("no")["stage"], "acknowledged");
+    }
+}
+
+fn a_service_is_placed_only_on_the_available_devices(proxy: &Sidecar) {
+    let device = |id: &str, asn: u32, tee: &str, state: &str| {
+        json!({ "id": id, "ip_address": format!("192.0.2.{asn}"), "attestation_data": { "tee_type": tee },
+            "network_info": { "asn": asn, "country": "US", "state": state } })
+    };
+    let devices =
+        [device("Dev_1", 1, "SEV-SNP", "NY"), device("dev_2", 2, "TDX", "TX"), device("dev_3", 3, "TDX", "CA")];
+    let provision = |service: &str, tier: &str, devices: &[Value], config: Value| {
+        let body =
+            json!({ "service_id": service, "tier": tier, "available_devices": devices, "service_config": config });
+        proxy.post("provision_sla_service", body)
+    };
+    let config = json!({ "workload_type": "ai_inference", "compliance_requirements": [] });
+    for (offered, config) in [
+        (2, config.clone()),
+        (3, json!({ "evidence": "verified" })),
+        (3, json!({ "compliance_requirements": ["SOC2"] })),
+    ] {
+        let refused = provision("ai", "gold", &devices[..offered], config).ok("no");
+        assert!(refused["success"] == false && refused["reason"].is_string(), "{refused}");
+    }
+    proxy.get("objects/device/dev-1").refused("not_found", "");
+
+    let placed = provision("ai", "Gold", &devices, config.clone()).ok("quorum");
+    assert_eq!(placed["allocated_devices"], json!(["Dev_1", "dev_2", "dev_3"]), "{placed}");
+    assert_eq!((&placed["tier"], &placed["rests_on"]), (&json!("gold-declared"), &json!("declared")));
+    assert_eq!(provision("ai", "Gold", &devices, config.clone()).ok("quorum")["changes"], json!([]));
+    assert_eq!(provision("small", "bronze", &devices[2..], config).ok("quorum")["allocated_devices"], json!(["dev_3"]));
+    let service = eventually("the cloud has the service", LIMIT, || {
+        let reply = proxy.get("tenants/default/services/ai");
+        check(reply.status == 200, || reply.body.clone()).map(|()| reply.ok("no"))
+    });
+    assert_eq!(
+        service["judgement"]["score"]["total"].as_f64().map(|it| it / 1000.0),
+        placed["diversity_score"].as_f64()
+    );
+}
+
+fn a_role_outlives_neither_its_program_nor_its_promise(cluster: &Cluster, proxy: &Sidecar) {
+    proxy.call("PUT", "objects/role/default/lead", json!({ "lease": "3s" })).ok("quorum");
+    let role = |verb: &str| format!("tenants/default/roles/lead/{verb}");
+    let acquire = |proxy: &Sidecar, wait_ms: u64| {
+        let body = json!({ "candidate": "same-name", "waitMs": wait_ms }).to_string();
+        proxy.send("POST", &role("acquire"), &format!("host: proxy\r\nidempotency-key: {wait_ms}\r\n"), &body)
+    };
+    let session = |tenure: &Value| json!({ "session": tenure["session"] });
+    let renew = |proxy: &Sidecar, tenure: &Value| {
+        let asked = Instant::now();
+        let valid_for = proxy.post(&role("renew"), session(tenure)).ok("quorum")["validForMs"].as_u64().unwrap();
+        assert!(valid_for < 3000);
+        asked + Duration::from_millis(valid_for)
+    };
+
+    let first = acquire(proxy, 30_000).ok("quorum");
+    assert_eq!(acquire(proxy, 30_000).ok("quorum")["session"], first["session"], "a retry gets the same session");
+    // While it renews, it keeps the role for longer than a lease.
+    let deadline = std::thread::scope(|scope| {
+        let rival = scope.spawn(|| acquire(proxy, 4_000));
+        let deadline = eventually("the rival gives up", LIMIT, || {
+            let deadline = renew(proxy, &first);
+            check(rival.is_finished(), String::new).map(|()| deadline)
+        });
+        rival.join().unwrap().refused("lease_held", "");
+        deadline
+    });
+    // Now it hangs.
+    let socket = cluster.scratch().join("second.sock");
+    let mut other = Sidecar::on(&cluster.cli(), &socket, &[]);
+    let second = acquire(&other, 30_000).ok("quorum");
+    assert!(Instant::now() >= deadline && second["fencingToken"].as_u64() > first["fencingToken"].as_u64());
+    proxy.post(&role("renew"), session(&first)).refused("stale_token", "stop acting");
+
+    // A proxy that is stopped must not free the role while its program may still act.
+    let deadline = renew(&other, &second);
+    assert!(other.process.stop().success() && !socket.exists());
+    let third = acquire(proxy, 30_001).ok("quorum");
+    assert!(Instant::now() >= deadline && third["fencingToken"].as_u64() > second["fencingToken"].as_u64());
+    for released in [true, false] {
+        assert_eq!(proxy.post(&role("release"), session(&third)).ok("no")["released"], released);
+    }
+}
+
+fn only_callers_with_the_token_and_no_page_get_through(cluster: &Cluster, on_socket: &Sidecar) {
+    let proxy = Sidecar::start(&cluster.cli(), &["--listen", "127.0.0.1:0"]);
+    let token = std::fs::read_to_string(proxy.listens["tokenFile"].as_str().unwrap()).unwrap();
+    let (host, bearer) = (format!("host: {}\r\n", proxy.address()), format!("authorization: Bearer {token}\r\n"));
+    let event = json!({ "id": "from-a-page" }).to_string();
+    for (headers, code) in [
+        (host.clone(), "unauthenticated"),
+        (format!("{host}authorization: Bearer wrong\r\n"), "unauthenticated"),
+        (format!("host: page.example\r\n{bearer}"), "forbidden"),
+        (format!("{host}{bearer}origin: https://page.example\r\n"), "forbidden"),
+        (format!("{host}{bearer}sec-fetch-site: cross-site\r\n"), "forbidden"),
+    ] {
+        for (method, body) in [("GET", ""), ("OPTIONS", ""), ("POST", &event)] {
+            let reply = proxy.send(method, EVENTS, &headers, body);
+            reply.refused(code, "");
+            assert!(!reply.head.contains("access-control"), "{reply:?}");
+        }
+    }
+    on_socket.send("POST", EVENTS, "host: proxy\r\norigin: null\r\n", &event).refused("forbidden", "browsers");
+    assert_eq!(proxy.send("POST", EVENTS, &format!("{host}{bearer}"), &event).ok("certificate")["new"], true);
+    on_socket.get("tenants").refused("not_found", "no route");
+    cluster.cli().run(&["proxy", "--listen", "192.0.2.1:0"]).expect(2);
+}
+
+/// A context beside the cluster's, with one file replaced.
+fn context_with(cluster: &Cluster, key: &str, contents: &str) -> Cli {
+    let (file, path) =
+        (cluster.data_dir().join(format!("other-{key}")), cluster.data_dir().join(format!("{key}.toml")));
+    std::fs::write(&file, contents).unwrap();
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+    let mut context = tercet_tests::cluster::read_context(&cluster.data_dir());
+    context.insert(key.into(), file.to_str().unwrap().into());
+    std::fs::write(&path, context.to_string()).unwrap();
+    Cli::with_context(path)
+}
+
+fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
+    let (cli, token) = (cluster.cli(), "a-token-of-the-viewer-0123456789");
+    let hash = tercet_core::wire::sha256(token.as_bytes());
+    let file = cluster.scratch().join("viewer.toml");
+    let account = format!("[[account]]\nname = 'vic'\nrights.open = 'viewer'\ntokens.t.hash = '{hash}'\n");
+    std::fs::write(&file, format!("[[tenant]]\nname = 'open'\nunsigned = true\n{account}")).unwrap();
+    cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
+    let key = cluster.data_dir().join("accounts/vic.key");
+    let options = ["--account-key", key.to_str().unwrap()];
+    let proxy = Sidecar::on(&context_with(cluster, "token_file", token), &cluster.scratch().join("vic.sock"), &options);
+    proxy.get("tenants/open/events").ok("no");
+    for refused in [
+        proxy.get(&format!("{EVENTS}/five")),
+        proxy.post("tenants/open/events", json!({ "id": "x" })),
+        proxy.post("queues/default/jobs/messages:receive", ""),
+        proxy.call("PUT", "objects/role/open/r", json!({})),
+        proxy.post("tenants/default/roles/lead/acquire", json!({ "candidate": "vic" })),
+    ] {
+        refused.refused("forbidden", "");
+    }
+}
+
+/// The clouds answer FINAL, as one that lies would, but the proxy trusts other keys.
+fn an_answer_that_the_trusted_keys_do_not_prove_is_no_success(cluster: &Cluster) {
+    let cli = context_with(cluster, "trust", include_str!("../../../docs/vectors/trust.json"));
+    let proxy = Sidecar::on(&cli, &cluster.scratch().join("wary.sock"), &[]);
+    let event = json!({ "id": "unproven" });
+    proxy.post("tenants/open/events?wait=none", &event).ok("no");
+    eventually("the event is FINAL", LIMIT, || {
+        let reply = proxy.get("tenants/open/events/unproven?verify=false");
+        check(reply.body.contains("SEALED"), || reply.body.clone())
+    });
+    proxy.post("tenants/open/events?timeoutMs=1000", &event).refused("outcome_unknown", "certificate");
+    proxy.get("tenants/open/events/unproven").refused("bad_signature", "certificate");
+}
