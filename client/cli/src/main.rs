@@ -3,6 +3,7 @@
 
 mod commands;
 mod declared;
+mod doctor;
 mod everywhere;
 mod exit;
 mod output;

@@ -19,6 +19,7 @@ pub mod dashboard;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;
+pub mod diagnostics;
 pub mod dry_runs;
 pub mod erasure;
 pub mod events;

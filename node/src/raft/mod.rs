@@ -385,6 +385,11 @@ impl Replica {
         self.inner.shared.store.engine.disk()
     }
 
+    /// The size of the applied state on that disk. It may block.
+    pub fn state_bytes(&self) -> u64 {
+        self.inner.shared.store.engine.size_bytes()
+    }
+
     /// The applied log index; changes wake the receiver.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.shared.store.applied.subscribe()

@@ -1,5 +1,6 @@
 //! `tercet proxy`, called as a program in another language would: with plain HTTP over a socket.
 
+use crate::context_with;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -293,18 +294,6 @@ fn only_callers_with_the_token_and_no_page_get_through(cluster: &Cluster, on_soc
     assert_eq!(proxy.send("POST", EVENTS, &format!("{host}{bearer}"), &event).ok("certificate")["new"], true);
     on_socket.get("tenants").refused("not_found", "no route");
     cluster.cli().run(&["proxy", "--listen", "192.0.2.1:0"]).expect(2);
-}
-
-/// A context beside the cluster's, with one file replaced.
-fn context_with(cluster: &Cluster, key: &str, contents: &str) -> Cli {
-    let (file, path) =
-        (cluster.data_dir().join(format!("other-{key}")), cluster.data_dir().join(format!("{key}.toml")));
-    std::fs::write(&file, contents).unwrap();
-    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-    let mut context = tercet_tests::cluster::read_context(&cluster.data_dir());
-    context.insert(key.into(), file.to_str().unwrap().into());
-    std::fs::write(&path, context.to_string()).unwrap();
-    Cli::with_context(path)
 }
 
 fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {

@@ -16,6 +16,7 @@ mod delete;
 mod demo;
 mod device;
 mod diff;
+mod doctor;
 mod drill;
 mod economics;
 pub mod event;
@@ -116,6 +117,8 @@ enum Command {
     Verify(verify::Verify),
     /// Show the status of every cloud and node
     Status(status::Status),
+    /// Check the cluster's health, and say how to fix what is wrong
+    Doctor(doctor::Doctor),
     /// Run a sample shop on three local clouds, and open the dashboard
     Demo(demo::Demo),
     /// Open the dashboard in a browser
@@ -191,6 +194,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Demo(command) => demo::run(globals, &command).await,
         Command::DemoReplica(command) => demo::replica(command).await,
         Command::Ui(command) => ui::run(globals, command).await,
+        Command::Doctor(command) => doctor::run(globals, &command).await,
         Command::Watch(command) => watch::run(globals, command).await,
         Command::Guard(command) => guard::run(globals, &command).await,
         Command::Proxy(command) => proxy::run(globals, command).await,

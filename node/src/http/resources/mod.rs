@@ -17,6 +17,7 @@ pub mod decisions;
 pub mod deployments;
 pub mod device_status;
 pub mod devices;
+pub mod diagnostics;
 pub mod dry_runs;
 pub mod erasure;
 pub mod events;
@@ -67,6 +68,7 @@ pub fn routes() -> Routes {
         .and(deployments::routes())
         .and(device_status::routes())
         .and(devices::routes())
+        .and(diagnostics::routes())
         .and(dry_runs::routes())
         .and(erasure::routes())
         .and(events::routes())

@@ -1,0 +1,161 @@
+//! The checks of the cluster's own duties: backups, DNS, anchors, and whatever else has raised an alert.
+
+use super::nodes::answered;
+use super::{Check, Finding, Fix, Observed, Status, count, named, span};
+use std::collections::BTreeSet;
+use tercet_api::alerts::Alert;
+use tercet_core::alerts::Severity;
+use tercet_core::quote::word;
+
+/// An older backup is a warning.
+const MAX_BACKUP_AGE_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+/// The most alerts that one check lists.
+const MAX_ALERTS: usize = 10;
+
+pub(super) fn backups(seen: &Observed) -> Vec<Finding> {
+    let mut check = Check::new("backups");
+    // One backup of any cloud restores the cluster, so a recent one passes whatever the other clouds have.
+    let ages = seen.backups.iter().filter_map(|(cloud, answer)| Some((answer.as_ref().ok()?.age_ms?, cloud)));
+    let latest =
+        ages.min().map(|(age, cloud)| (age, format!("the latest backup is of {cloud}, and {} old", span(age))));
+    if latest.as_ref().is_none_or(|(age, _)| *age > MAX_BACKUP_AGE_MS) {
+        let asked: Vec<_> = answered(&mut check, seen, &seen.backups).into_iter().map(|(cloud, _)| cloud).collect();
+        let none = || {
+            format!("no backup was taken of {}; nothing can be restored if all clouds lose their disks", named(&asked))
+        };
+        if !asked.is_empty() {
+            let fix = Fix::new("now, and then from a timer", seen.tercet("backup create tercet.backup"));
+            check.add(Status::Warning, latest.clone().map_or_else(none, |(_, summary)| summary), fix);
+        }
+    }
+    check.or_passed(latest.map(|(_, summary)| summary).unwrap_or_default())
+}
+
+pub(super) fn dns(seen: &Observed) -> Vec<Finding> {
+    let mut check = Check::new("dns");
+    let zones = match &seen.workloads {
+        Ok(workloads) if workloads.zones.is_empty() => return check.or_passed("not used: no zone is declared"),
+        Ok(workloads) => workloads.zones.len() as u64,
+        Err(why) => {
+            check.unknown(seen, [("the zones".to_owned(), why.clone())]);
+            return check.findings;
+        }
+    };
+    add_alerts(&mut check, seen, is_of_dns);
+    check.or_passed(format!("no cloud fails to serve or publish {}", count(zones, "zone")))
+}
+
+pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
+    let mut check = Check::new("anchors");
+    let clouds = answered(&mut check, seen, &seen.anchors);
+    let mut states = BTreeSet::new();
+    for (cloud, anchors) in &clouds {
+        for error in &anchors.errors {
+            let fix = Fix::new(format!("correct the file on the nodes of {cloud}, then"), seen.tercet("audit anchor"));
+            check.add(Status::Problem, format!("anchors.toml of {cloud}: {error}"), fix);
+        }
+        for anchor in &anchors.anchors {
+            let (method, send) = (anchor.method.as_str(), format!("audit anchor --to {}", anchor.method.as_str()));
+            if let Some(problem) = anchor.attempts.iter().find_map(|attempt| attempt.problem.as_ref()) {
+                let fix = Fix::new("remove the cause, then", seen.tercet(&send));
+                check.add(Status::Warning, format!("{cloud} cannot anchor with {method}: {problem}"), fix);
+            }
+            // Clouds may differ for a moment, so the latest receipt counts.
+            let same = clouds.iter().flat_map(|(_, all)| &all.anchors).filter(|it| it.method == anchor.method);
+            let latest = same.filter_map(|it| it.receipt.as_ref().map(|receipt| receipt.snapshot)).max();
+            let is_new = states.insert(
+                latest.map_or(format!("{method} has no receipt"), |it| format!("{method} covers snapshot {it}")),
+            );
+            if is_new && latest.is_none() {
+                let command = if anchors.snapshot.is_none() { "audit snapshot" } else { &send };
+                check.add(
+                    Status::Warning,
+                    format!("nothing is anchored with {method} yet"),
+                    Fix::new("to begin", seen.tercet(command)),
+                );
+            }
+        }
+    }
+    for alert in active(seen).into_iter().filter(|alert| is_of_anchors(alert)) {
+        // The answers above already show these two.
+        if !alert.name.ends_with(".failing") && !alert.name.ends_with(".invalid") {
+            add_alert(&mut check, seen, alert);
+        }
+    }
+    check.unknown(
+        seen,
+        seen.alerts.iter().filter_map(|(cloud, alerts)| {
+            let is_listed = seen.anchors.get(cloud).is_some_and(Result::is_err);
+            Some((cloud.to_string(), alerts.as_ref().err().filter(|_| !is_listed)?.clone()))
+        }),
+    );
+    let states = Vec::from_iter(states).join("; ");
+    check.or_passed(if states.is_empty() { "not used: no anchors.toml names a method".into() } else { states })
+}
+
+pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
+    let mut check = Check::new("alerts");
+    // The check of the nodes has told of those that this machine cannot reach either.
+    let mut told: Vec<String> = seen.nodes().filter(|node| !node.reachable).map(|node| node.id.to_string()).collect();
+    told.extend(seen.status.clouds.iter().filter(|cloud| !cloud.ready).map(|cloud| cloud.cloud.to_string()));
+    let is_told = |alert: &Alert| {
+        let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
+        let is_gone = matches!(what, "unreachable" | "down" | "convicted") && told.iter().any(|it| it == subject);
+        is_gone || subject.ends_with("-certificate") || is_of_dns(alert) || is_of_anchors(alert)
+    };
+    add_alerts(&mut check, seen, |alert| !is_told(alert));
+    check.or_passed("no other alert is active")
+}
+
+fn is_of_dns(alert: &Alert) -> bool {
+    alert.name.starts_with("dns.")
+}
+
+fn is_of_anchors(alert: &Alert) -> bool {
+    alert.name.starts_with("anchor.") || alert.name.starts_with("anchors.toml.")
+}
+
+/// Each alert once, the most severe first. Silencing one stops notifications, and does not make it pass.
+fn active(seen: &Observed) -> Vec<&Alert> {
+    let mut all: Vec<&Alert> = seen.alerts.values().flatten().flatten().collect();
+    all.sort_by_key(|alert| (std::cmp::Reverse(alert.severity), &alert.name));
+    all.dedup_by_key(|alert| &alert.name);
+    all
+}
+
+fn add_alerts(check: &mut Check, seen: &Observed, is_wanted: impl Fn(&Alert) -> bool) {
+    answered(check, seen, &seen.alerts);
+    let alerts: Vec<&Alert> = active(seen).into_iter().filter(|alert| is_wanted(alert)).collect();
+    alerts.iter().take(MAX_ALERTS).for_each(|alert| add_alert(check, seen, alert));
+    if alerts.len() > MAX_ALERTS {
+        let more = count((alerts.len() - MAX_ALERTS) as u64, "more alert");
+        check.add(Status::Warning, more, Fix::new("to list them", seen.tercet("alert list")));
+    }
+}
+
+/// The command follows from the alert's name. Its text may quote a container's output, so no command is taken from there.
+fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
+    let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
+    let of_service = |verb: &str| format!("service {verb} {}", word(subject));
+    let (how, words) = match what {
+        _ if is_of_anchors(alert) => ("remove the cause, then", "audit anchor".to_owned()),
+        "records" => ("correct the zone's records, then", "apply -f FILE".into()),
+        "unpublished" | "invalid" | "unbound" => {
+            ("remove the cause on that node, which retries by itself; then", "doctor".into())
+        }
+        "silent" => ("start its agent, or", format!("device drain {}", word(subject))),
+        "rollout" => ("to return to the version before", format!("rollback service {}", word(subject))),
+        "replicas" | "failing" if subject.contains('/') => ("to find the cause", of_service("logs")),
+        "diversity" | "no-place" => ("add suitable devices, then", of_service("place")),
+        "latency" | "uptime" | "errors" | "request-latency" | "request-errors" => {
+            ("to find the cause", of_service("compliance"))
+        }
+        "malformed" | "paused" | "snapshot-late" => ("to find the cause", "usage status".into()),
+        "unpriced" => ("declare the missing price or customer; this names them", "invoice list".into()),
+        "held-twice" | "convicted" => ("to read the proof", "evidence list".into()),
+        _ => ("do what the alert says, then", "doctor".into()),
+    };
+    let status = if alert.severity >= Severity::High { Status::Problem } else { Status::Warning };
+    let at = alert.node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+    check.add(status, format!("{}{at}: {}", alert.name, alert.says), Fix::new(how, seen.tercet(&words)));
+}

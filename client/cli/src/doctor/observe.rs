@@ -1,0 +1,242 @@
+//! Asks every node and cloud once, all at the same time. What does not answer is recorded as missing, with the reason.
+
+use super::Fix;
+use crate::session::{Globals, TenantArgs};
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use tercet::client::Route;
+use tercet::http::{self, Answer, Call};
+use tercet::status::{CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
+use tercet::{Client, Context, Error};
+use tercet_api::alerts::Alert;
+use tercet_api::anchors::Anchors;
+use tercet_api::diagnostics::Diagnostics;
+use tercet_api::queues::QueueStats;
+use tercet_api::services::Service;
+use tercet_api::status::Version;
+use tercet_api::traffic::HostRoute;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::leases::Scope;
+use tercet_core::quote::option;
+
+pub type Seen<T> = Result<T, Missing>;
+
+/// Why there is no answer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Missing {
+    NoAnswer,
+    Forbidden,
+    TooOld,
+    Other(String),
+}
+
+/// Everything that the checks use. The bundle contains its serialized form, so a field that may hold a secret must be skipped.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Observed {
+    pub status: ClusterStatus,
+    pub versions: BTreeMap<NodeId, Seen<String>>,
+    pub diagnostics: BTreeMap<NodeId, Seen<Diagnostics>>,
+    pub backups: BTreeMap<CloudId, Seen<Backups>>,
+    pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
+    pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
+    /// A service's definition has its environment variables.
+    #[serde(skip)]
+    pub workloads: Seen<Workloads>,
+    #[serde(skip)]
+    pub genesis: Seen<Genesis>,
+    /// The `--context` option that commands need to reach this cluster.
+    #[serde(skip)]
+    pub context_option: String,
+    /// The cluster's configuration, if it is on this machine.
+    #[serde(skip)]
+    pub config: Option<PathBuf>,
+}
+
+/// A cloud's latest backup.
+#[derive(Debug, Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backups {
+    pub age_ms: Option<u64>,
+}
+
+/// What runs on the cluster.
+#[derive(Debug, Default)]
+pub struct Workloads {
+    pub services: Vec<Service>,
+    pub queues: Vec<QueueStats>,
+    pub roles: Vec<(String, Scope)>,
+    pub zones: Vec<String>,
+    pub hosts: Vec<HostRoute>,
+}
+
+impl Observed {
+    pub async fn of(globals: &Globals, context: &Context, client: &Client) -> Self {
+        let status = client.cluster_status().await;
+        let of_nodes = join_all(status.clouds.iter().flat_map(|cloud| &cloud.nodes).map(async |node| {
+            let (version, diagnostics) = tokio::join!(
+                from_node::<Version>(client, node, &["v1", "version"]),
+                from_node::<Diagnostics>(client, node, &["v1", "diagnostics"])
+            );
+            ((node.id.clone(), version.map(|it| it.version)), (node.id.clone(), diagnostics))
+        }));
+        let of_clouds = join_all(status.clouds.iter().map(|cloud| of_cloud(client, cloud)));
+        let (of_nodes, of_clouds, workloads) = tokio::join!(of_nodes, of_clouds, workloads(client, &status));
+        let (versions, diagnostics) = of_nodes.into_iter().unzip();
+        let mut seen = Self {
+            versions,
+            diagnostics,
+            backups: BTreeMap::new(),
+            anchors: BTreeMap::new(),
+            alerts: BTreeMap::new(),
+            workloads,
+            genesis: context
+                .trust_bundle()
+                .map(|trust| trust.genesis)
+                .map_err(|error| Missing::Other(error.to_string())),
+            context_option: globals.command(&TenantArgs { tenant: None }, "").trim_start_matches("tercet ").to_owned(),
+            config: Some(context.folder().join("cluster.toml")).filter(|path| path.exists()),
+            status: status.clone(),
+        };
+        for (cloud, (backups, anchors, alerts)) in status.clouds.iter().zip(of_clouds) {
+            // Lists hide what an account may not see, so for anybody but an administrator an empty one proves nothing.
+            let is_partial = anchors.as_ref().err() == Some(&Missing::Forbidden);
+            if is_partial {
+                seen.workloads = Err(Missing::Forbidden);
+            }
+            seen.alerts.insert(cloud.cloud.clone(), if is_partial { Err(Missing::Forbidden) } else { alerts });
+            seen.backups.insert(cloud.cloud.clone(), backups);
+            seen.anchors.insert(cloud.cloud.clone(), anchors);
+        }
+        seen
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeLine> {
+        self.status.clouds.iter().flat_map(|cloud| &cloud.nodes)
+    }
+
+    /// Completes a command of the CLI, so that it can be pasted.
+    pub fn tercet(&self, words: &str) -> String {
+        format!("tercet {words}{}", self.context_option)
+    }
+
+    /// The same for a command that needs the cluster folder.
+    pub fn tercetd(&self, words: &str) -> String {
+        let config = self.config.clone().unwrap_or_else(|| "cluster.toml".into());
+        format!("tercetd {words} {}", option("--config", config))
+    }
+}
+
+async fn of_cloud(client: &Client, cloud: &CloudStatus) -> (Seen<Backups>, Seen<Anchors>, Seen<Vec<Alert>>) {
+    // Its leader has the alerts of leader tasks, and a node that hangs must not be waited for again.
+    let Some(node) = best_node(cloud) else {
+        let why = cloud.nodes.iter().map(silence).max().unwrap_or(Missing::NoAnswer);
+        return (Err(why.clone()), Err(why.clone()), Err(why));
+    };
+    let route = Route::Only(cloud.cloud.clone());
+    let (backups, anchors, alerts) = tokio::join!(
+        from_node(client, node, &["v1", "backups"]),
+        from_node(client, node, &["v1", "audit", "anchors"]),
+        client.alerts(&route)
+    );
+    (backups, anchors, alerts.map_err(Missing::from))
+}
+
+fn best_node(cloud: &CloudStatus) -> Option<&NodeLine> {
+    cloud
+        .nodes
+        .iter()
+        .filter(|node| node.role.is_some())
+        .max_by_key(|node| (node.role.as_deref() == Some("leader"), node.applied))
+}
+
+async fn workloads(client: &Client, status: &ClusterStatus) -> Seen<Workloads> {
+    let answering = status.clouds.iter().filter(|cloud| best_node(cloud).is_some());
+    let best = answering.max_by_key(|cloud| (cloud.ready, !cloud.is_cut_off(&status.clouds)));
+    let route = Route::Only(best.ok_or(Missing::NoAnswer)?.cloud.clone());
+    let (services, queues, roles, zones, routes) = tokio::try_join!(
+        client.services(&route),
+        client.queues(&route),
+        client.objects(&route, Some("role"), false),
+        client.objects(&route, Some(tercet_core::traffic::ZONE), false),
+        client.routes(&route, None, None)
+    )?;
+    let roles = roles
+        .objects
+        .into_iter()
+        .filter_map(|role| Some((role.name, serde_json::from_value(role.spec?["scope"].take()).ok()?)));
+    let zones = zones.objects.into_iter().map(|zone| zone.name).collect();
+    Ok(Workloads { services, queues, roles: roles.collect(), zones, hosts: routes.hosts })
+}
+
+async fn from_node<T: DeserializeOwned>(client: &Client, node: &NodeLine, path: &[&str]) -> Seen<T> {
+    Ok(ask(client, node, path).await?.json()?)
+}
+
+/// Asks one node, unless it has just failed to report its status.
+pub async fn ask(client: &Client, node: &NodeLine, path: &[&str]) -> Seen<Answer> {
+    let known = client.clouds().iter().flat_map(|cloud| &cloud.nodes).find(|it| it.id == node.id);
+    let known = known.filter(|_| node.role.is_some()).ok_or_else(|| silence(node))?;
+    let timeout = client.patience().total.unwrap_or(NODE_TIMEOUT);
+    client.transport().attempt(node.id.as_str(), &known.url, &Call::get(path), timeout).await.map_err(|failure| {
+        match failure {
+            http::Failure::Refused { problem, .. } => Error::Refused(problem).into(),
+            http::Failure::Unsent(_) | http::Failure::Lost(_) => Missing::NoAnswer,
+        }
+    })
+}
+
+/// Why a node did not report its status.
+pub fn silence(node: &NodeLine) -> Missing {
+    if matches!(node.refusal.as_deref(), Some("unauthenticated" | "forbidden")) {
+        Missing::Forbidden
+    } else {
+        Missing::NoAnswer
+    }
+}
+
+impl From<Error> for Missing {
+    fn from(error: Error) -> Self {
+        match error.code() {
+            Some("forbidden" | "unauthenticated") => Self::Forbidden,
+            Some("not_found") => Self::TooOld,
+            _ if error.is_retryable() => Self::NoAnswer,
+            _ => Self::Other(error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoAnswer => "no answer",
+            Self::Forbidden => "it needs an administrator's token",
+            Self::TooOld => "the node's version is too old",
+            Self::Other(why) => why,
+        })
+    }
+}
+
+impl Missing {
+    pub fn fix(&self, seen: &Observed) -> Fix {
+        match self {
+            Self::NoAnswer => Fix::new("once the nodes answer", seen.tercet("doctor")),
+            Self::Forbidden => Fix::new("with an administrator's context", "tercet doctor --context ADMIN_CONTEXT"),
+            Self::TooOld => upgrade("each such machine"),
+            Self::Other(_) => Fix::new("after you have corrected that", seen.tercet("doctor")),
+        }
+    }
+}
+
+pub fn upgrade(machines: &str) -> Fix {
+    Fix::new(
+        format!("on {machines}, one at a time"),
+        "sudo apt install ./tercet_*.deb && sudo systemctl restart 'tercetd@*'",
+    )
+}
