@@ -228,11 +228,33 @@ pub fn changed_fields(
     };
     let paths: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changed = paths.into_iter().filter(|path| before.get(*path) != after.get(*path));
-    let row = |path: &String| {
-        let [before, after] = [&before, &after].map(|fields| fields.get(path).map(|value| show(path, value).1));
-        (show(path, &Value::Null).0, before, after)
-    };
-    changed.map(row).collect()
+    let mut rows = Vec::new();
+    for path in changed {
+        let (mut field, values) =
+            (show(path, &Value::Null).0, [&before, &after].map(|fields| fields.get(path).copied()));
+        if field == "secret" {
+            // A spec names a secret by its hash, and never holds it.
+            field += " (hash)";
+        }
+        let items = |of: usize| values[of]?.as_array().filter(|items| items.iter().all(Value::is_object));
+        // Of a list of tables, such as a zone's records, only the items that were removed or added are shown.
+        let only_in = |one: usize| {
+            let other: BTreeSet<String> = items(1 - one)?.iter().map(Value::to_string).collect();
+            let own = items(one)?.iter().filter(|item| !other.contains(&item.to_string()));
+            Some(own.map(|item| show(path, &Value::Array(vec![item.clone()])).1).collect::<Vec<_>>())
+        };
+        match only_in(0).zip(only_in(1)).filter(|(removed, added)| removed.len() + added.len() > 0) {
+            Some((removed, added)) => {
+                rows.extend(removed.into_iter().map(|item| (field.clone(), Some(item), None)));
+                rows.extend(added.into_iter().map(|item| (field.clone(), None, Some(item))));
+            }
+            None => {
+                let [before, after] = values.map(|value| value.map(|value| show(path, value).1));
+                rows.push((field, before, after));
+            }
+        }
+    }
+    rows
 }
 
 fn flatten<'a>(path: &str, value: &'a Value, fields: &mut BTreeMap<String, &'a Value>) {
@@ -256,6 +278,13 @@ mod tests {
     fn markup_and_direction_marks_stay_text() {
         assert_eq!(text("<b>\"a\u{202e}\n").0, r"<bdi>&lt;b&gt;&quot;a\u202e\n</bdi>");
         assert_eq!(prose("run `<x>`").0, "<bdi>run </bdi><code><bdi>&lt;x&gt;</bdi></code><bdi></bdi>");
+    }
+
+    #[test]
+    fn a_changed_list_of_tables_shows_only_the_new_item() {
+        let (before, after) = (json!({"records": [{"a": 1}]}), json!({"records": [{"a": 1}, {"b": 2}]}));
+        let added = ("records".to_owned(), None, Some(r#"[{"b":2}]"#.to_owned()));
+        assert_eq!(changed_fields(None, Some(&before), Some(&after)), [added]);
     }
 
     #[test]

@@ -117,7 +117,8 @@ impl Health {
         })
     }
 
-    pub fn of(status: &ClusterStatus, alerts: &[Alert]) -> Self {
+    /// `faults` are clauses about the workloads, such as "1 device is dead".
+    pub fn of(status: &ClusterStatus, alerts: &[Alert], faults: &[&str]) -> Self {
         const WORKS: &str = "Events become FINAL and SEALED.";
         if let Some(outage) = Self::of_outage(status) {
             return outage;
@@ -132,8 +133,11 @@ impl Health {
             return Self::new(Tone::Warn, "The cluster is overloaded.", "It refuses some new events for now.");
         }
         let open = || alerts.iter().filter(|alert| is_unanswered(alert));
-        if let Some(worst) = open().map(|alert| alert.severity).max() {
-            let (tone, count) = (if worst == Severity::Critical { Tone::Bad } else { Tone::Warn }, open().count());
+        let tone = if open().any(|alert| alert.severity == Severity::Critical) { Tone::Bad } else { Tone::Warn };
+        if !faults.is_empty() {
+            return Self::new(tone, format!("All clouds are up, but {}.", faults.join(" and ")), WORKS);
+        }
+        if let count @ 1.. = open().count() {
             let verb = if count == 1 { "needs" } else { "need" };
             return Self::new(
                 tone,

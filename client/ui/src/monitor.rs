@@ -14,7 +14,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// About ten minutes.
 const MAX_SAMPLES: usize = 600;
 /// A rate is the mean over this many samples.
-const WINDOW: usize = 5;
+const WINDOW: usize = 10;
 
 #[derive(Clone, Default)]
 pub struct Observed {

@@ -18,13 +18,15 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::client::Patience;
+use tercet::http::ATTEMPT_TIMEOUT;
 use tercet::loopback::Guard;
 use tercet::{Context, Error};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// How long a cloud may take to answer a poll, and how long an action keeps trying.
-const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a cloud may take to answer a poll. It is longer than one attempt, so that a poll moves on from a node that hangs.
+const READ_TIMEOUT: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(5));
+/// How long an action keeps trying.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the first page waits for the nodes' status.
 const FIRST_STATUS_WAIT: Duration = Duration::from_millis(300);

@@ -1,7 +1,6 @@
 //! The dashboard, over plain HTTP and in Chromium. `tests/browser/setup` installs what the browser tests need.
 
 mod access;
-mod benchmark;
 mod browser;
 mod cluster;
 mod dashboard;

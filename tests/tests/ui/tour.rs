@@ -97,7 +97,7 @@ fn screenshots() {
         });
         shoot("overview", "", "light");
         shoot("service", "services?name=shop%2Fweb", "light");
-        shoot("event", "events?tenant=shop&id=order-10&source=%2Fdemo%2Forders", "light");
+        shoot("event", "events?tenant=shop&id=order-10", "light");
         ui.confirm("plan?action=control&cloud=azure&id=kill", "");
         ui.shows("", "azure.down");
         shoot("outage", "", "dark");

@@ -17,7 +17,8 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         (tabs([("Active", Href::to("alerts"), !is_history), ("History", Href::to("alerts").with("tab", "history"), is_history)]))
         @if is_history { (history(view).await?) } @else { (active(view).await?) }
     };
-    Ok(Page::new("Alerts", body).lead("Alerts resolve by themselves. Acknowledging one stops its notifications."))
+    Ok(Page::new("Alerts", body)
+        .lead("Alerts resolve by themselves. Acknowledge one to tell others that you handle it."))
 }
 
 async fn active(view: &View) -> Result<Markup, Failure> {

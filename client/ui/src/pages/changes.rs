@@ -109,8 +109,9 @@ fn summary(object: &Object, previous: Option<&Value>) -> Markup {
                 @for (field, before, after) in fields.iter().take(MAX_FIELDS) {
                     p.mono.edit {
                         (short(field)) " "
-                        @if let Some(value) = before { del { (short(value)) } " → " }
-                        @if let Some(value) = after { ins { (short(value)) } } @else { "unset" }
+                        @if let Some(value) = before { del { (short(value)) } }
+                        @if before.is_some() && after.is_some() { " → " }
+                        @if let Some(value) = after { ins { (short(value)) } } @else { " removed" }
                     }
                 }
                 @if fields.len() > MAX_FIELDS { p.muted.small { "and " (plural((fields.len() - MAX_FIELDS) as u64, "more field")) } }

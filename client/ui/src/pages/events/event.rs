@@ -20,6 +20,10 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
     let reads = view.get::<Event>(call).await;
     let page = |body| Page::new(id, body).parent("Events", Href::to("events").with("tenant", tenant));
     if reads.is_refused("unknown_event") {
+        // An erased event has the same code, and only the text tells why it is gone.
+        if let Some(refusal) = reads.best().err().filter(|refusal| refusal.message.contains(" was erased ")) {
+            return Ok(page(notice(Tone::Muted, prose(refusal.message.trim_start_matches("unknown_event: ")))));
+        }
         let with = if source.is_empty() { "and no source" } else { "and source" };
         let missing = format!("No cloud has an event with this id {with}. It appears here as soon as one accepts it.");
         return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (none(missing)) }));

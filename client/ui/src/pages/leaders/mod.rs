@@ -34,9 +34,7 @@ struct Role<'a> {
 pub async fn page(view: &View) -> Result<Page, Failure> {
     let reads = view.read("leaders", EVERY, list).await;
     let best = reads.best()?;
-    let ids: BTreeSet<&String> = reads.credible().chain([&*best]).flat_map(Listed::keys).collect();
-    let clouds = view.clouds().len();
-    let mut roles = Vec::from_iter(ids.into_iter().filter_map(|id| Role::of(id, &reads, &best, clouds)));
+    let mut roles = all_roles(view, &reads, &best);
     if let Some(id) = view.param("name") {
         let role = roles.iter().find(|role| role.id == id);
         return role::page(view, role.ok_or_else(|| Failure::not_found(format!("there is no role {id}")))?).await;
@@ -73,6 +71,20 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         (timeline)
         (card("Agents", agent_table(view, &agents)))
     }))
+}
+
+/// How many roles have a holder, and how many there are.
+pub async fn held(view: &View) -> Result<(u64, u64), Failure> {
+    let reads = view.read("leaders", EVERY, list).await;
+    let best = reads.best()?;
+    let roles = all_roles(view, &reads, &best);
+    Ok((roles.iter().filter(|role| role.holder().is_some()).count() as u64, roles.len() as u64))
+}
+
+fn all_roles<'a>(view: &View, reads: &'a Reads<Listed>, best: &'a Listed) -> Vec<Role<'a>> {
+    let ids: BTreeSet<&String> = reads.credible().chain([best]).flat_map(Listed::keys).collect();
+    let clouds = view.clouds().len();
+    ids.into_iter().filter_map(|id| Role::of(id, reads, best, clouds)).collect()
 }
 
 async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {

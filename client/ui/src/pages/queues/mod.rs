@@ -39,9 +39,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     if best.is_empty() {
         return Ok(page(empty("No queues yet. Declare a [[queue]] in a file.", "tercet apply -f queue.toml")));
     }
-    let lists = Vec::from_iter(reads.credible());
-    let mut queues =
-        Vec::from_iter(best.values().map(|queue| telling(queue, lists.iter().filter_map(|it| it.get(&queue.name)))));
+    let mut queues = all_queues(&reads, &best);
     let sum = |stage| number(queues.iter().map(|queue| count(queue, stage)).sum());
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
     let totals = stats([
@@ -65,6 +63,28 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             (pager)
         }))
     }))
+}
+
+/// Sums over all queues.
+pub struct Totals {
+    pub queues: u64,
+    pub stuck: u64,
+    pub ready: u64,
+    pub dead_letters: u64,
+}
+
+pub async fn totals(view: &View) -> Result<Totals, Failure> {
+    let reads = view.read("queues", EVERY, list).await;
+    let best = reads.best()?;
+    let queues = all_queues(&reads, &best);
+    let sum = |stage| queues.iter().map(|queue| count(queue, stage)).sum();
+    let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
+    Ok(Totals { queues: queues.len() as u64, stuck, ready: sum(Stage::Ready), dead_letters: sum(Stage::Dead) })
+}
+
+fn all_queues<'a>(reads: &'a Reads<Listed>, best: &'a Listed) -> Vec<&'a QueueStats> {
+    let lists = Vec::from_iter(reads.credible());
+    best.values().map(|queue| telling(queue, lists.iter().filter_map(|it| it.get(&queue.name)))).collect()
 }
 
 async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {

@@ -1,4 +1,6 @@
-//! The Overview: one sentence of health, the three clouds with their links and nodes, the rate of events, and the open alerts.
+//! The Overview: one sentence of health, the workloads, the three clouds with their links and nodes, the rate of events, and the open alerts.
+
+mod workloads;
 
 use crate::health::{Health, State};
 use crate::prelude::*;
@@ -10,11 +12,13 @@ const CERTIFICATE_DAYS: i64 = 30;
 const MAX_ALERTS: usize = 5;
 
 pub async fn page(view: &View) -> Result<Page, Failure> {
-    let alerts = view.alerts().await.map(|all| all.alerts);
+    let (alerts, tiles) = futures::join!(view.alerts(), workloads::tiles(view));
+    let alerts = alerts.map(|all| all.alerts);
     let Some(status) = view.status() else {
         return Ok(Page::new("Overview", none("Waiting for the nodes to answer.")));
     };
-    let health = Health::of(&status, alerts.as_deref().unwrap_or_default());
+    let faults: Vec<_> = tiles.iter().filter_map(|tile| tile.fault.as_deref()).collect();
+    let health = Health::of(&status, alerts.as_deref().unwrap_or_default(), &faults);
     let series = [
         Series { name: "Accepted".into(), points: view.observed.rates(|sample| sample.accepted) },
         Series { name: "SEALED".into(), points: view.observed.rates(|sample| sample.sealed) },
@@ -56,10 +60,10 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
                 }
             }
         }
-        (figures(&status, series[0].points.last().map(|(_, rate)| *rate)))
+        (stats(tiles.iter().map(workloads::Tile::render)))
         div.clouds { @for cloud in &status.clouds { (cloud_card(view, cloud, &status)) } }
         div.grid.wide {
-            (card("Events per second", line_chart("Events per second", &series, rate)))
+            (card("Events per second", html! { (line_chart("Events per second", &series, rate)) (figures(&status)) }))
             (card_with("Open alerts", link("alerts", all_alerts), open))
         }
     };
@@ -70,29 +74,18 @@ fn rate(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 { format!("{value:.1}") } else { number(value.round() as u64) }
 }
 
-fn figures(status: &ClusterStatus, per_second: Option<f64>) -> Markup {
+fn figures(status: &ClusterStatus) -> Markup {
     let count = |name: &str| status.counts.get(name).map_or_else(|| "–".to_owned(), |count| number(*count));
-    let nodes = || status.clouds.iter().flat_map(|cloud| &cloud.nodes);
-    let latest = nodes().filter_map(|node| node.finality).map(|wait| wait.latest_ms).max().filter(|ms| *ms > 0);
-    let per_second = per_second.filter(|_| !status.counts.is_empty());
-    stats([
-        stat(
-            "Events per second",
-            per_second.map_or_else(|| "–".to_owned(), rate),
-            format!("{} in total", count("events")),
-        ),
-        stat("Time to FINAL", latest.map_or_else(|| "–".to_owned(), span), "of the latest event"),
-        stat(
-            "Waiting for SEALED",
-            count("final"),
-            format!("{} PENDING, {} QUARANTINED", count("pending"), count("quarantined")),
-        ),
-        stat(
-            "Nodes ready",
-            format!("{} of {}", nodes().filter(|node| node.ready).count(), nodes().count()),
-            "in three clouds",
-        ),
-    ])
+    let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
+    let latest = nodes.filter_map(|node| node.finality).map(|wait| wait.latest_ms).max().filter(|ms| *ms > 0);
+    let figures = [
+        ("PENDING", count("pending")),
+        ("FINAL", count("final")),
+        ("SEALED", count("sealed")),
+        ("QUARANTINED", count("quarantined")),
+        ("Latest time to FINAL", latest.map_or_else(|| "–".to_owned(), span)),
+    ];
+    html! { dl.figures { @for (label, value) in figures { div { dt { (label) } dd { (value) } } } } }
 }
 
 fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Markup {
@@ -124,14 +117,15 @@ fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Marku
     }
 }
 
-/// Whether `other` receives the log of `cloud`, and how much of it is left to audit.
+/// Whether the two clouds receive each other's logs, as far as they tell, and how much of this one's log the other has to audit.
 fn link_state(cloud: &CloudStatus, other: &CloudStatus) -> Markup {
-    let Some(mirror) = cloud.mirrors.iter().find(|mirror| mirror.by == other.cloud) else {
-        return html! { span.dot.neutral { "unknown" } };
-    };
-    let behind = cloud.size.unwrap_or(0).saturating_sub(mirror.audited.unwrap_or(0));
+    let [sent, received] =
+        [(cloud, other), (other, cloud)].map(|(of, by)| of.mirrors.iter().find(|it| it.by == by.cloud));
+    let behind = sent.map_or(0, |mirror| cloud.size.unwrap_or(0).saturating_sub(mirror.audited.unwrap_or(0)));
     html! {
-        @if mirror.connected { span.dot.ok { "connected" } } @else { span.dot.bad { "disconnected" } }
+        @if [sent, received].into_iter().flatten().any(|mirror| !mirror.connected) { span.dot.bad { "disconnected" } }
+        @else if sent.or(received).is_some() { span.dot.ok { "connected" } }
+        @else { span.dot.neutral { "unknown" } }
         @if behind > 0 { span.muted { ", " (number(behind)) " to audit" } }
     }
 }
@@ -147,11 +141,10 @@ fn node_row(node: &NodeLine) -> Markup {
     html! {
         li {
             div.row {
-                span.dot.(tone.class()) { (node.id.as_str()) }
-                span.muted.small.mono { (text(node.address.trim_start_matches("https://"))) }
+                span.dot.(tone.class()) title=(node.address) { (node.id.as_str()) }
                 span.muted.small.end { (text(state)) }
             }
-            @if let Some(why) = &node.why { p.muted.small { (prose(why)) } }
+            @if let Some(why) = &node.why { p.muted.small { (text(&node.address)) ": " (prose(why)) } }
             @if node.disk.is_some_and(|disk| disk.is_nearly_full()) { (badge(Tone::Warn, "disk nearly full")) " " }
             @if let Some(clock) = clock { (badge(Tone::Warn, format!("clock off by {}", span(clock.ahead_ms.unsigned_abs())))) " " }
             @if let Some(days) = expiry { (badge(Tone::Warn, format!("certificate expires in {days} days"))) }

@@ -1,0 +1,104 @@
+//! One tile each for services, devices, roles and queues, so that a fault in any of them shows on the first page.
+
+use crate::pages::{leaders, queues};
+use crate::prelude::*;
+use std::time::Duration;
+use tercet_api::dashboard::Dashboard;
+
+/// The Overview does not wait longer for these lists. A tile that is late appears with the next update.
+const WAIT: Duration = Duration::from_millis(300);
+
+pub struct Tile {
+    label: &'static str,
+    href: Href,
+    value: String,
+    hint: String,
+    tone: Tone,
+    /// A clause for the sentence of health, such as "1 device is dead".
+    pub fault: Option<String>,
+}
+
+impl Tile {
+    fn new(label: &'static str, href: impl Into<Href>, value: String, hint: impl Into<String>) -> Self {
+        Self { label, href: href.into(), value, hint: hint.into(), tone: Tone::Ok, fault: None }
+    }
+
+    fn muted(label: &'static str, href: impl Into<Href>, value: &str, hint: &str) -> Self {
+        Self { tone: Tone::Muted, ..Self::new(label, href, value.into(), hint) }
+    }
+
+    /// Reports the first of these states that some `noun` is in.
+    fn unless(self, noun: &str, states: &[(u64, Tone, &str)]) -> Self {
+        let Some(&(count, tone, state)) = states.iter().find(|(count, ..)| *count > 0) else { return self };
+        let fault = format!("{} {} {state}", plural(count, noun), if count == 1 { "is" } else { "are" });
+        Self { tone, hint: format!("{} {state}", number(count)), fault: Some(fault), ..self }
+    }
+
+    pub fn render(&self) -> Markup {
+        stat(link(self.href.clone(), self.label), &self.value, html! { span.dot.(self.tone.class()) { (self.hint) } })
+    }
+}
+
+pub async fn tiles(view: &View) -> [Tile; 4] {
+    async fn in_time<T>(read: impl Future<Output = Result<T, Failure>>) -> Option<T> {
+        tokio::time::timeout(WAIT, read).await.ok()?.ok()
+    }
+    let summary = async { view.get::<Dashboard>(Call::get(&["v1", "dashboard"])).await.best() };
+    let (summary, roles, queues) =
+        futures::join!(in_time(summary), in_time(leaders::held(view)), in_time(queues::totals(view)));
+    let of = |part: u64, total: u64| format!("{} of {}", number(part), number(total));
+    let unmonitored = |count: u64, otherwise: &str| match count {
+        0 => otherwise.to_owned(),
+        _ => format!("{} not monitored", number(count)),
+    };
+    let missing = |label, href: Href, is_known: bool| match is_known {
+        true => Tile::muted(label, href, "0", "none declared"),
+        false => Tile::muted(label, href, "–", "no answer yet"),
+    };
+    let services = match summary.as_ref().map(|summary| summary.services) {
+        Some(all) if all.total > 0 => {
+            let hint = match all.starting {
+                0 => unmonitored(all.unmonitored, "healthy"),
+                starting => format!("{} starting", number(starting)),
+            };
+            let tone = if all.healthy == all.total { Tone::Ok } else { Tone::Muted };
+            let states = [
+                (all.down, Tone::Bad, "down"),
+                (all.unplaced, Tone::Warn, "unplaced"),
+                (all.degraded, Tone::Warn, "degraded"),
+            ];
+            Tile { tone, ..Tile::new("Services", "services", of(all.healthy, all.total), hint) }
+                .unless("service", &states)
+        }
+        all => missing("Services", "services".into(), all.is_some()),
+    };
+    let to_devices = Href::to("services").with("tab", "devices");
+    let devices = match summary.as_ref().map(|summary| summary.devices) {
+        Some(all) if all.total > 0 => {
+            let tone = if all.alive == all.total { Tone::Ok } else { Tone::Muted };
+            Tile {
+                tone,
+                ..Tile::new("Devices", to_devices, of(all.alive, all.total), unmonitored(all.unmonitored, "alive"))
+            }
+            .unless("device", &[(all.dead, Tone::Bad, "dead"), (all.failing, Tone::Bad, "failing")])
+        }
+        all => missing("Devices", to_devices, all.is_some()),
+    };
+    let roles = match roles {
+        Some((held, total)) if total > 0 => Tile::new("Roles", "leaders", of(held, total), "held")
+            .unless("role", &[(total - held, Tone::Warn, "without a holder")]),
+        all => missing("Roles", "leaders".into(), all.is_some()),
+    };
+    let queues = match queues {
+        Some(all) if all.queues > 0 => {
+            let (tone, hint) = match all.dead_letters {
+                0 => (Tone::Ok, format!("{} ready", plural(all.ready, "message"))),
+                dead => (Tone::Warn, plural(dead, "dead letter")),
+            };
+            Tile { tone, ..Tile::new("Queues", "queues", number(all.queues), hint) }
+                .unless("queue", &[(all.stuck, Tone::Bad, "stuck")])
+        }
+        all => missing("Queues", "queues".into(), all.is_some()),
+    };
+    [services, devices, roles, queues]
+}
