@@ -190,12 +190,7 @@ pub fn pre(text: impl AsRef<str>) -> Markup {
     }
 }
 
-/// The fields in which two specs differ.
-pub fn difference(before: Option<&Value>, after: Option<&Value>) -> Markup {
-    difference_of("", before, after)
-}
-
-/// The same with names and values as a file of this kind writes them.
+/// The fields in which two specs differ, with names and values as a file of this kind writes them.
 pub fn difference_of(kind: &str, before: Option<&Value>, after: Option<&Value>) -> Markup {
     let fields = changed_fields(kinds::find(kind), before, after);
     if fields.is_empty() {

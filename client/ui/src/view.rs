@@ -17,7 +17,6 @@ use std::time::Duration;
 use tercet::objects::Author;
 use tercet::status::{ClusterAlerts, ClusterStatus};
 use tercet::{Context, Error};
-use tercet_api::objects::Objects;
 use tercet_api::tenants::Tenants;
 use tercet_core::ids::TenantId;
 use tercet_core::time::WallMillis;
@@ -180,16 +179,6 @@ impl View {
         self.read(key, EVERY, move |client, cloud| {
             let call = call.clone();
             async move { client.send(&Route::Only(cloud), &call).await?.json() }
-        })
-        .await
-    }
-
-    /// All objects of a kind.
-    pub async fn objects(&self, kind: &str) -> Reads<Objects> {
-        let kind = kind.to_owned();
-        self.read(format!("objects {kind}"), EVERY, move |client, cloud| {
-            let kind = kind.clone();
-            async move { client.objects(&Route::Only(cloud), Some(&kind), false).await }
         })
         .await
     }
