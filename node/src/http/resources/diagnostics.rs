@@ -24,12 +24,12 @@ const MAX_SAMPLES: usize = 145;
 const WINDOWS: [Duration; 2] = [Duration::from_secs(60 * 60), Duration::from_secs(24 * 60 * 60)];
 
 pub fn routes() -> Routes {
-    routes![get(Account, LocalState): [Forbidden]]
+    routes![diagnostics(Account, LocalState): [Forbidden]]
 }
 
 /// Returns this node's uptime, rules and disk growth. It is for administrators.
-#[utoipa::path(get, path = "/v1/diagnostics", operation_id = "diagnostics", tag = "status", responses((status = 200, body = Diagnostics)))]
-pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Diagnostics>, Problem> {
+#[utoipa::path(get, path = "/v1/diagnostics", tag = "status", responses((status = 200, body = Diagnostics)))]
+pub async fn diagnostics(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Diagnostics>, Problem> {
     if !matches!(caller, Caller::Administrator(_)) {
         return Err(Problem::new(Code::Forbidden, "only a cluster administrator may read a node's diagnostics"));
     }
