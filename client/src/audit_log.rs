@@ -6,6 +6,7 @@ use crate::http::Call;
 use reqwest::Method;
 use std::time::Duration;
 use tercet_api::audit_log::{AuditLogPage, CutMade};
+use tercet_api::erasure::AuditLogListing;
 use tercet_core::ids::TenantId;
 
 /// A little more than a node waits for a cut.
@@ -21,19 +22,31 @@ impl Client {
         from: u64,
         limit: usize,
     ) -> Result<AuditLogPage, Error> {
+        Ok(self.audit_log_with_erased(route, tenant, from, limit).await?.page)
+    }
+
+    /// Like [`Self::audit_log`], with the tenant's erased events in the same range.
+    pub async fn audit_log_with_erased(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        from: u64,
+        limit: usize,
+    ) -> Result<AuditLogListing, Error> {
         let call = Call::get(&["v1", "tenants", tenant.as_str(), "audit", "log"]);
         let call = call.query("from", from).query("limit", limit);
         let answer = self.send(route, &call).await?;
-        let page: AuditLogPage = answer.json()?;
-        if page.blocked && page.next == from && !matches!(route, Route::Only(_)) {
+        let listing: AuditLogListing = answer.json()?;
+        if listing.page.blocked && listing.page.next == from && !matches!(route, Route::Only(_)) {
             for cloud in self.clouds().iter().filter(|cloud| cloud.name != *self.cloud_of(&answer)) {
                 let other = self.send(&Route::Only(cloud.name.clone()), &call).await;
-                if let Some(other) = other.and_then(|it| it.json::<AuditLogPage>()).ok().filter(|it| it.next > from) {
+                let other = other.and_then(|it| it.json::<AuditLogListing>()).ok();
+                if let Some(other) = other.filter(|it| it.page.next > from) {
                     return Ok(other);
                 }
             }
         }
-        Ok(page)
+        Ok(listing)
     }
 
     /// Has the clouds cut the audit log now, so that it lists what the answering cloud knows to be confirmed.

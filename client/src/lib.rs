@@ -31,6 +31,7 @@ mod dashboard;
 pub mod descendants;
 mod dry_runs;
 pub mod duration;
+mod erasure;
 pub mod error;
 pub mod events;
 pub mod evidence;

@@ -4,6 +4,7 @@ use crate::client::{Client, Route};
 use crate::{error::Error, http::Call};
 use bytes::Bytes;
 use reqwest::Method;
+use tercet_api::erasure::{ErasedEntry, RowListing};
 use tercet_api::snapshots::{RowPage, SnapshotList};
 use tercet_core::audit::rehash::Page;
 use tercet_core::certificate::{self, Certificate};
@@ -51,10 +52,22 @@ impl Client {
         limit: usize,
         bodies: bool,
     ) -> Result<Page, Error> {
+        Ok(self.audit_rows_with_erased(route, snapshot, from, limit, bodies).await?.0)
+    }
+
+    /// Like [`Self::audit_rows`], with those of the rows that the cloud says are erased.
+    pub async fn audit_rows_with_erased(
+        &self,
+        route: &Route,
+        snapshot: u64,
+        from: u64,
+        limit: usize,
+        bodies: bool,
+    ) -> Result<(Page, Vec<ErasedEntry>), Error> {
         let call = Call::get(&["v1", "audit", "snapshots", &snapshot.to_string(), "rows"]);
         let call = call.query("from", from).query("limit", limit).query("bodies", bodies);
-        let RowPage { rows, proof } = self.send(route, &call).await?.json()?;
-        Ok(Page { rows, proof })
+        let RowListing { page: RowPage { rows, proof }, erased, .. } = self.send(route, &call).await?.json()?;
+        Ok((Page { rows, proof }, erased))
     }
 }
 

@@ -78,7 +78,7 @@ pub struct FileArgs {
     /// Delete the set's objects that are no longer in the files
     #[arg(long, requires = "set")]
     prune: bool,
-    /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets and what the clouds decide
+    /// Restore the saved output of `tercet get -o json`: ignore its versions, and skip secrets, erasures and what the clouds decide
     #[arg(long, conflicts_with = "set")]
     restore: bool,
 }
@@ -162,7 +162,9 @@ impl<'a> Cluster<'a> {
     pub async fn compare_files(&self, args: &FileArgs, account: &AccountArgs) -> Result<Plan, Failure> {
         let (sources, mut entries) = Sources::read(&args.files)?;
         if args.restore {
-            entries.retain(|entry| entry.id.kind != tercet_core::secrets::SECRET && !sets::is_by_clouds(entry));
+            // These name values and events that another cluster does not have.
+            let skipped = [tercet_core::secrets::SECRET, tercet_core::erasure::ERASURE];
+            entries.retain(|entry| !skipped.contains(&entry.id.kind.as_str()) && !sets::is_by_clouds(entry));
             entries.iter_mut().for_each(|entry| entry.version = None);
         }
         let mut plan = self.compare_entries(sources, &entries).await?;

@@ -8,8 +8,10 @@ use crate::output::{self, grouped};
 use futures::future::join_all;
 use indicatif::ProgressBar;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
+use tercet_api::erasure::ErasedEntry;
 use tercet_api::snapshots::{MAX_ROWS, MAX_SNAPSHOTS};
 use tercet_core::audit::bundle::certified_snapshot;
 use tercet_core::audit::rehash::{Fault, Page, Replay, Row};
@@ -25,15 +27,24 @@ const TELL: Duration = Duration::from_secs(10);
 pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle) -> Result<(), Failure> {
     let mut walk = Walk::start(cluster, trust, None).await?;
     let (fed, cloud) = (trust.genesis.fed_id(), walk.cloud.clone());
-    let (mut secrets, mut faults, mut first) = (0, 0, None::<(Fault, String)>);
+    let (mut secrets, mut erased, mut faults, mut first) = (0, 0, 0, None::<(Fault, String)>);
     while let Some((from, rows)) = walk.next(true).await? {
+        let claims = walk.erasures(from).await;
         for (position, row) in (from..).zip(&rows) {
             secrets += u64::from(row.is_secret());
             let Err(fault) = row.check(&fed) else { continue };
+            let what = match claims.get(&position).filter(|_| fault == Fault::Missing) {
+                Some(true) => {
+                    erased += 1;
+                    continue;
+                }
+                Some(false) => "the cloud says that it is erased, but no other cloud confirms that".to_owned(),
+                None => fault.to_string(),
+            };
             faults += 1;
             // A cloud may just not have a body yet, so a wrong one matters more.
             if first.as_ref().is_none_or(|(known, _)| *known == Fault::Missing && fault != Fault::Missing) {
-                first = Some((fault, format!("{}: {fault}", name(position, row))));
+                first = Some((fault, format!("{}: {what}", name(position, row))));
             }
         }
     }
@@ -49,13 +60,15 @@ pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle) -> Result<(), Failu
     if cluster.globals.is_json() {
         return output::json(&json!({
             "kind": "full", "cloud": cloud, "snapshot": snapshot.number, "digest": snapshot.digest(),
-            "events": snapshot.log_size, "secrets": secrets, "fedId": fed,
+            "events": snapshot.log_size, "secrets": secrets, "erased": erased, "fedId": fed,
         }));
     }
+    let erased = (erased > 0).then(|| format!("{} of them, as a second cloud confirms", grouped(erased)));
     output::print(&output::fields(&[
         ("VERIFIED", format!("the events stored on {cloud} match every snapshot up to {}", snapshot.number)),
         ("events", size),
         ("secrets", format!("{} of them, which {cloud} rehashed itself because they never leave it", grouped(secrets))),
+        ("erased", erased.unwrap_or_default()),
         ("digest", snapshot.digest().to_string()),
         ("federation", fed.to_string()),
     ]))
@@ -81,6 +94,8 @@ pub struct Walk<'a> {
     cloud: CloudId,
     snapshot: Snapshot,
     replay: Replay,
+    /// The rows of the last page that the cloud says are erased.
+    erased: Vec<ErasedEntry>,
     bar: ProgressBar,
     told: Instant,
 }
@@ -109,7 +124,8 @@ impl<'a> Walk<'a> {
                 format!("REFUSED: snapshot {number} on {cloud} is not the one that the clouds agreed on"),
             )
         })?;
-        Ok(Self { cluster, cloud, bar: bar(Some(snapshot.log_size)), snapshot, replay, told: Instant::now() })
+        let bar = bar(Some(snapshot.log_size));
+        Ok(Self { cluster, cloud, bar, snapshot, replay, erased: Vec::new(), told: Instant::now() })
     }
 
     /// The next rows, and the position of the first.
@@ -118,7 +134,8 @@ impl<'a> Walk<'a> {
             return Ok(None);
         }
         let from = self.replay.position();
-        let page = self.page(&self.cloud, bodies).await?;
+        let (page, erased) = self.page(&self.cloud, from, bodies).await?;
+        self.erased = erased;
         if !self.replay.advance(&page) {
             return Err(self.blame(&page).await);
         }
@@ -132,21 +149,36 @@ impl<'a> Walk<'a> {
         Ok(Some((from, page.rows)))
     }
 
+    /// The positions that the cloud calls erased on the last page, which began at `from`, and whether another cloud agrees. Without
+    /// that, a cloud could pass off a lost body as an erased one.
+    async fn erasures(&self, from: u64) -> BTreeMap<u64, bool> {
+        let mut claims: BTreeMap<u64, bool> = self.erased.iter().map(|entry| (entry.position, false)).collect();
+        for other in self.cluster.client.clouds().iter().filter(|other| other.name != self.cloud) {
+            if claims.values().all(|is_confirmed| *is_confirmed) {
+                break;
+            }
+            for entry in self.page(&other.name, from, false).await.into_iter().flat_map(|(_, erased)| erased) {
+                claims.entry(entry.position).and_modify(|is_confirmed| *is_confirmed = true);
+            }
+        }
+        claims
+    }
+
     pub fn finish(self) -> Snapshot {
         self.bar.finish_and_clear();
         self.snapshot
     }
 
-    async fn page(&self, cloud: &CloudId, bodies: bool) -> Result<Page, Failure> {
-        let (route, from) = (Route::Only(cloud.clone()), self.replay.position());
-        Ok(self.cluster.client.audit_rows(&route, self.snapshot.number, from, MAX_ROWS, bodies).await?)
+    async fn page(&self, cloud: &CloudId, from: u64, bodies: bool) -> Result<(Page, Vec<ErasedEntry>), Failure> {
+        let route = Route::Only(cloud.clone());
+        Ok(self.cluster.client.audit_rows_with_erased(&route, self.snapshot.number, from, MAX_ROWS, bodies).await?)
     }
 
     /// A root only says that a page is wrong. Another cloud's page says where.
     async fn blame(&self, wrong: &Page) -> Failure {
         let (cloud, from) = (&self.cloud, self.replay.position());
         for other in self.cluster.client.clouds().iter().filter(|other| other.name != *cloud) {
-            let right = self.page(&other.name, false).await;
+            let right = self.page(&other.name, from, false).await.map(|(page, _)| page);
             if let Some(position) = right.ok().and_then(|right| self.replay.first_difference(wrong, &right)) {
                 let row = name(position, &wrong.rows[(position - from) as usize]);
                 return Failure::new(

@@ -4,9 +4,12 @@ use crate::exit::{Failure, WAITING};
 use crate::output::{self, Growing};
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use clap::Args;
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet_api::audit_log::{AuditLogEntry, MAX_PAGE};
+use tercet_api::erasure::{AuditLogListing, ErasedEntry};
 use tokio::time::{Instant, sleep};
 
 /// The pause before a cloud is asked again for entries that it did not have.
@@ -21,7 +24,7 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(40);
   tercet audit log --tenant shop -o json | jq -r .id
 
 Positions are the same at every cloud. They count the events of all tenants, so one tenant's have gaps. New events are \
-listed about once a minute. With -o json, each event is one line.")]
+listed about once a minute. With -o json, each event is one line; that of an erased event has `erased` and no `id`.")]
 pub struct Log {
     /// Start at this position; to resume, pass the last position that you processed plus one
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -46,15 +49,16 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
     }
     let (mut from, mut table, mut is_empty, mut moved) = (command.from, Growing::default(), true, Instant::now());
     let mut is_told = false;
-    let mut page = client.audit_log(&route, &tenant, from, MAX_PAGE).await?;
-    let end = end.unwrap_or(0).max(page.size);
+    let mut listing = client.audit_log_with_erased(&route, &tenant, from, MAX_PAGE).await?;
+    let end = end.unwrap_or(0).max(listing.page.size);
     if command.follow {
         client = globals.client(&context, Patience::through_outages(globals.timeout))?;
     }
     loop {
-        if !page.entries.is_empty() {
+        let page = &listing.page;
+        if !page.entries.is_empty() || !listing.erased.is_empty() {
             is_empty = false;
-            output::part(&if globals.is_json() { lines(&page.entries) } else { rows(&mut table, &page.entries) })?;
+            output::part(&if globals.is_json() { lines(&listing) } else { rows(&mut table, &listing) })?;
         }
         if page.next > from || (page.next >= end && !page.blocked) {
             (moved, is_told) = (Instant::now(), false);
@@ -75,7 +79,7 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
         if !has_advanced {
             sleep(POLL).await;
         }
-        page = client.audit_log(&route, &tenant, from, MAX_PAGE).await?;
+        listing = client.audit_log_with_erased(&route, &tenant, from, MAX_PAGE).await?;
     }
     if !globals.is_json() {
         if is_empty {
@@ -87,14 +91,26 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
     Ok(())
 }
 
-fn lines(entries: &[AuditLogEntry]) -> String {
-    entries.iter().map(|entry| format!("{}\n", serde_json::json!(entry))).collect()
+fn lines(listing: &AuditLogListing) -> String {
+    let line = |value| format!("{value}\n");
+    by_position(listing, |entry| line(json!(entry)), |erased| line(json!(erased))).collect()
 }
 
-fn rows(table: &mut Growing, entries: &[AuditLogEntry]) -> String {
+fn rows(table: &mut Growing, listing: &AuditLogListing) -> String {
     let row = |entry: &AuditLogEntry| {
         let state = if entry.provisional { "provisional" } else { "settled" };
         vec![entry.position.to_string(), entry.id.clone(), entry.source.clone(), state.to_owned()]
     };
-    table.rows(&["position", "id", "source", "state"], entries.iter().map(row))
+    let erased = |entry: &ErasedEntry| vec![entry.position.to_string(), "-".into(), String::new(), "erased".into()];
+    table.rows(&["position", "id", "source", "state"], by_position(listing, row, erased))
+}
+
+fn by_position<T>(
+    listing: &AuditLogListing,
+    present: impl Fn(&AuditLogEntry) -> T,
+    erased: impl Fn(&ErasedEntry) -> T,
+) -> impl Iterator<Item = T> {
+    let present = listing.page.entries.iter().map(|entry| (entry.position, present(entry)));
+    let erased = listing.erased.iter().map(|entry| (entry.position, erased(entry)));
+    present.chain(erased).collect::<BTreeMap<_, _>>().into_values()
 }

@@ -4,6 +4,8 @@ mod certificate;
 mod confirm;
 mod contents;
 mod decide;
+mod erase;
+mod erasure;
 mod get;
 pub mod import;
 mod list;
@@ -22,7 +24,7 @@ use tercet_core::quote::{option, word};
 /// For so long an event that a cloud does not know may be one that another cloud has just taken.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
 
-/// Submit, read and import events, and resolve conflicts
+/// Submit, read, import and erase events, and resolve conflicts
 #[derive(Debug, Subcommand)]
 #[command(display_order = 0)]
 pub enum Command {
@@ -44,6 +46,10 @@ pub enum Command {
     Decide(decide::Decide),
     /// Fetch the certificate of a FINAL or SEALED event
     Certificate(certificate::Certificate),
+    /// Erase an event's payload from every cloud, and keep the proof that it was there
+    Erase(erase::Erase),
+    /// Show on which nodes erased payloads are gone
+    Erasure(erasure::Erasure),
 }
 
 /// Names an event of a tenant.
@@ -103,6 +109,8 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Contents(command) => contents::run(globals, command).await,
         Command::Decide(command) => decide::run(globals, command).await,
         Command::Certificate(command) => certificate::run(globals, command).await,
+        Command::Erase(command) => erase::run(globals, &command).await,
+        Command::Erasure(command) => erasure::run(globals, &command).await,
     }
 }
 

@@ -11,7 +11,8 @@ use tercet_core::secrets::SECRET;
 #[command(after_help = "Examples:
   tercet secret delete shop/db --why 'the database is gone'
 
-A secret cannot be deleted while a service names it. The clouds keep its values, so revoke a leaked one where it is valid.")]
+A secret cannot be deleted while a service names it. The clouds erase all its values, so a deletion cannot be \
+rolled back; `tercet event erasure` shows when they are gone. Revoke a leaked value where it is valid, too.")]
 pub struct Delete {
     /// TENANT/NAME
     #[arg(value_name = "SECRET")]

@@ -1,0 +1,74 @@
+//! `tercet event erase`.
+
+use super::KeyArgs;
+use super::erasure::{self, Subject};
+use crate::declared::plan::Step;
+use crate::declared::{ChangeArgs, Cluster, Plan, carry_out, send_one};
+use crate::exit::{Failure, REFUSED};
+use crate::output::{self, grouped};
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use tercet_api::erasure::EventErasure;
+use tercet_core::erasure::erasure_id;
+use tercet_core::ids::{EventKey, TenantId};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet event erase order-17 --plan
+  tercet event erase order-17 --why 'request 2041'
+  tercet event erase order-17 --source /shop --timeout 5m
+
+An erasure cannot be undone. It needs the admin right in the tenant, a SEALED event and all three clouds. The command \
+waits until the payload is gone from every node's files. If the timeout comes first, it exits with 7 and the clouds go \
+on. The text of --why is kept forever, so put no personal data in it. Backups made earlier still hold the payload.")]
+pub struct Erase {
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let (tenant, key) = (command.key.tenant.tenant(&cluster.context)?, command.key.key()?);
+    let why = command.change.why()?;
+    let event = cluster.client.event_erasure(&globals.reading(), &tenant, &key).await?;
+    let is_ordered = event.order.is_some();
+    if let Some(obstacle) = event.obstacle.as_ref().filter(|_| !is_ordered) {
+        return Err(Failure::new(REFUSED, format!("cannot erase {key} yet: {obstacle}")));
+    }
+    if !is_ordered && !globals.is_json() {
+        output::print(&format!("{}\n", effects(&tenant, &key, &event)))?;
+    }
+    let id = erasure_id(&tenant, &event.tag);
+    let plan = if is_ordered { Plan::default() } else { cluster.plan([(id.clone(), json!({}))]).await? };
+    if command.change.plan {
+        return carry_out(&cluster, &command.change, Plan { unchanged: usize::from(plan.steps.is_empty()), ..plan })
+            .await;
+    }
+    if !plan.steps.is_empty() {
+        if !globals.is_json() {
+            output::print(&format!("{}\n", plan.steps.iter().map(Step::text).collect::<String>()))?;
+        }
+        let author = command.change.account.author(&cluster.context)?;
+        match send_one(&cluster, &author, &why, plan.after, plan.steps).await {
+            // Somebody else gave the same order at the same time.
+            Err(failure) if failure.is("change_conflict") && cluster.object(&id).await?.is_some() => {}
+            sent => drop(sent?),
+        }
+    }
+    erasure::report(&cluster, &Subject { tenant, key: Some(key), args: &command.key.tenant }, true).await
+}
+
+fn effects(tenant: &TenantId, key: &EventKey, event: &EventErasure) -> String {
+    let size = event.payload_bytes.map_or_else(String::new, |bytes| format!(" ({} bytes)", grouped(bytes)));
+    let entry = event.position.map_or_else(String::new, |at| format!(", and entry {at} of the audit log"));
+    let usage = if event.usage { "its customer, day, dimensions and quantity, because a meter reads it" } else { "" };
+    output::fields(&[
+        ("event", format!("{key} of tenant {tenant}, {}", tercet::events::level_name(event.level))),
+        ("erases", format!("its payload{size}, id, attributes, signature and content hash")),
+        ("keeps", format!("its tag, its salted hash, {} votes{entry}", event.votes.len())),
+        ("keeps for billing", usage.to_owned()),
+    ])
+}

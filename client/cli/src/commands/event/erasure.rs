@@ -1,0 +1,195 @@
+//! `tercet event erasure`: on which nodes erased payloads are gone. Every cloud is asked about its own nodes.
+
+use crate::declared::Cluster;
+use crate::exit::{Failure, WAITING};
+use crate::output::{self, Colour, grouped, paint};
+use crate::session::{DEFAULT_WAIT, Globals, TenantArgs};
+use clap::Args;
+use futures::future::join_all;
+use serde::Serialize;
+use serde_json::json;
+use std::time::Duration;
+use tercet::client::{Cloud, Patience, Route};
+use tercet::{Client, Error};
+use tercet_api::erasure::{EventErasure, NodeErasure, Stage, TenantErasure, period_text};
+use tercet_core::ids::{CloudId, EventKey, TenantId};
+use tokio::time::{Instant, sleep};
+
+/// How long a cloud may take to answer. It waits two seconds for its own nodes.
+const ASK: Duration = Duration::from_secs(6);
+/// The pause between two rounds of questions.
+const POLL: Duration = Duration::from_millis(300);
+/// While waiting, progress is a line this often.
+const TELL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet event erasure order-17
+  tercet event erasure order-17 --wait --timeout 10m
+  tercet event erasure --tenant shop      (all requests, retention and deleted secrets)
+
+A node is `gone` once the payload is in none of its files, `scrubbing` while it may still be in some, `waiting` while \
+the node's state has it, and `unknown` if the node does not answer.")]
+pub struct Erasure {
+    /// The event ID [default: everything that is ordered to be erased in the tenant]
+    #[arg(value_name = "ID")]
+    id: Option<String>,
+    /// The event's CloudEvents source
+    #[arg(long, value_name = "SOURCE", default_value = "", hide_default_value = true, requires = "id")]
+    source: String,
+    /// Wait until it is gone from every node; exit with 7 if the timeout comes first
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    tenant: TenantArgs,
+}
+
+/// One event, or without a key a whole tenant.
+pub struct Subject<'a> {
+    pub tenant: TenantId,
+    pub key: Option<EventKey>,
+    pub args: &'a TenantArgs,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Answer {
+    Event(EventErasure),
+    Tenant(TenantErasure),
+    Missing {
+        cloud: CloudId,
+        nodes: Vec<NodeErasure>,
+        #[serde(skip)]
+        error: Box<Error>,
+    },
+}
+
+impl Answer {
+    async fn of(client: &Client, cloud: &Cloud, Subject { tenant, key, .. }: &Subject<'_>) -> Self {
+        let route = Route::Only(cloud.name.clone());
+        let answer = match key {
+            Some(key) => client.event_erasure(&route, tenant, key).await.map(Self::Event),
+            None => client.tenant_erasure(&route, tenant).await.map(Self::Tenant),
+        };
+        answer.unwrap_or_else(|error| {
+            let why = if error.code().is_some() { error.to_string() } else { "its cloud does not answer".into() };
+            let nodes = cloud.nodes.iter().map(|it| NodeErasure::new(it.id.clone(), Stage::Unknown, Some(why.clone())));
+            Self::Missing { cloud: cloud.name.clone(), nodes: nodes.collect(), error: error.into() }
+        })
+    }
+
+    fn nodes(&self) -> (&CloudId, &[NodeErasure]) {
+        match self {
+            Self::Event(EventErasure { cloud, nodes, .. })
+            | Self::Tenant(TenantErasure { cloud, nodes, .. })
+            | Self::Missing { cloud, nodes, .. } => (cloud, nodes),
+        }
+    }
+
+    fn is_gone(&self) -> bool {
+        let (_, nodes) = self.nodes();
+        !nodes.is_empty() && nodes.iter().all(|node| node.stage == Stage::Gone)
+    }
+}
+
+pub async fn run(globals: &Globals, command: &Erasure) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let key = command.id.as_ref().map(|id| EventKey::new(&command.source, id)).transpose()?;
+    let subject = Subject { tenant: command.tenant.tenant(&cluster.context)?, key, args: &command.tenant };
+    report(&cluster, &subject, command.wait).await
+}
+
+/// Prints the stage of every node; with `wait`, once all are clean or the time is up.
+pub async fn report(cluster: &Cluster<'_>, subject: &Subject<'_>, wait: bool) -> Result<(), Failure> {
+    let globals = cluster.globals;
+    let client = globals.client(&cluster.context, Patience::once(ASK))?;
+    let (deadline, mut told) = (Instant::now() + globals.timeout.unwrap_or(DEFAULT_WAIT), Instant::now());
+    let answers = loop {
+        let mut answers = join_all(client.clouds().iter().map(|cloud| Answer::of(&client, cloud, subject))).await;
+        if answers.iter().all(|answer| matches!(answer, Answer::Missing { .. })) {
+            // A refusal says more than a cloud that is down.
+            answers.sort_by_key(|answer| matches!(answer, Answer::Missing { error, .. } if error.code().is_some()));
+            if let Some(Answer::Missing { error, .. }) = answers.pop() {
+                return Err((*error).into());
+            }
+        }
+        if !wait || answers.iter().all(Answer::is_gone) || Instant::now() >= deadline {
+            break answers;
+        }
+        if told.elapsed() >= TELL && !globals.is_json() {
+            told = Instant::now();
+            tercet::tell!("{}", progress(&answers));
+        }
+        sleep(POLL).await;
+    };
+    let is_gone = answers.iter().all(Answer::is_gone);
+    if globals.is_json() {
+        output::json(&json!({ "tenant": subject.tenant, "gone": is_gone, "clouds": answers }))?;
+    } else {
+        output::print(&format!("{}\n\n{}", summary(subject, &answers), table(&answers)))?;
+    }
+    if is_gone || !wait {
+        return Ok(());
+    }
+    let again = match &subject.key {
+        Some(key) => super::command(globals, subject.args, "erasure", key),
+        None => globals.command(subject.args, "event erasure"),
+    };
+    let next = match answers.iter().all(|answer| !matches!(answer, Answer::Event(event) if event.order.is_some())) {
+        true if subject.key.is_some() => "no cloud that answers has an order to erase it",
+        _ => "the clouds continue automatically",
+    };
+    Err(Failure::new(WAITING, format!("{}; {next}; see `{again}`", progress(&answers))))
+}
+
+fn progress(answers: &[Answer]) -> String {
+    let nodes = || answers.iter().flat_map(|answer| answer.nodes().1);
+    format!("gone from {} of {} nodes", nodes().filter(|node| node.stage == Stage::Gone).count(), nodes().count())
+}
+
+/// Goes by the cloud that is furthest.
+fn summary(subject: &Subject<'_>, answers: &[Answer]) -> String {
+    let rank = |answer: &&Answer| match answer {
+        Answer::Event(event) => Some(u64::from(event.order.is_some()) + u64::from(event.erased)),
+        Answer::Tenant(tenant) => Some(tenant.erased),
+        Answer::Missing { .. } => None,
+    };
+    let mut rows = vec![("tenant", subject.tenant.to_string())];
+    match answers.iter().max_by_key(rank) {
+        Some(Answer::Event(event)) => {
+            let votes: Vec<String> = event.votes.iter().map(|it| format!("{} leaf {}", it.cloud, it.index)).collect();
+            let order = event.order.map(|order| format!("{}, {}", order.time.to_rfc3339(), order.reason()));
+            rows.extend([
+                ("event", subject.key.as_ref().map(ToString::to_string).unwrap_or_default()),
+                ("tag", event.tag.to_string()),
+                ("votes", votes.join(", ")),
+                ("audit log", event.position.map(|at| format!("entry {at}")).unwrap_or_default()),
+                ("ordered", order.unwrap_or_else(|| "no".into())),
+            ]);
+        }
+        Some(Answer::Tenant(tenant)) => {
+            let keep = tenant.keep_ms.map(period_text);
+            let waiting =
+                answers.iter().filter_map(|it| if let Answer::Tenant(it) = it { Some(it.waiting) } else { None });
+            rows.extend([
+                ("retention", keep.unwrap_or_else(|| "none".into())),
+                ("erased", grouped(tenant.erased)),
+                ("waiting", grouped(waiting.max().unwrap_or(0))),
+            ]);
+        }
+        _ => {}
+    }
+    rows.push(("payload", progress(answers)));
+    output::fields(&rows)
+}
+
+fn table(answers: &[Answer]) -> String {
+    let rows = answers.iter().map(Answer::nodes).flat_map(|(cloud, nodes)| {
+        nodes.iter().map(move |node| {
+            let colour = if node.stage == Stage::Gone { Colour::Green } else { Colour::Yellow };
+            let stage = paint(colour, node.stage.as_str());
+            vec![cloud.to_string(), node.node.to_string(), stage, node.detail.clone().unwrap_or_default()]
+        })
+    });
+    output::table(&["cloud", "node", "payload", "detail"], rows)
+}
