@@ -125,4 +125,9 @@ pub trait Port: Send + Sync + 'static {
     fn root_key(&self, cloud: &str) -> Option<SigningKey>;
     /// The trust bundle, as JSON: public keys only.
     fn trust(&self) -> Vec<u8>;
+
+    /// Whether a node's Raft log or stored state contains these bytes; `None` if this layer cannot look.
+    fn disk_contains(&self, _node: &str, _bytes: &[u8]) -> Option<bool> {
+        None
+    }
 }

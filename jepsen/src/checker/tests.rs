@@ -9,6 +9,7 @@ mod audit;
 mod billing;
 mod clouds;
 mod domains;
+mod erasure;
 mod events;
 mod leases;
 mod rollouts;

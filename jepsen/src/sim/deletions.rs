@@ -1,5 +1,6 @@
 //! A seeded scenario in which rows are deleted during a Raft snapshot. A follower falls behind the purged log and fetches a snapshot
-//! over a slow link, while a consumer acknowledges messages. Afterwards all replicas must hold identical rows.
+//! over a slow link, while a consumer acknowledges messages and an event is erased. Afterwards all replicas must hold identical rows,
+//! and no disk the erased payload.
 //!
 //! The ordinary seeds compare replicas too, but their snapshots take a single piece, so nothing changes while one is read.
 
@@ -13,6 +14,7 @@ use super::run::form;
 use super::swarm::Swarm;
 use super::trace::Trace;
 use crate::history::{Recorder, What};
+use crate::workload::erasure;
 use crate::workload::queues::{ACKNOWLEDGE, JOBS, ask, declare, post};
 use crate::world::World;
 use serde_json::{Value, json};
@@ -60,6 +62,9 @@ async fn simulate(seed: u64) -> Outcome {
         monitor.violated("a follower catches up", format!("not within {} s", LIMIT.as_secs()));
     }
     monitor.compare_replicas();
+    for seat in holders(&cluster) {
+        monitor.violated("an erased payload is on no disk", format!("{seat} has it"));
+    }
     let disks = cluster.seats_of(CLOUD).into_iter().map(|seat| cluster.with(&seat, |place| place.disk.clone()));
     let deleted_in_snapshot = disks.map(|disk| disk.deleted_in_snapshots()).sum();
     cluster.seats().iter().for_each(|seat| cluster.kill(seat));
@@ -70,12 +75,24 @@ async fn simulate(seed: u64) -> Outcome {
     Outcome { deleted_in_snapshot, violations: violations.collect() }
 }
 
+/// The nodes of the cloud whose disks have the payload of the event that is erased.
+fn holders(cluster: &Cluster) -> Vec<Seat> {
+    let holds = |seat: &Seat| cluster.with(seat, |place| place.disk.contains(erasure::payload(0).as_bytes()));
+    cluster.seats_of(CLOUD).into_iter().filter(holds).collect()
+}
+
 /// Returns when all replicas of the cloud have applied the same entries.
 async fn delete_during_snapshot(cluster: &Cluster, port: &SimPort, world: &World) {
     while !declare(world, CLOUD, 0).await {
         sleep(PAUSE).await;
     }
+    while !erasure::declare(world, CLOUD, false).await || erasure::submit(world, CLOUD, 0).await.is_err() {
+        sleep(PAUSE).await;
+    }
     let seats = cluster.seats_of(CLOUD);
+    while holders(cluster) != seats {
+        sleep(PAUSE).await;
+    }
     let leader = cluster.leader(&seats).expect("it has just answered");
     let follower = seats.iter().find(|seat| **seat != leader).expect("a cloud has three nodes");
     cluster.kill(follower);
@@ -96,7 +113,11 @@ async fn delete_during_snapshot(cluster: &Cluster, port: &SimPort, world: &World
     let applied = |seat: &Seat| cluster.running(seat).map(|running| *running.core.replica.applied().borrow());
     let missed = applied(&leader);
     cluster.start(follower).await.expect("its disk is sound");
-    while applied(follower) < missed {
+    let mut is_ordered = false;
+    while applied(follower) < missed || !is_ordered {
+        if !is_ordered && let Some(status) = erasure::status(world, CLOUD, 0).await {
+            is_ordered = erasure::order(world, CLOUD, &status).await;
+        }
         let received = ask(world, CLOUD, post(JOBS, "messages:receive", &json!({ "max": 10 }))).await;
         if let Some(Messages { messages }) = received {
             let receipts = Vec::from_iter(messages.iter().map(|it| &it.receipt));
@@ -104,7 +125,7 @@ async fn delete_during_snapshot(cluster: &Cluster, port: &SimPort, world: &World
         }
         sleep(PAUSE).await;
     }
-    while seats.iter().any(|seat| applied(seat) != applied(&leader)) {
+    while !erasure::is_gone(world, CLOUD, 0).await || seats.iter().any(|seat| applied(seat) != applied(&leader)) {
         sleep(PAUSE).await;
     }
 }

@@ -380,6 +380,10 @@ impl Port for SimPort {
         Some(super::cluster::key_of(&format!("root {cloud}")))
     }
 
+    fn disk_contains(&self, node: &str, bytes: &[u8]) -> Option<bool> {
+        Some(self.cluster.with(node, |place| place.disk.contains(bytes)))
+    }
+
     fn trust(&self) -> Vec<u8> {
         serde_json::to_vec(&self.cluster.trust()).expect("a trust bundle has string keys")
     }

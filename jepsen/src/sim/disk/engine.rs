@@ -11,6 +11,14 @@ impl Disk {
         self.lock().piece_bytes = bytes;
     }
 
+    /// Whether these bytes are in the stored state, or in the log as the running process reads it.
+    pub fn contains(&self, bytes: &[u8]) -> bool {
+        let inner = self.lock();
+        let entries = inner.written.entries.values().map(|(_, entry)| &entry[..]);
+        let mut all = entries.chain(inner.state.0.values().map(Vec::as_slice));
+        all.any(|stored| stored.windows(bytes.len()).any(|part| part == bytes))
+    }
+
     /// How many rows this disk received in a snapshot that later deleted them.
     pub fn deleted_in_snapshots(&self) -> u64 {
         self.lock().deleted_in_snapshots
