@@ -1,1 +1,3 @@
 //! Running a cluster for years, with real processes: membership, key rotation, backups, erasure and `tercet doctor`.
+
+mod erasure;
