@@ -11,6 +11,7 @@ mod declaring;
 mod deployments;
 mod device_status;
 mod dry_runs;
+mod erasure;
 mod fixture;
 mod leases;
 mod metering;

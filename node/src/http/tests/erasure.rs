@@ -1,0 +1,59 @@
+//! Erasure with real leaders: what the routes say before and after, and to whom.
+
+use super::fixture::{Answer, CLOUDS, Clouds, request};
+use super::rights::{declare, make, put};
+use axum::body::Body;
+use serde_json::json;
+
+const EVENT: &str = "/v1/tenants/left/events/jane";
+/// Accounts of `rights::declare`.
+const VIEWER: &str = "a-1-0";
+const OTHER_TENANT: &str = "a-0-3";
+
+async fn get_as(clouds: &Clouds, token: &str, path: &str) -> Answer {
+    let mut call = request("GET", path).body(Body::empty()).unwrap();
+    call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+    clouds.call("gcp-2", call).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothing() {
+    let clouds = Clouds::three(3).await;
+    declare(&clouds).await;
+    let (event, status) = (json!({ "id": "jane", "payload": "Jane Doe" }), format!("{EVENT}/erasure"));
+    clouds.post("aws-1", "/v1/tenants/left/events?wait=sealed", &event).await.expect(201);
+    let before = clouds.until("gcp-2", "GET", &status, |it| it.json()["level"] == "SEALED").await.json();
+    assert_eq!([&before["erased"], &before["payloadBytes"]], [&json!(false), &json!(10)]);
+    get_as(&clouds, VIEWER, "/v1/tenants/left/events/nobody/erasure").await.expect(404);
+
+    let order = put("erasure", &format!("left/{}", before["tag"].as_str().unwrap()), &json!({}));
+    make(&clouds, 3, vec![order, put("snapshot-request", "cluster", &json!({ "serial": 1 }))], false, &[]).await;
+    let is_gone =
+        |it: &Answer| it.json()["nodes"].as_array().unwrap().iter().filter(|node| node["stage"] == "gone").count() == 3;
+    for cloud in CLOUDS {
+        clouds.until(&format!("{cloud}-1"), "GET", &status, is_gone).await;
+    }
+    let after = get_as(&clouds, VIEWER, &status).await.expect(200).json();
+    assert_eq!((&after["order"]["cause"], after["payloadBytes"].is_null()), (&json!("request"), true));
+    assert_eq!(after["votes"].as_array().unwrap().len(), 3);
+    assert_eq!(get_as(&clouds, VIEWER, "/v1/tenants/left/erasure").await.expect(200).json()["erased"], 1);
+    for rest in ["", "/contents", "/certificate"] {
+        let refusal = get_as(&clouds, VIEWER, &format!("{EVENT}{rest}")).await;
+        assert!(refusal.status.is_client_error() && refusal.text().contains("was erased on request"), "{refusal:?}");
+    }
+    assert!(clouds.post("azure-3", "/v1/tenants/left/events", &event).await.expect(409).text().contains("was erased"));
+    let log =
+        clouds.until("gcp-2", "GET", "/v1/tenants/left/audit/log", |it| it.json()["erased"].is_array()).await.json();
+    assert_eq!(
+        (&log["erased"][0]["tag"], &log["entries"], &log["blocked"]),
+        (&before["tag"], &json!([]), &json!(false))
+    );
+
+    for path in [&status, "/v1/tenants/left/erasure"] {
+        get_as(&clouds, OTHER_TENANT, path).await.expect(403);
+    }
+    for path in ["/v1/tenants/right/audit/log", "/v1/tenants/right/erasure", "/v1/objects"] {
+        let seen = get_as(&clouds, OTHER_TENANT, path).await.expect(200).text();
+        assert!(!seen.contains(before["tag"].as_str().unwrap()) && !seen.contains("\"erased\":1"), "{path}: {seen}");
+    }
+}
