@@ -86,7 +86,7 @@ pub struct Named {
 pub struct Administrators {
     named: BTreeSet<AccountId>,
     /// The link that named them. Who is new counts once every cloud has seen it.
-    height: u64,
+    pub(super) height: u64,
     /// Who counted until then.
     before: BTreeSet<AccountId>,
 }

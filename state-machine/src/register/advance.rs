@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// The most changes that one command executes. The rest follows with the next ones.
 const PAGE: usize = 4_096;
+/// From these rules on, a cloud takes from each link in force how far the list is sealed.
+pub(super) const SEALED_BY_LINKS_SINCE: u32 = 8;
 /// So many links are remembered, to compare results with what others had.
 const MAX_RECENT: usize = 64;
 
@@ -64,7 +66,7 @@ impl Register {
             self.go_to(tx, best, kinds, facts, changed)?;
         }
         if let Some(seen) = seen.and_then(|seen| self.recent.iter().find(|head| head.place == seen)).copied() {
-            self.seal(tx, seen)?;
+            self.seal(tx, seen.results.height);
         }
         let first = self.first();
         if self.head() != before.0 {
@@ -205,6 +207,10 @@ impl Register {
             self.recent.pop_front();
         }
         self.recent.push_back(Head { place, results: Results { hash: results.hash(), height: link.height } });
+        // An honest cloud voted for this claim. A renewed cloud cannot check it, because it lacks the audits of its lost log.
+        if link.rules >= SEALED_BY_LINKS_SINCE {
+            self.seal(tx, link.sealed.min(before.results.height));
+        }
         Ok(())
     }
 
@@ -234,12 +240,11 @@ impl Register {
     }
 
     /// Every cloud has seen the list up to here, and none passed this link over: nothing before it is ever taken back.
-    fn seal(&mut self, tx: &mut Tx<'_>, seen: Head) -> Result<(), Broken> {
-        for height in self.sealed + 1..=seen.results.height {
+    fn seal(&mut self, tx: &mut Tx<'_>, seen: u64) {
+        for height in self.sealed + 1..=seen {
             UNDO.remove(tx.records, &height.to_be_bytes());
         }
-        self.sealed = self.sealed.max(seen.results.height);
-        Ok(())
+        self.sealed = self.sealed.max(seen);
     }
 }
 

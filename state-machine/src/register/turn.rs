@@ -2,11 +2,12 @@
 //! staggered delays, so two rarely write at the same time. This affects only latency, with one exception: a
 //! renewed cloud writes nothing until it has its history back.
 
+use super::advance::SEALED_BY_LINKS_SINCE;
 use super::apply::{Register, Waiting, has_secrets};
 use super::link::{Link, Place};
 use super::objects::{LINKS, key_of_link};
 use super::order::{Known, tip};
-use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, rules, values};
+use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, rules, values};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use crate::base::time::{Millis, WallMillis};
@@ -66,6 +67,9 @@ impl Register {
         if in_a_row > 0 && self.raises_rules(tx, tip)? {
             rank = genesis.voters.len() as u64;
         }
+        if self.would_refuse_administrators(tx)? {
+            rank += genesis.voters.len() as u64;
+        }
         let from = match above.is_empty() {
             true => since.0 + TURN_MS * rank,
             // One is under way, or two clouds wrote at once and neither gets a quorum. Twice as far apart each time, they meet
@@ -82,6 +86,15 @@ impl Register {
         let number = highest.max(floor) + 1;
         let is_allowed = number <= tip.number.max(floor) + MAX_JUMP;
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
+    }
+
+    /// Whether this cloud was renewed, and does not know yet that every cloud has seen who the administrators are. In its link
+    /// they would count as new, so the other clouds go first.
+    fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
+        let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
+        Ok(is_renewed
+            && rules::learnt(tx.records)? >= SEALED_BY_LINKS_SINCE
+            && self.sealed < accounts::administrators(tx.records)?.height.max(1))
     }
 
     /// Whether this cloud's next link would name higher rules than its parent, whatever its changes need.

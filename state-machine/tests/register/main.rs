@@ -427,6 +427,28 @@ fn a_new_administrator_counts_once_every_cloud_has_seen_it_and_a_removed_one_at_
     assert_eq!(register.refusal("aws", &gone).unwrap().code(), Code::Forbidden);
 }
 
+#[test]
+fn an_administrators_first_change_at_a_renewed_cloud_is_accepted() {
+    // In the second case the last link names bob, so no link says that every cloud has seen it.
+    for (later_links, peers) in [(1, &["aws", "azure"][..]), (0, &NAMES), (1, &NAMES)] {
+        let mut register = audit::upgraded(Clouds::default());
+        let mut puts = vec![("administrators", "cluster", json!({"accounts": ["ann", "bob"]}))];
+        puts.extend((0..later_links).map(|_| ("account", "carl", json!({}))));
+        for (kind, name, spec) in puts {
+            // gcp does not vote for a link that has a quorum already, so each of these needs the vote that aws will lose.
+            register.put("aws", "ann", kind, name, spec);
+            register.settle(&["aws", "azure"]);
+            register.clouds.send("azure", "gcp");
+            register.clouds.exchange(&NAMES);
+        }
+        erasure::renew(&mut register, "aws");
+        cluster::learn(&mut register, "aws", register::RULES);
+        let change = register.put("aws", "bob", "account", "dora", json!({}));
+        register.settle(peers);
+        assert_eq!(register.refusal("azure", &change), None, "{later_links} later links, with {peers:?}");
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Step {
     Put { at: usize, account: u8, right: u8 },

@@ -261,12 +261,7 @@ fn exports_go_on_while_the_first_cloud_is_down_and_tell_of_its_renewal() {
     cluster.run("aws-1");
     cluster.submit("gcp", "new", &json!({}));
     cluster.wait_level("gcp", "new", "SEALED", LIMIT);
-    // A renewed cloud may refuse an administrator's first change; see the known faults in docs/guarantees.md.
-    eventually("a snapshot is taken", LIMIT, || {
-        let run = cli.run(&["audit", "snapshot"]);
-        assert!(run.code == 0 || run.stderr.contains("a new administrator takes effect"), "{run:?}");
-        if run.code == 0 { Ok(()) } else { Err(run.stderr) }
-    });
+    cli.run(&["audit", "snapshot"]).ok();
     let outdated = context_with(&cluster, "outdated.toml", "trust.json", "old-trust.json");
     let exported = outdated.run(&["audit", "export", "--event", "new", "--cloud", "gcp", "--out", &bundle]).ok();
     assert!(exported.stderr.contains("a cloud was renewed after your trust.json"), "{exported:?}");
