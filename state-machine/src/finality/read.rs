@@ -200,7 +200,7 @@ impl Ledger {
     }
 
     /// Events of one tenant in this cloud's order of acceptance: positions after `after`, at most
-    /// `limit`. The position of the last row resumes the listing.
+    /// `limit`. The position of the last row resumes the listing. An erased event keeps its row, without a key.
     pub fn events(
         &self,
         records: &dyn Records,

@@ -102,13 +102,17 @@ fn page(mut rows: Vec<(u64, EventRecord)>, tenant: &Tenant, limit: usize) -> Eve
 }
 
 async fn read(context: &Context, tenant: &Tenant, mut after: u64, limit: usize) -> Result<EventPage, Problem> {
-    let mut rows = Vec::new();
+    let (mut rows, mut erased) = (Vec::new(), 0);
     while rows.len() <= limit {
-        let wanted = (limit + 1 - rows.len()).min(READ_RUN);
+        if erased >= MAX_SCANNED {
+            return Ok(EventPage { next: Some(after), ..page(rows, tenant, limit) });
+        }
+        let wanted = if erased > 0 { READ_RUN } else { (limit + 1 - rows.len()).min(READ_RUN) };
         let run = context.walks.read(&context.api.replica, &tenant.id, after, wanted).await?;
         let at_end = run.len() < wanted;
-        rows.extend(run);
-        after = rows.last().map_or(after, |(seq, _)| *seq);
+        after = run.last().map_or(after, |(seq, _)| *seq);
+        erased += run.iter().filter(|(_, record)| record.is_erased()).count();
+        rows.extend(run.into_iter().filter(|(_, record)| !record.is_erased()));
         if at_end {
             break;
         }
@@ -145,7 +149,7 @@ async fn find(
                 return Ok(EventPage { next: Some(after), ..page(found, tenant, limit) });
             }
             after = seq;
-            if record.level == level {
+            if record.level == level && !record.is_erased() {
                 found.push((seq, record));
             }
         }

@@ -37,6 +37,10 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
     assert_eq!((&after["order"]["cause"], after["payloadBytes"].is_null()), (&json!("request"), true));
     assert_eq!(after["votes"].as_array().unwrap().len(), 3);
     assert_eq!(get_as(&clouds, VIEWER, "/v1/tenants/left/erasure").await.expect(200).json()["erased"], 1);
+    for query in ["", "?level=SEALED"] {
+        let listed = get_as(&clouds, VIEWER, &format!("/v1/tenants/left/events{query}")).await.expect(200).json();
+        assert_eq!(listed["events"], json!([]));
+    }
     for rest in ["", "/contents", "/certificate"] {
         let refusal = get_as(&clouds, VIEWER, &format!("{EVENT}{rest}")).await;
         assert!(refusal.status.is_client_error() && refusal.text().contains("was erased on request"), "{refusal:?}");

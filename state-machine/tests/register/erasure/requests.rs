@@ -40,7 +40,7 @@ fn the_payload_id_and_plain_hash_go_and_the_votes_and_the_audit_entry_stay() {
     assert_eq!((holders(&cluster, "kept"), marker(&cluster, &tag).order.cause), ([true; 3], Cause::Request));
     let (state, records) = at(&cluster.0, "azure");
     let listed = state.events(records, &shop(), 0, 10).unwrap();
-    assert_eq!(Vec::from_iter(listed.iter().map(|(_, event)| event.key.as_ref().unwrap().1.id())), ["kept"]);
+    assert_eq!(Vec::from_iter(listed.iter().filter_map(|(_, event)| Some(event.key.as_ref()?.1.id()))), ["kept"]);
     let entry = audit::entries(records, before[1].2.unwrap(), 1).unwrap().remove(0);
     assert_eq!(Row::stored(state, records, &entry), Ok(Row::bare(&entry)));
     assert!(state.missing_bodies(10).is_empty());
@@ -234,6 +234,8 @@ proptest! {
     #[test]
     fn exactly_the_ordered_events_go_and_none_returns_to_a_cloud_that_erased_it(steps in prop::collection::vec(step(), 1..40)) {
         let (mut cluster, events) = (Cluster::upgraded(), ["e0", "e1", "e2"]);
+        // A link under the newest rules, from which a renewed cloud learns that ann is no new administrator.
+        cluster.must("ann", &[("account", "carl", json!({}))]);
         let tags = events.map(|event| sealed(&mut cluster, "shop", event));
         let (mut ordered, mut gone) = ([false; 3], [[false; 3]; 3]);
         for step in steps {

@@ -60,7 +60,9 @@ pub async fn run(globals: &Globals, command: List) -> Result<(), Failure> {
     output::part(&printer.begin(&cloud))?;
     loop {
         output::part(&printer.events(&page.events))?;
-        let Some(next) = page.next.filter(|_| command.all) else { break };
+        // A page is empty if it covers only erased events.
+        let goes_on = command.all || (page.events.is_empty() && level.is_none());
+        let Some(next) = page.next.filter(|_| goes_on) else { break };
         (_, page) = client.list(&Route::Only(cloud.clone()), &tenant, Some(next), limit, level).await?;
     }
     output::part(&printer.end(page.next))?;
