@@ -8,7 +8,7 @@ use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
-const GUIDES: [&str; 12] = [
+const GUIDES: [&str; 13] = [
     "docs/events.md",
     "docs/roles.md",
     "docs/tenants.md",
@@ -21,6 +21,7 @@ const GUIDES: [&str; 12] = [
     "docs/traffic.md",
     "docs/queues.md",
     "docs/audit.md",
+    "docs/erasure.md",
 ];
 /// Commands that build, install or start a cluster. The test has done that already.
 const SKIPPED: [&str; 4] = ["cargo ", "packaging/", "sudo ", "tercetd up"];
