@@ -1,3 +1,4 @@
 //! Running a cluster for years, with real processes: membership, key rotation, backups, erasure and `tercet doctor`.
 
 mod erasure;
+mod members;

@@ -1,0 +1,1 @@
+//! Adding, removing and replacing nodes with the real commands.
