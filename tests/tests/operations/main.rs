@@ -1,4 +1,7 @@
 //! Running a cluster for years, with real processes: membership, key rotation, backups, erasure and `tercet doctor`.
 
+mod demo;
 mod erasure;
 mod members;
+mod monitoring;
+mod notifications;

@@ -1,0 +1,1 @@
+//! `tercet demo`, as a visitor uses it.

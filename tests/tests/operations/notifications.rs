@@ -1,0 +1,1 @@
+//! Notifications from real nodes, to Debian's Alertmanager and to webhooks.
