@@ -188,6 +188,21 @@ fn a_payload_that_reaches_a_renewed_cloud_before_the_marker_is_erased_again() {
 }
 
 #[test]
+fn a_renewed_cloud_that_has_the_payload_erases_it_without_another_change() {
+    let mut cluster = Cluster::upgraded();
+    let tag = sealed(&mut cluster, "shop", EVENT);
+    // The order's link needs the vote that aws will lose.
+    order(&mut cluster.0, "aws", &tag);
+    cluster.0.settle(&["aws", "azure"]);
+    cluster.0.clouds.send("azure", "gcp");
+    cluster.0.clouds.exchange(&NAMES);
+    renew(&mut cluster.0, "aws");
+    assert_eq!(holders(&cluster, EVENT), [true; 3]);
+    work_everywhere(&mut cluster.0);
+    assert_eq!(holders(&cluster, EVENT), [false; 3], "{:?}", progress(&cluster, "aws", &tag));
+}
+
+#[test]
 fn a_marker_is_adopted_only_if_no_cloud_contradicts_it() {
     let (cluster, tag) = erased();
     let claim = Holding::Erased(marker(&cluster, &tag));
