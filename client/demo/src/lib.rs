@@ -137,6 +137,9 @@ impl Demo {
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;
         let _alone = self.switching.lock().await;
+        // An agent that is killed leaves its watchdog until the lease ends.
+        let schedulers = SCHEDULERS.map(|(agent, cloud)| lock(&self.processes).remove(&(cloud, agent.to_owned())));
+        futures::future::join_all(schedulers.into_iter().flatten().map(Process::stop)).await;
         for cloud in CLOUDS {
             self.kill_all_of(cloud).await;
         }

@@ -2,14 +2,18 @@
 //! the kernel kills it when the demo exits for any reason.
 
 use crate::STEP_TIMEOUT;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::process::{Child, Command};
 
 pub const CONTEXT: &str = "context.toml";
 const SERVER: &str = "tercetd";
 const LOGS: &str = "logs";
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct Programs {
@@ -81,6 +85,15 @@ impl Process {
     /// `None` once it has exited.
     pub fn running_id(&mut self) -> Option<u32> {
         matches!(self.0.try_wait(), Ok(None)).then(|| self.0.id()).flatten()
+    }
+
+    /// SIGTERM, and SIGKILL if that takes too long.
+    pub async fn stop(mut self) {
+        if let Some(id) = self.running_id() {
+            let _ = kill(Pid::from_raw(id as i32), Signal::SIGTERM);
+            let _ = tokio::time::timeout(STOP_TIMEOUT, self.0.wait()).await;
+        }
+        self.kill().await;
     }
 
     pub async fn kill(mut self) {

@@ -279,9 +279,12 @@ fn print_next(cluster: &Cluster) {
          \x20 {tercet} event submit --id order-1 --payload '{{\"amount\":5}}' --wait sealed\n\
          \x20 {tercet} event certificate order-1 --out order-1.cert\n\
          \x20 {} verify order-1.cert --trust {}\n\
+         To see a sample shop on the dashboard, in a separate cluster, and kill a cloud there:\n\
+         \x20 {} demo\n\
          Node logs: {}/nodes/<node>/log.txt",
         program("tercet"),
         word(cluster.dir.join("trust.json")),
+        program("tercet"),
         cluster.dir.display()
     );
 }

@@ -5,16 +5,25 @@ use crate::exit::{Failure, OTHER};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use futures::future::BoxFuture;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tercet::loopback::parse_listen;
+use tercet_core::ids::CloudId;
 use tercet_core::quote::word;
+use tercet_ui::{Control, Controls, Options, Server};
+
+const BANNER: &str = "Sample data. This shop, its customers and its past usage are invented. The cluster is real, and runs on this \
+                      machine: kill a cloud on the Overview and watch.";
+const KILL: &str = "kill";
+const START: &str = "start";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet demo
-  tercet demo --no-open --data-dir /tmp/shop
+  tercet demo --no-open --listen 8080 --data-dir /tmp/shop
 
 Starts three clouds on this machine, fills them with a sample shop, sends live traffic, and opens the dashboard. There you can kill a \
 cloud and start it again. The demo needs no Docker, and does not use or change any other cluster. Ctrl-C stops it.")]
@@ -22,6 +31,9 @@ pub struct Demo {
     /// Print the dashboard's link without opening a browser
     #[arg(long)]
     no_open: bool,
+    /// The dashboard's loopback address or port; port 0 picks a free one
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", value_parser = parse_listen)]
+    listen: SocketAddr,
     /// Keep the cluster's files in this folder, which must be new or an earlier demo's [default: a temporary folder]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -41,6 +53,9 @@ pub struct Replica {
     tag: String,
 }
 
+/// The dashboard's buttons that kill and start a cloud.
+struct Switches(Arc<tercet_demo::Demo>);
+
 pub async fn run(globals: &Globals, command: &Demo) -> Result<(), Failure> {
     if globals.context.is_some() {
         return Err(Failure::usage("the demo creates its own cluster, so it takes no --context"));
@@ -55,7 +70,7 @@ pub async fn run(globals: &Globals, command: &Demo) -> Result<(), Failure> {
     };
     demo.stop().await;
     if ended.is_ok() {
-        tercet::tell!("the demo has stopped");
+        tercet::tell!("The demo has stopped.");
     }
     ended
 }
@@ -65,18 +80,50 @@ pub async fn replica(command: Replica) -> Result<(), Failure> {
     served.map_err(|error| Failure::new(OTHER, format!("cannot serve on {}: {error}", command.address)))
 }
 
-/// Ends only with an error.
-async fn show(globals: &Globals, _command: &Demo, demo: &Arc<tercet_demo::Demo>) -> Result<(), Failure> {
+async fn show(globals: &Globals, command: &Demo, demo: &Arc<tercet_demo::Demo>) -> Result<(), Failure> {
     let context = demo.fill(|step| tercet::tell!("{step}")).await.map_err(failed)?;
+    let mut options = Options::default();
+    options.listen = command.listen;
+    options.banner = Some(BANNER.into());
+    options.controls = Some(Arc::new(Switches(demo.clone())));
+    // Otherwise a key that the environment names would sign.
+    options.account_key = Some(context.folder().join(tercet::objects::KEY_FILE));
+    let server = Server::bind(&context, options).await?;
     if globals.is_json() {
         output::print(&json!({ "context": context.path, "processes": demo.process_ids() }).to_string())?;
     } else {
-        tercet::tell!(
-            "the sample shop runs until Ctrl-C; to use it from another terminal:\nexport TERCET_CONTEXT={}",
-            word(&context.path)
-        );
+        let export = format!("export TERCET_CONTEXT={}", word(&context.path));
+        tercet::tell!("The sample shop is running. To use it from another terminal:\n{export}");
     }
-    std::future::pending().await
+    super::ui::serve(globals, server, command.no_open).await
+}
+
+impl Controls for Switches {
+    fn offers(&self, cloud: &CloudId) -> Vec<Control> {
+        vec![if self.0.is_running(cloud) {
+            let plan = format!(
+                "The demo sends SIGKILL to the node of {cloud}, and to the agents and replicas on its devices. Its data is kept, \
+                 and you can start it again."
+            );
+            Control::new(KILL, "Kill this cloud", plan)
+        } else {
+            let plan = format!("The demo starts the node and the agents of {cloud}, which then catch up.");
+            Control::new(START, "Start this cloud", plan)
+        }]
+    }
+
+    fn run(&self, cloud: &CloudId, id: &str) -> BoxFuture<'static, Result<String, String>> {
+        let (demo, cloud, kills) = (self.0.clone(), cloud.clone(), id == KILL);
+        Box::pin(async move {
+            if kills {
+                demo.kill(&cloud)
+                    .await
+                    .map(|()| format!("Killed {cloud}. Watch Events, Leaders, Services and Traffic."))
+            } else {
+                demo.start(&cloud).await.map(|()| format!("Started {cloud}."))
+            }
+        })
+    }
 }
 
 fn failed(why: String) -> Failure {
