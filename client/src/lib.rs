@@ -44,6 +44,7 @@ pub mod leases;
 pub mod logs;
 pub mod loopback;
 mod metering;
+mod notifications;
 pub mod objects;
 pub mod picker;
 pub mod pricing;

@@ -4,6 +4,7 @@ use crate::audit;
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::{Topic, topic};
 use crate::federation::{Shared, restore};
+use crate::notifications;
 use crate::peer::{Handler, Method};
 use crate::queues;
 use crate::raft::leader;
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 #[derive(Default)]
 pub(crate) struct Domains {
     pub anchors: crate::anchors::Folder,
+    pub notifications: notifications::Notifications,
     pub queues: queues::WhileLeading,
     pub cuts: audit::Cuts,
 }
@@ -22,6 +24,7 @@ pub(crate) struct Domains {
 /// The requests that this cloud's leader answers for other clouds.
 pub(crate) const TOPICS: &[Topic] = &[
     topic::<queues::ForwardedRequest>(),
+    topic::<notifications::Exchange>(),
     topic::<queues::Copies>(),
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),
@@ -39,6 +42,7 @@ pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
 pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
     tasks.spawn(crate::metering::lead(shared.clone()));
     tasks.spawn(crate::erasure::lead(shared.clone()));
+    tasks.spawn(notifications::lead(shared.clone()));
     tasks.spawn(queues::lead(shared.clone()));
     tasks.spawn(audit::lead(shared.clone()));
 }

@@ -1,6 +1,7 @@
 //! `tercetd`: one node of a Tercet cloud. It replicates the state machine with Raft, signs committed state, exchanges
 //! logs with the other clouds, and serves the API.
 
+mod active_alerts;
 mod anchors;
 mod assignments;
 mod audit;
@@ -20,6 +21,7 @@ pub mod log_fields;
 pub mod log_file;
 mod metering;
 pub mod node;
+mod notifications;
 mod object_cache;
 pub mod peer;
 pub mod queues;

@@ -26,7 +26,7 @@ use tercet_core::signature::SigningKey;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -128,7 +128,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let addresses = follow_addresses(config.file.clone(), network.clone(), alerts.clone());
     let _addresses = AbortOnDropHandle::new(tokio::spawn(addresses));
     let (root, data) = (config.root.clone(), config.data_dir.clone());
-    let renewal = keys::follow_with_alerts(root, data, certificates, Arc::new(Os), alerts.clone());
+    let looked = Arc::new(Notify::new());
+    let renewal = keys::follow_with_alerts(root, data, certificates, Arc::new(Os), alerts.clone(), looked.clone());
     let _renewal = AbortOnDropHandle::new(tokio::spawn(renewal));
     let env = Env { wall: Arc::new(Os), entropy: Arc::new(Os), network };
     // A thread of its own: whoever applies a long log again looks at nothing else, and tasks that it wakes would wait for a worker.
@@ -156,6 +157,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
     let _anchors =
         AbortOnDropHandle::new(tokio::spawn(crate::anchors::run(core.federation.clone(), config.root.clone())));
+    let receivers = crate::notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
+    let _receivers = AbortOnDropHandle::new(tokio::spawn(receivers));
     let api = Api {
         directory,
         node: config.node.clone(),

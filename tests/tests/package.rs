@@ -34,6 +34,9 @@ fn works(root: &Path, data: &Path) {
         "share/bash-completion/completions/tercet",
         "share/bash-completion/completions/tercetd",
         "share/doc/tercet/cluster.toml",
+        "share/doc/tercet/docs/alerts.md",
+        "share/tercet/rules.yml",
+        "share/tercet/dashboard.json",
     ] {
         let file = root.join("usr").join(part);
         assert!(file.metadata().is_ok_and(|file| file.len() > 0), "{} is missing or empty", file.display());

@@ -2,7 +2,7 @@
 //! call the service by its role, because a URL may hold an API key.
 
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, StatusCode, Url, redirect::Policy};
+use reqwest::{Client, Response, StatusCode, Url, redirect::Policy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -18,8 +18,9 @@ const MAX_QUOTED_CHARS: usize = 200;
 /// Shorter parts of a URL, such as `v3`, are no secrets.
 const MIN_SECRET_BYTES: usize = 8;
 
+/// One configured service. The node also sends its notifications through it.
 pub struct Endpoint {
-    pub name: String,
+    pub(crate) name: String,
     url: Url,
     /// Holds `USER:PASSWORD`. It is read for each request, because Bitcoin Core writes a new cookie at each start.
     credentials_file: Option<PathBuf>,
@@ -33,20 +34,29 @@ pub struct Refusal {
 }
 
 impl Endpoint {
+    /// Errors call it `name`. The file holds `USER:PASSWORD`.
     pub fn new(name: &str, url: &str, credentials_file: Option<PathBuf>, timeout: Duration) -> Result<Self, String> {
         let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
         let url = url.ok_or("write a URL that starts with https:// or http://")?;
         Ok(Self { name: name.into(), url, credentials_file, timeout })
     }
 
+    /// Posts JSON, and ignores the body of the reply. An error does not even contain the host, which can be a webhook's secret.
+    pub async fn post_json(&self, body: &Value) -> Result<(), String> {
+        let opened = self.open(&[], Some(("application/json", body.to_string().into()))).await;
+        let host = self.url.host_str().filter(|host| host.len() >= MIN_SECRET_BYTES).unwrap_or("[hidden]");
+        let status = opened.map_err(|why| why.replace(host, "[hidden]"))?.status();
+        if status.is_success() { Ok(()) } else { Err(self.bad_status(status)) }
+    }
+
     /// Whether `url` names this endpoint.
-    pub fn is_at(&self, url: &str) -> bool {
+    pub(crate) fn is_at(&self, url: &str) -> bool {
         let place = |url: &Url| (url.origin(), url.path().trim_end_matches('/').to_owned());
         Url::parse(url).is_ok_and(|url| place(&url) == place(&self.url))
     }
 
     /// Requests `path` below the URL: a POST if there is a body, with its media type. Returns `None` for the status 404.
-    pub async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         path: &[&str],
         body: Option<(&str, Vec<u8>)>,
@@ -59,12 +69,12 @@ impl Endpoint {
         }
     }
 
-    pub async fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, String> {
+    pub(crate) async fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, String> {
         self.try_call(method, params).await?.map_err(|refusal| refusal.message)
     }
 
     /// Like `call`, for a caller that expects some refusals.
-    pub async fn try_call<T: DeserializeOwned>(
+    pub(crate) async fn try_call<T: DeserializeOwned>(
         &self,
         method: &str,
         params: Value,
@@ -93,12 +103,12 @@ impl Endpoint {
         }
     }
 
-    pub fn nonsense(&self, method: &str) -> String {
+    pub(crate) fn nonsense(&self, method: &str) -> String {
         format!("{} answered {method} with something that is not a valid result", self.name)
     }
 
     /// A service's own words, shortened, escaped, and without the credentials that it may repeat.
-    pub fn quoted(&self, text: &str) -> String {
+    pub(crate) fn quoted(&self, text: &str) -> String {
         let (url, stored) = (&self.url, self.credentials().ok().flatten());
         let parts = url.path().split('/').chain(url.query().into_iter().flat_map(|query| query.split(['&', '='])));
         let passwords = url.password().into_iter().chain(stored.as_ref().map(|(_, password)| password.as_str()));
@@ -113,6 +123,18 @@ impl Endpoint {
         body: Option<(&str, Vec<u8>)>,
         limit: usize,
     ) -> Result<(StatusCode, Vec<u8>), String> {
+        let mut response = self.open(path, body).await?;
+        let mut reply = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(error))? {
+            if reply.len() + chunk.len() > limit {
+                return Err(format!("the reply of {} exceeds the limit of {limit} bytes; check its URL", self.name));
+            }
+            reply.extend_from_slice(&chunk);
+        }
+        Ok((response.status(), reply))
+    }
+
+    async fn open(&self, path: &[&str], body: Option<(&str, Vec<u8>)>) -> Result<Response, String> {
         let mut url = self.url.clone();
         if !path.is_empty() {
             url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
@@ -128,22 +150,14 @@ impl Endpoint {
         if let Some((user, password)) = self.credentials()? {
             request = request.basic_auth(user, Some(password));
         }
-        let mut response = request.send().await.map_err(|error| self.failure(error))?;
-        let mut reply = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(error))? {
-            if reply.len() + chunk.len() > limit {
-                return Err(format!("the reply of {} exceeds the limit of {limit} bytes; check its URL", self.name));
-            }
-            reply.extend_from_slice(&chunk);
-        }
-        Ok((response.status(), reply))
+        request.send().await.map_err(|error| self.failure(error))
     }
 
     fn credentials(&self) -> Result<Option<(String, String)>, String> {
         let Some(file) = &self.credentials_file else { return Ok(None) };
         // The path is not shown, because people write the password in its place.
         let failed = |why: String| format!("cannot read the credentials file of {}: {why}", self.name);
-        let advice = "give the path of a file that holds USER:PASSWORD, absolute or relative to anchors.toml";
+        let advice = "give the path of a file that holds USER:PASSWORD, absolute or relative to the file that names it";
         let bytes = std::fs::read(file).map_err(|error| failed(format!("{error}; {advice}")))?;
         let text = tercet_core::text::decode(&bytes).map_err(|_| failed("it is not text".into()))?;
         let (user, password) =

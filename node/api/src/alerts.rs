@@ -1,5 +1,7 @@
 //! Active alerts. Their history, acknowledgements and silences are objects in the register.
 
+pub mod guide;
+
 use serde::{Deserialize, Serialize};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::{CloudId, NodeId};

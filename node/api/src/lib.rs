@@ -29,6 +29,7 @@ pub mod kinds;
 pub mod leases;
 pub mod logs;
 pub mod metering;
+pub mod notifications;
 pub mod objects;
 pub mod pricing;
 pub mod problem;

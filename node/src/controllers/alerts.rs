@@ -31,6 +31,10 @@ impl Raised {
         Self { name: name(subject, what), spec: AlertSpec { says: says.into(), severity }, after: Duration::ZERO }
     }
 
+    pub fn cloud_down(cloud: &str) -> Self {
+        Self::new(cloud, DOWN, Severity::Critical, format!("two clouds see {cloud} as down"))
+    }
+
     /// Not for what is over within so long.
     pub fn after(self, after: Duration) -> Self {
         Self { after, ..self }

@@ -15,6 +15,7 @@ mod probes;
 mod queues;
 mod retention;
 mod rollouts;
+mod silent_clouds;
 mod snapshots;
 mod survey;
 mod traffic;
@@ -115,6 +116,7 @@ impl Controllers {
             Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
             Box::new(traffic::Failover::default()),
+            Box::new(silent_clouds::SilentClouds),
             Box::new(weights::Weights::default()),
             Box::new(compliance::Compliance::default()),
             Box::new(queues::QueueHomes),
@@ -146,6 +148,7 @@ impl Controllers {
         let (mut controllers, mut motions) = (self.controllers(published), Motions::default());
         let mut objects = ObjectCache::new(controllers.iter().flat_map(|controller| controller.kinds()));
         let mut agreed = self.replica.agreed();
+        let mut contacts = self.federation.shared.domains.notifications.contacts();
         let local_alerts = self.replica.local_alerts().while_leading().after(BLOCKED_AFTER);
         let (mut rollouts, mut earlier_reports) = (BTreeMap::new(), None);
         loop {
@@ -198,8 +201,15 @@ impl Controllers {
                 .or(held_back
                     .map(|id| format!("{id} needs a newer version on all nodes and clouds; finish the upgrade")));
             local_alerts.set("controllers", "blocked", Severity::High, blocked);
-            if is_idle && !has_evidence && agreed.changed().await.is_err() {
-                return Ok(());
+            if is_idle && !has_evidence {
+                let woken = tokio::select! {
+                    biased;
+                    changed = agreed.changed() => changed,
+                    changed = contacts.changed() => changed,
+                };
+                if woken.is_err() {
+                    return Ok(());
+                }
             }
             tokio::time::sleep(TICK).await;
         }

@@ -145,9 +145,7 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     let health = traffic.health(subject);
     if health == Health::Down {
         round.alerts.push(match subject {
-            Subject::Cloud(_) => {
-                Raised::new(name, alerts::DOWN, Severity::Critical, format!("two clouds see {name} as down"))
-            }
+            Subject::Cloud(_) => Raised::cloud_down(name),
             Subject::Endpoint(name) => {
                 Raised::new(name, alerts::FAILS, Severity::High, format!("endpoint {name} does not answer"))
             }

@@ -1,7 +1,7 @@
-//! The local alerts of a whole cloud. Any node collects them from the other members when a client asks, so a follower shows its leader's
+//! The local alerts of a whole cloud. Any node collects them from the other members when a client or the notifier asks, so a follower shows its leader's
 //! and nothing outlives the node that observed it. Conditions that no task reports are checked at that moment too.
 
-use super::{Federation, Shared};
+use super::Shared;
 use crate::local_alerts::{LocalAlert, NODE};
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
@@ -29,12 +29,11 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
     (Method::LocalAlerts, handler)
 }
 
-impl Federation {
+impl Shared {
     /// The local alerts of every member of this cloud that answers, each with the node that observed it.
     pub(crate) async fn local_alerts(&self) -> Vec<(NodeId, LocalAlert)> {
-        let shared = &*self.shared;
-        let members = shared.directory.cloud_of(&shared.node).map_or(&[][..], |cloud| &cloud.nodes[..]);
-        let asked: Vec<_> = members.iter().map(|member| of_member(shared, &member.node)).collect();
+        let members = self.directory.cloud_of(&self.node).map_or(&[][..], |cloud| &cloud.nodes[..]);
+        let asked: Vec<_> = members.iter().map(|member| of_member(self, &member.node)).collect();
         join_all(asked).await.into_iter().flatten().collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Whether this cloud is in contact with a quorum of clouds. Without one it finalizes nothing, and its reads may be stale.
 //!
 //! Idle clouds exchange nothing, so silence alone proves nothing: when a client wants to know and a peer has been quiet, the leader
-//! pings it over the existing stream. Followers ask their leader. Nothing here sends anything unless a client asks.
+//! pings it over the existing stream. Followers ask their leader. Nothing here sends anything unless a client or the notifier asks.
 
 use super::frames::Question;
 use super::peer_status::Wish;
@@ -11,6 +11,7 @@ use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -44,6 +45,14 @@ impl Federation {
     }
 }
 
+impl Shared {
+    /// The clouds that this leader has heard from within `limit`. Quiet ones are pinged, for the next call.
+    pub(crate) fn heard_within(&self, limit: Duration) -> Vec<CloudId> {
+        ping_quiet_peers(self, limit / 3);
+        heard(self, limit)
+    }
+}
+
 async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
     let mut answered = shared.peer_status.answered.subscribe();
     // Pinging well before the limit means that a client who asks regularly never waits for a round trip.
@@ -73,12 +82,17 @@ fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
     pending.max()
 }
 
-/// A convicted cloud does not count: its votes finalize nothing.
-fn hears_quorum(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
+fn heard(shared: &Shared, limit: Duration) -> Vec<CloudId> {
     let mut heard = shared.peer_status.clouds();
     heard.retain(|cloud| {
         shared.peer_status.with(cloud, |peer| peer.heard).flatten().is_some_and(|at| at.elapsed() < limit)
     });
+    heard
+}
+
+/// A convicted cloud does not count: its votes finalize nothing.
+fn hears_quorum(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
+    let heard = heard(shared, limit);
     shared.replica.read(|view| {
         let counted = heard.iter().filter(|cloud| !view.state.is_flagged(cloud)).chain([&shared.me]);
         Ok(view.state.genesis().is_quorum(view.state.genesis().set(counted)))

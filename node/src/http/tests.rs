@@ -15,6 +15,7 @@ mod erasure;
 mod fixture;
 mod leases;
 mod metering;
+mod notifications;
 mod observing;
 mod older;
 mod overload;

@@ -10,6 +10,7 @@ use tercet_core::alerts::Severity;
 use tercet_core::time::WallMillis;
 use time::OffsetDateTime;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How often the files are read again. SIGHUP does it at once.
@@ -20,16 +21,18 @@ const WARN_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Follows the files of a node, whose folder is `data` and whose cluster's is `root`, for as long as it is polled.
 pub async fn follow(root: PathBuf, data: PathBuf, certificates: Certificates, wall: Arc<dyn WallClock>) {
-    follow_with_alerts(root, data, certificates, wall, Arc::default()).await;
+    follow_with_alerts(root, data, certificates, wall, Arc::default(), Arc::default()).await;
 }
 
-/// The same, with a local alert while the files are unusable. `alerts` is set once the node has started.
+/// The same, with a local alert while the files are unusable. `alerts` is set once the node has started. `looked` is notified
+/// of each look, so that other files are followed without a timer of their own.
 pub(crate) async fn follow_with_alerts(
     root: PathBuf,
     data: PathBuf,
     certificates: Certificates,
     wall: Arc<dyn WallClock>,
     alerts: Arc<OnceLock<LocalAlerts>>,
+    looked: Arc<Notify>,
 ) {
     let mut hangup = signal(SignalKind::hangup()).expect("the runtime has its signals enabled");
     let (mut warned, mut refused) = (None::<Instant>, None::<String>);
@@ -44,6 +47,7 @@ pub(crate) async fn follow_with_alerts(
             _ = hangup.recv() => true,
             () = tokio::time::sleep(LOOK_EVERY) => false,
         };
+        looked.notify_one();
         let read = tokio::task::spawn_blocking({
             let (root, data, certificates) = (root.clone(), data.clone(), certificates.clone());
             move || take_up(&root, &data, &certificates)

@@ -30,6 +30,7 @@ pub mod listing;
 pub mod logs;
 pub mod metering;
 pub mod metrics;
+pub mod notifications;
 pub mod objects;
 pub mod openapi;
 pub mod pricing;
@@ -80,6 +81,7 @@ pub fn routes() -> Routes {
         .and(logs::routes())
         .and(metering::routes())
         .and(metrics::routes())
+        .and(notifications::routes())
         .and(objects::routes())
         .and(openapi::routes())
         .and(pricing::routes())

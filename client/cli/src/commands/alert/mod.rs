@@ -1,13 +1,15 @@
-//! `tercet alert`: list, acknowledge and silence alerts.
+//! `tercet alert`: list, acknowledge and silence alerts, and test their notifications.
 
 mod answer;
 pub mod list;
+mod receivers;
+mod test;
 
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::Subcommand;
 
-/// List, acknowledge and silence alerts
+/// List, acknowledge and silence alerts, and test their notifications
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List active alerts, the most severe first
@@ -17,6 +19,10 @@ pub enum Command {
     Acknowledge(answer::Acknowledge),
     /// Silence alerts for a while
     Silence(answer::Silence),
+    /// Check each node's notifications.toml, and list its receivers
+    Receivers(receivers::Receivers),
+    /// Send a test notification from each cloud
+    Test(test::Test),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -24,5 +30,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::List(command) => list::run(globals, &command).await,
         Command::Acknowledge(command) => answer::acknowledge(globals, &command).await,
         Command::Silence(command) => answer::silence(globals, &command).await,
+        Command::Receivers(_) => receivers::run(globals).await,
+        Command::Test(command) => test::run(globals, &command).await,
     }
 }

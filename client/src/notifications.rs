@@ -1,0 +1,28 @@
+//! The receivers of notifications. Each node has its own notifications.toml, so these calls go to one node.
+
+use crate::client::{Client, Node};
+use crate::error::Error;
+use crate::http::{ATTEMPT_TIMEOUT, Answer, Call, Failure};
+use reqwest::Method;
+use tercet_api::notifications::{Receivers, TestResult};
+
+impl Client {
+    /// Has the node read its file again.
+    pub async fn receivers(&self, node: &Node) -> Result<Receivers, Error> {
+        self.ask_once(node, &Call::get(&["v1", "receivers"])).await?.json()
+    }
+
+    /// Has the node send one test notification.
+    pub async fn test_receiver(&self, node: &Node, receiver: &str) -> Result<TestResult, Error> {
+        self.ask_once(node, &Call::new(Method::POST, &["v1", "receivers", receiver, "test"])).await?.json()
+    }
+
+    async fn ask_once(&self, node: &Node, call: &Call) -> Result<Answer, Error> {
+        let answer = self.transport().attempt(node.id.as_str(), &node.url, call, ATTEMPT_TIMEOUT).await;
+        answer.map_err(|failure| match failure {
+            Failure::Unsent(why) => Error::NoQuorum(why),
+            Failure::Lost(why) => Error::OutcomeUnknown(why),
+            Failure::Refused { problem, .. } => Error::Refused(problem),
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds an alert's section in the operations guide, docs/alerts.md. A test compares this list with that page and with the node's source.
+
+/// The headings of the sections. Capitals stand for any text.
+pub const GUIDE: &[&str] = &[
+    "audit.snapshot-late",
+    "CLOUD.convicted",
+    "CLOUD.down",
+    "DEVICE.silent",
+    "ENDPOINT.fails",
+    "meter.NAME.malformed",
+    "QUEUE.away",
+    "ROLE.held-twice",
+    "SERVICE.diversity",
+    "SERVICE.errors",
+    "SERVICE.failing",
+    "SERVICE.latency",
+    "SERVICE.no-place",
+    "SERVICE.no-port",
+    "SERVICE.replicas",
+    "SERVICE.request-errors",
+    "SERVICE.request-latency",
+    "SERVICE.rollout",
+    "SERVICE.uptime",
+    "usage.future",
+    "usage.unpriced",
+    "anchor.METHOD.failing",
+    "anchor.METHOD.overdue",
+    "anchor.METHOD.unverified",
+    "anchors.toml.invalid",
+    "audit.stalled",
+    "CLOUD.cut-off",
+    "CLOUD.log-rejected",
+    "cluster.toml.invalid",
+    "controllers.blocked",
+    "dns.port-PORT.unbound",
+    "dns.toml.invalid",
+    "dns.ZONE.records",
+    "dns.ZONE-at-SERVER.unpublished",
+    "erasure.blocked",
+    "events.missing-bodies",
+    "geo.databases.unreadable",
+    "membership.stalled",
+    "metering.paused",
+    "NAME.KIND.not-in-force",
+    "NAME.KIND.unreadable",
+    "node.alert-limit",
+    "node.certificates.invalid",
+    "node.PLANE-certificate.expires",
+    "node.raft-log.checkpoint-fails",
+    "node.raft-log.cleanup-fails",
+    "node.rotation.unfinished",
+    "node.signing-key.missing",
+    "node.signing-key.not-replaced",
+    "node.snapshot.fetch-fails",
+    "node.state.reclaim-fails",
+    "node.state.scrub-fails",
+    "notifications.RECEIVER.failing",
+    "notifications.RECEIVER.overflow",
+    "notifications.test",
+    "notifications.toml.invalid",
+    "openings.json.invalid",
+    "PEER.unreachable",
+    "register.stopped",
+    "signing.failing",
+    "signing.refused",
+];
+
+/// The most specific heading that matches an alert's name, such as `SERVICE.uptime` for `shop/web.uptime`.
+pub fn heading(name: &str) -> Option<&'static str> {
+    let matched_bytes = |heading: &'static str| {
+        let is_variable = |c: char| c.is_ascii_uppercase();
+        let (start, end) = (heading.split(is_variable).next()?, heading.rsplit(is_variable).next()?);
+        (name.starts_with(start) && name.ends_with(end)).then_some((start.len() + end.len(), heading))
+    };
+    GUIDE.iter().copied().filter_map(matched_bytes).max().map(|(_, heading)| heading)
+}
+
+/// The anchor of that heading, as GitHub and GitLab derive it: `serviceuptime`.
+pub fn section(name: &str) -> Option<String> {
+    Some(heading(name)?.to_ascii_lowercase().replace('.', ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_section_wins() {
+        for (name, expected) in [
+            ("anchor/web.failing", "SERVICE.failing"),
+            ("anchor.bitcoin.failing", "anchor.METHOD.failing"),
+            ("signing.failing", "signing.failing"),
+            ("shop/web.request-errors", "SERVICE.request-errors"),
+            ("geo.databases.unreadable", "geo.databases.unreadable"),
+            ("dns.shop.example-at-ns1.unpublished", "dns.ZONE-at-SERVER.unpublished"),
+        ] {
+            assert_eq!(heading(name), Some(expected));
+        }
+        assert_eq!((section("azure.down").as_deref(), heading("azure.unknown")), (Some("clouddown"), None));
+    }
+}

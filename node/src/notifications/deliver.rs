@@ -1,0 +1,179 @@
+//! One task for each receiver. It compares the active alerts with what the receiver was told, and posts the difference until that
+//! succeeds. There is no queue to overflow: after an outage the receiver gets the alerts as they are then.
+
+use super::ledger::{Ledger, MAX_FIRING};
+use super::payload::Origin;
+use super::view::{Active, View};
+use super::{Config, Key, Notice, Receiver, exchange};
+use crate::federation::{Shared, lock};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::alerts::{self, Severity};
+use tercet_core::ids::NodeId;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The least time between two posts, which is Slack's limit. It doubles after each failure.
+const PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// This many failures in a row, which take at least 15 s, raise an alert.
+const MAX_FAILURES: u32 = 5;
+/// Alertmanager resolves an alert that is not posted again within its `resolve_timeout`, by default five minutes.
+const RESEND: Duration = Duration::from_secs(30);
+/// How long a cloud leaves a notification to each cloud before it. It is longer than a post can take.
+const TAKEOVER: Duration = Duration::from_secs(10);
+/// The most alerts in one post.
+const ALERTMANAGER_BATCH: usize = 1_000;
+const WEBHOOK_BATCH: usize = 20;
+const FAILING: &str = "failing";
+const OVERFLOW: &str = "overflow";
+
+struct Delivery<'a> {
+    shared: &'a Shared,
+    receiver: &'a Receiver,
+    /// The subject of the alerts about this receiver.
+    subject: String,
+    /// For Alertmanager: the firing alerts that this leader has posted, and when it last posted anything.
+    posted: BTreeMap<Key, (Notice, Instant)>,
+    last_post: Option<Instant>,
+    /// For a webhook: since when it should have been told of each alert.
+    pending: BTreeMap<Key, Instant>,
+}
+
+pub async fn run(shared: &Shared, config: &Config, receiver: &Receiver, mut views: watch::Receiver<Arc<View>>) {
+    let (subject, posted, pending) = (format!("notifications.{}", receiver.name), BTreeMap::new(), BTreeMap::new());
+    let mut delivery = Delivery { shared, receiver, subject, posted, last_post: None, pending };
+    let (alerts, mut failures) = (shared.replica.local_alerts().while_leading(), 0_u32);
+    while views.changed().await.is_ok() {
+        let view = views.borrow_and_update().clone();
+        let due = if receiver.is_webhook() { delivery.for_webhook(&view) } else { delivery.for_alertmanager(&view) };
+        let Some(notices) = due else { continue };
+        match receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &notices)).await {
+            Ok(()) => {
+                failures = 0;
+                alerts.clear(&delivery.subject, FAILING);
+                delivery.record(notices).await;
+            }
+            Err(why) => {
+                failures = failures.saturating_add(1);
+                if failures >= MAX_FAILURES {
+                    let message = format!("notifications keep failing: {why}; run `tercet alert test`");
+                    alerts.raise(&delivery.subject, FAILING, Severity::High, message);
+                }
+            }
+        }
+        sleep(MAX_PAUSE.min(PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))))).await;
+    }
+}
+
+/// Posts one notification that is no alert, from any node.
+pub async fn send_test(shared: &Shared, config: &Config, receiver: &Receiver, node: &NodeId) -> Result<(), String> {
+    let notice = Notice {
+        key: Key { name: super::payload::TEST.into(), cloud: Some(shared.me.clone()) },
+        severity: Severity::Low,
+        since: shared.env.wall.now(),
+        is_firing: true,
+        message: format!("this is a test from node {node}; nothing is wrong"),
+    };
+    receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &[notice])).await
+}
+
+impl Delivery<'_> {
+    /// It posts even without alerts, so that an Alertmanager that is down is noticed before it is needed.
+    fn for_alertmanager(&self, view: &View) -> Option<Vec<Notice>> {
+        // The severity is a label, so another severity is another alert there.
+        let is_over = |old: &&Notice| view.active.get(&old.key).is_none_or(|it| it.notice.severity != old.severity);
+        let resolved = self.posted.values().map(|(notice, _)| notice).filter(is_over);
+        let resolved = resolved.map(|notice| Notice { is_firing: false, ..notice.clone() });
+        let is_due = |active: &&Active| match self.posted.get(&active.notice.key) {
+            Some((old, at)) if old.severity == active.notice.severity => at.elapsed() >= RESEND,
+            _ => self.wants(active),
+        };
+        let firing = view.active.values().filter(is_due).map(|active| active.notice.clone());
+        let notices: Vec<Notice> = resolved.chain(firing).take(ALERTMANAGER_BATCH).collect();
+        (!notices.is_empty() || self.last_post.is_none_or(|at| at.elapsed() >= RESEND)).then_some(notices)
+    }
+
+    fn for_webhook(&mut self, view: &View) -> Option<Vec<Notice>> {
+        let (state, me, now) = (&self.shared.domains.notifications, &self.shared.me, Instant::now());
+        let (is_current, rank) = {
+            let peers = lock(&state.peers);
+            (peers.is_current(), peers.rank(me, &self.receiver.name))
+        };
+        let (mut notices, progressed) = {
+            let ledgers = lock(&state.ledgers);
+            let ledger = ledgers.get(&self.receiver.name)?;
+            (self.untold(view, ledger), ledger.progressed)
+        };
+        notices.retain(|notice| notice.key.cloud.as_ref().map_or(is_current, |cloud| cloud == me));
+        let since = |key: &Key| (key.clone(), self.pending.get(key).copied().unwrap_or(now));
+        self.pending = notices.iter().map(|notice| since(&notice.key)).collect();
+        // No cloud takes over from one that is working through a backlog.
+        let has_turn = |key: &Key| {
+            now.duration_since(self.pending[key].max(progressed.unwrap_or(self.pending[key]))) >= TAKEOVER * rank
+        };
+        notices.retain(|notice| notice.key.cloud.is_some() || has_turn(&notice.key));
+        notices.truncate(WEBHOOK_BATCH);
+        (!notices.is_empty()).then_some(notices)
+    }
+
+    /// The differences between the view and the ledger: firing alerts first, and the most severe of those.
+    fn untold(&self, view: &View, ledger: &Ledger) -> Vec<Notice> {
+        let told: BTreeMap<_, _> = ledger.firing().collect();
+        let is_news = |it: &&Active| told.get(&it.notice.key).is_none_or(|old| old.severity != it.notice.severity);
+        let news = view.active.values().filter(|active| self.wants(active)).filter(is_news);
+        let mut notices: Vec<Notice> = news.map(|active| active.notice.clone()).collect();
+        notices.sort_by_key(|notice| Reverse(notice.severity));
+        let (mut room, mut overflows) = (MAX_FIRING.saturating_sub(told.len()), false);
+        notices.retain(|notice| {
+            // The alerts of tenants cannot displace those of the cluster, which are few.
+            let fits = room > 0 || told.contains_key(&notice.key) || !notice.key.name.contains('/');
+            (room, overflows) = (room.saturating_sub(1), overflows || !fits);
+            fits
+        });
+        let overflow = overflows.then(|| {
+            format!(
+                "more than {MAX_FIRING} alerts are firing, so some of tenants are not sent; see `tercet alert list`"
+            )
+        });
+        self.shared.replica.local_alerts().while_leading().set(&self.subject, OVERFLOW, Severity::High, overflow);
+        for (key, entry) in told.into_iter().filter(|(key, _)| !view.active.contains_key(*key)) {
+            let (severity, since) = (entry.severity, entry.since);
+            notices.push(Notice { key: key.clone(), severity, since, is_firing: false, message: String::new() });
+        }
+        notices
+    }
+
+    /// The alert about this receiver's own failures passes the filter, because the attempts to deliver it find out when they end.
+    fn wants(&self, Active { notice, is_muted }: &Active) -> bool {
+        let is_own = || notice.key.name == alerts::name(&self.subject, FAILING);
+        !is_muted && (notice.severity >= self.receiver.min_severity || is_own())
+    }
+
+    async fn record(&mut self, notices: Vec<Notice>) {
+        if self.receiver.is_webhook() {
+            let (name, now) = (&self.receiver.name, self.shared.env.wall.now());
+            let ledgers = &self.shared.domains.notifications.ledgers;
+            let entries = lock(ledgers).get_mut(name).map(|ledger| ledger.record(&notices, now));
+            self.pending.retain(|key, _| notices.iter().all(|notice| notice.key != *key));
+            return exchange::announce(self.shared, name, entries.unwrap_or_default()).await;
+        }
+        self.last_post = Some(Instant::now());
+        for notice in notices {
+            match notice.is_firing {
+                true => self.posted.insert(notice.key.clone(), (notice, Instant::now())),
+                false => self.posted.remove(&notice.key),
+            };
+        }
+    }
+}
+
+/// The receiver may have been removed or corrected.
+impl Drop for Delivery<'_> {
+    fn drop(&mut self) {
+        let alerts = self.shared.replica.local_alerts();
+        [FAILING, OVERFLOW].into_iter().for_each(|what| alerts.clear(&self.subject, what));
+    }
+}
