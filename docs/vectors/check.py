@@ -276,12 +276,15 @@ BUNDLE = {
     "genesis": {"voters": [{"cloud": str, "weight": int, "root_key": 32}], "quorum": int, "nonce": 32},
     "openings": [{"cloud": str, "number": int, "keys": [(str, 32)], "threshold": int, "root_signature": 64}],
 }
+SIGNER_SET = {"cloud": str, "epoch": int, "serial": int, "keys": [(str, 32)], "threshold": int, "root_signature": 64}
 
 
 class Trust:
     def __init__(self, bundle):
-        check_form(bundle, BUNDLE)
-        require(bundle["version"] == 1, "unknown version of the trust bundle")
+        sets = bundle.get("signer_sets") if isinstance(bundle, dict) else None
+        check_form(bundle, dict(BUNDLE, signer_sets=[SIGNER_SET]) if sets else BUNDLE)
+        require(bundle["version"] == (2 if sets else 1), "unknown version of the trust bundle")
+        require(len(sets or []) <= 3000, "more than 3000 signer sets")
         require(len(bundle["openings"]) <= 1024, "more than 1024 epochs")
         genesis = bundle["genesis"]
         self.weights = {check_name(v["cloud"], 32): v["weight"] for v in genesis["voters"]}
@@ -299,10 +302,21 @@ class Trust:
         self.epochs = {}
         for opening in bundle["openings"]:
             epoch, keys = self.open(opening)
-            self.epochs[(opening["cloud"], epoch)] = (opening["threshold"], keys)
+            self.epochs[(opening["cloud"], epoch)] = (opening["number"], opening["threshold"], keys)
+        self.sets = [(it["cloud"], it["epoch"], it["threshold"], self.open(it)[1]) for it in sets or []]
+
+    def signers(self, cloud, epoch):
+        """The threshold and the keys of each signer set of an epoch, its opening first."""
+        number, threshold, keys = self.epochs[(cloud, epoch)]
+        return [(threshold, keys)] + [it[2:] for it in self.sets if it[:2] == (cloud, number)]
 
     def opening_bytes(self, opening):
-        out = domain(b"epoch") + self.fed + lp(opening["cloud"].encode()) + u32(opening["number"])
+        """Of an opening or a signer set."""
+        named = self.fed + lp(opening["cloud"].encode())
+        if "serial" in opening:
+            out = domain(b"signer-set") + named + u32(opening["epoch"]) + u32(opening["serial"])
+        else:
+            out = domain(b"epoch") + named + u32(opening["number"])
         out += u32(opening["threshold"]) + u32(len(opening["keys"]))
         for node, key in opening["keys"]:
             out += lp(check_name(node, 48).encode()) + bytes.fromhex(key)
@@ -314,7 +328,8 @@ class Trust:
         require(opening["cloud"] in self.weights, "an epoch of an unknown cloud")
         require(1 <= len(keys) <= 9 and nodes == sorted(set(nodes)), "the nodes of an epoch are not sorted")
         require(len({key for _, key in keys}) == len(keys), "two nodes share a key")
-        require(opening["number"] < 60, "a cloud has at most 60 epochs")
+        require(opening.get("number", opening.get("epoch")) < 60, "a cloud has at most 60 epochs")
+        require(1 <= opening.get("serial", 1) <= 1000, "the serial of a signer set is not 1 to 1000")
         require(len(keys) < 2 * threshold <= 2 * len(keys), "the threshold is not a majority")
         data = self.opening_bytes(opening)
         signed = ed25519_verify(self.root_keys[opening["cloud"]], data, bytes.fromhex(opening["root_signature"]))
@@ -385,12 +400,14 @@ class Note:
 
     def verify(self, trust):
         require(self.fed == trust.fed and (self.cloud, self.epoch) in trust.epochs, "the epoch of a note is unknown")
-        threshold, keys = trust.epochs[(self.cloud, self.epoch)]
+        key_id_of = lambda node, key: sha256(("%s/%s\n" % (self.origin, node)).encode() + b"\1" + key)[:4]
+        is_named = lambda keys: all(node in keys and key_id_of(node, keys[node]) == named for node, named, _ in self.signatures)
+        sets = trust.signers(self.cloud, self.epoch)
+        threshold, keys = next((it for it in sets if is_named(it[1])), sets[0])
         require(len(self.signatures) == threshold, "a note of %s has not %d signatures" % (self.cloud, threshold))
         for node, key_id, signature in self.signatures:
             require(node in keys, "%s is not a signer of this epoch" % node)
-            wanted = sha256(("%s/%s\n" % (self.origin, node)).encode() + b"\1" + keys[node])[:4]
-            valid = key_id == wanted and ed25519_verify(keys[node], self.body.encode(), signature)
+            valid = key_id == key_id_of(node, keys[node]) and ed25519_verify(keys[node], self.body.encode(), signature)
             require(valid, "the signature of node %s does not verify" % node)
 
     def head_of(self, cloud, epoch):
@@ -604,14 +621,11 @@ def read_scope(r):
 
 def read_voters(r, message, cloud, epoch, trust):
     require((cloud, epoch) in trust.epochs, "a vote of an unknown epoch")
-    threshold, keys = trust.epochs[(cloud, epoch)]
-    nodes = []
-    for _ in r.count(9):
-        node, signature = r.text(48), r.raw(64)
-        require(not nodes or nodes[-1] < node, "the signatures are not sorted by node")
-        require(node in keys and ed25519_verify(keys[node], message, signature), "a signature of a vote")
-        nodes.append(node)
-    require(len(nodes) == threshold, "exactly the threshold of nodes sign")
+    signed = [(r.text(48), r.raw(64)) for _ in r.count(9)]
+    require(all(a[0] < b[0] for a, b in zip(signed, signed[1:])), "the signatures are not sorted by node")
+    is_by = lambda keys: all(node in keys and ed25519_verify(keys[node], message, signature) for node, signature in signed)
+    is_valid = any(len(signed) == threshold and is_by(keys) for threshold, keys in trust.signers(cloud, epoch))
+    require(is_valid, "a vote is not signed by exactly the threshold of one signer set")
 
 
 def read_lease_vote(r, trust):
@@ -1003,6 +1017,23 @@ def check_bundles(vectors, trust):
     return 1 + check_objects(vectors["bundles"], verify_bundle, trust)
 
 
+def check_signer_sets(vectors, before, earlier):
+    """`before` lacks the sets, and `earlier` are certificates from before them."""
+    trust = Trust(vectors["trust"])
+    require([trust.opening_bytes(it).hex() for it in vectors["trust"]["signer_sets"]] == vectors["bytes"], "a signer set")
+    for name, verify in [("certificate", verify_certificate), ("grant", verify_grant)]:
+        verify(bytes.fromhex(vectors[name]), trust)
+        for data, bundle in [(vectors[name], before), (vectors["mixed"][name], trust)]:
+            try:
+                verify(bytes.fromhex(data), bundle)
+            except Refused:
+                continue
+            raise Refused("a %s is taken without the threshold of one known signer set" % name)
+    for case in earlier:
+        verify_certificate(bytes.fromhex(case["bytes"]), trust)
+    return len(vectors["bytes"])
+
+
 def check_vectors():
     folder = pathlib.Path(__file__).resolve().parent
     load = lambda name: json.loads((folder / name).read_text(encoding="utf-8"))
@@ -1010,6 +1041,7 @@ def check_vectors():
     checks = [
         ("trust bundles that are refused", check_refused_bundles(load("trust.json"))),
         ("epochs", check_epochs(load("epochs.json"), trust)),
+        ("signer sets", check_signer_sets(load("signer-sets.json"), trust, load("certificates.json")["certificates"])),
         ("contents", check_contents(load("contents.json"))),
         ("tenant signatures", check_signatures(load("tenant-signatures.json"))),
         ("leaves", check_leaves(load("leaves.json"))),

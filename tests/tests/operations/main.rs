@@ -5,3 +5,4 @@ mod erasure;
 mod members;
 mod monitoring;
 mod notifications;
+mod rotation;

@@ -1,0 +1,1 @@
+//! Rotation of every kind of key, while programs that started before it keep running.
