@@ -1,8 +1,9 @@
 //! Routing and retries: which cloud and node receive a call, when it is repeated, and when the client gives up. Every call is
 //! idempotent (events are deduplicated by key, commands by request id), so it is repeated until it is answered or times out. The final
-//! error tells the caller whether the call may have taken effect. Calls go only to the nodes that the context names.
+//! error tells the caller whether the call may have taken effect. Calls go to the nodes that `addresses.rs` names.
 
-use crate::context::Context;
+use crate::addresses::Addresses;
+use crate::context::{CloudAddress, Context};
 use crate::credentials::Files;
 use crate::error::{Error, Outcome, Problem, follows_a_lost_attempt};
 use crate::events::Lanes;
@@ -76,7 +77,7 @@ impl Patience {
     }
 }
 
-/// One node as the context names it.
+/// One node, as the context or a member list names it.
 #[derive(Debug)]
 pub struct Node {
     pub id: NodeId,
@@ -98,7 +99,7 @@ pub struct Cloud {
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
-    clouds: Arc<[Cloud]>,
+    addresses: Arc<Addresses>,
     /// Submissions that go together.
     lanes: Arc<Lanes>,
     patience: Patience,
@@ -138,7 +139,8 @@ impl Client {
     }
 
     fn connect(files: Files, token: &str, preferred: Option<&CloudId>, patience: Patience) -> Result<Self, Error> {
-        let clouds = files.context.clouds.iter().map(Cloud::new).collect::<Result<Arc<[_]>, Error>>()?;
+        let addresses = Arc::new(Addresses::new(&files.context)?);
+        let clouds = addresses.clouds();
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?;
         let start = match preferred {
             None => 0,
@@ -150,16 +152,21 @@ impl Client {
                 })?
             }
         };
-        Ok(Self { transport, clouds, lanes: Arc::default(), patience, born: Instant::now(), start })
+        Ok(Self { transport, addresses, lanes: Arc::default(), patience, born: Instant::now(), start })
     }
 
+    /// The clouds with their current nodes. A later call may return other nodes.
     pub fn clouds(&self) -> &[Cloud] {
-        &self.clouds
+        self.addresses.clouds()
+    }
+
+    pub(crate) fn addresses(&self) -> &Addresses {
+        &self.addresses
     }
 
     /// The cloud that is asked first.
     pub fn preferred(&self) -> &CloudId {
-        &self.clouds[self.start].name
+        &self.clouds()[self.start].name
     }
 
     pub fn transport(&self) -> &Transport {
@@ -175,15 +182,14 @@ impl Client {
     }
 
     pub fn cloud(&self, name: &CloudId) -> Result<&Cloud, Error> {
-        let known = || self.clouds.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
-        let found = self.clouds.iter().find(|cloud| cloud.name == *name);
+        let known = || self.clouds().iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
+        let found = self.clouds().iter().find(|cloud| cloud.name == *name);
         found.ok_or_else(|| Error::Invalid(format!("cloud {name} is not in the context; it names {}", known())))
     }
 
     /// The cloud that gave this answer.
     pub fn cloud_of(&self, answer: &Answer) -> &CloudId {
-        let cloud = self.clouds.iter().find(|cloud| cloud.index_of(&answer.node).is_some());
-        &cloud.expect("only nodes of these clouds are asked").name
+        self.addresses.cloud_of(&answer.node).expect("only nodes of these clouds are asked")
     }
 
     /// Sends the call with this client's own patience.
@@ -200,7 +206,7 @@ impl Client {
         // before that answer leaves open what happened.
         let mut needed = ATTEMPT_MIN;
         loop {
-            let mut pause = None;
+            let (mut pause, clouds) = (None, self.clouds());
             let mut last = None;
             let mut turns: VecDeque<_> =
                 self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
@@ -235,6 +241,13 @@ impl Client {
                 if deadline.is_some_and(|deadline| Instant::now() + ATTEMPT_MIN >= deadline) {
                     break;
                 }
+            }
+            // Another program may have learned of new nodes while this one was idle.
+            self.addresses.read_file();
+            if !std::ptr::eq(clouds, self.clouds())
+                && deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline)
+            {
+                continue;
             }
             let sleep = jittered(backoff).max(pause.unwrap_or_default());
             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -295,7 +308,9 @@ impl Client {
             let share = if others { remaining / 2 } else { remaining };
             let (node, timeout) = (&cloud.nodes[index], call.attempt_timeout.min(share));
             let asked = Instant::now();
-            let failure = match self.transport.attempt_noting(node.id.as_str(), &node.url, call, timeout).await {
+            let attempt = self.transport.attempt_noting(node.id.as_str(), &node.url, call, timeout).await;
+            self.follow_members(cloud, node).await;
+            let failure = match attempt {
                 Ok(answer) => {
                     cloud.first.store(index, Ordering::Relaxed);
                     cloud.cooling_until_ms.store(0, Ordering::Relaxed);
@@ -364,12 +379,12 @@ impl Client {
     pub(crate) fn order(&self, route: &Route) -> Result<Vec<&Cloud>, Error> {
         let start = match route {
             Route::Only(name) => return Ok(vec![self.cloud(name)?]),
-            Route::Prefer(name) => self.clouds.iter().position(|cloud| cloud.name == *name).unwrap_or(self.start),
+            Route::Prefer(name) => self.clouds().iter().position(|cloud| cloud.name == *name).unwrap_or(self.start),
             Route::Any => self.start,
         };
-        let count = self.clouds.len();
+        let count = self.clouds().len();
         let now_ms = self.born.elapsed().as_millis() as u64;
-        let mut order: Vec<&Cloud> = (0..count).map(|step| &self.clouds[(start + step) % count]).collect();
+        let mut order: Vec<&Cloud> = (0..count).map(|step| &self.clouds()[(start + step) % count]).collect();
         // A stable sort: what is cooling moves to the end, the rest keeps its order.
         order.sort_by_key(|cloud| cloud.cooling_until_ms.load(Ordering::Relaxed) > now_ms);
         Ok(order)
@@ -377,7 +392,7 @@ impl Client {
 }
 
 impl Cloud {
-    fn new(address: &crate::context::CloudAddress) -> Result<Self, Error> {
+    pub(crate) fn new(address: &CloudAddress) -> Result<Self, Error> {
         let nodes = address.nodes.iter().map(|node| {
             let url = Url::parse(&node.url).map_err(|error| Error::Invalid(format!("url of {}: {error}", node.id)))?;
             Ok(Node { id: node.id.clone(), url })
@@ -388,6 +403,17 @@ impl Cloud {
             first: AtomicUsize::new(0),
             cooling_until_ms: AtomicU64::new(0),
         })
+    }
+
+    /// This cloud after a membership change. It keeps what was learnt, and leaves out a node whose address is not a URL.
+    pub(crate) fn with_nodes(&self, address: &CloudAddress) -> Self {
+        let nodes =
+            address.nodes.iter().filter_map(|node| Some(Node { id: node.id.clone(), url: node.url.parse().ok()? }));
+        let nodes: Vec<Node> = nodes.collect();
+        let first =
+            self.nodes_in_order().last().and_then(|first| nodes.iter().position(|it| it.id == self.nodes[*first].id));
+        let cooling_until_ms = self.cooling_until_ms.load(Ordering::Relaxed).into();
+        Self { name: self.name.clone(), nodes, first: first.unwrap_or(0).into(), cooling_until_ms }
     }
 
     /// The one that answered last is at the end, where the next one is taken from.
@@ -466,7 +492,7 @@ fn jittered(pause: Duration) -> Duration {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::context::{CloudAddress, NodeAddress};
+    use crate::context::NodeAddress;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Of clouds where nobody listens.
@@ -475,9 +501,13 @@ pub(crate) mod tests {
     }
 
     fn client_of(ports: [&[u16]; 3]) -> Client {
+        client_at("https", ports)
+    }
+
+    fn client_at(scheme: &str, ports: [&[u16]; 3]) -> Client {
         let node = |port: &u16| NodeAddress {
             id: NodeId::new(format!("node-{port}")).unwrap(),
-            url: format!("https://127.0.0.1:{port}"),
+            url: format!("{scheme}://127.0.0.1:{port}"),
         };
         let clouds = ["aws", "azure", "gcp"].into_iter().zip(ports).map(|(name, ports)| CloudAddress {
             name: CloudId::new(name).unwrap(),
@@ -485,7 +515,7 @@ pub(crate) mod tests {
         });
         Client {
             transport: Transport::new(b"", "token").unwrap(),
-            clouds: clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect(),
+            addresses: Arc::new(Addresses::fixed(clouds.map(|cloud| Cloud::new(&cloud).unwrap()).collect())),
             lanes: Arc::default(),
             patience: Patience::interactive(Duration::from_secs(5)),
             born: Instant::now(),
@@ -495,13 +525,7 @@ pub(crate) mod tests {
 
     /// The same over plain HTTP, for nodes that `node` plays.
     pub(crate) fn client_of_played(ports: [&[u16]; 3]) -> Client {
-        let mut client = client_of(ports);
-        client.transport = Transport::plain();
-        let clouds = Arc::get_mut(&mut client.clouds).unwrap();
-        for node in clouds.iter_mut().flat_map(|cloud| &mut cloud.nodes) {
-            node.url.set_scheme("http").unwrap();
-        }
-        client
+        Client { transport: Transport::plain(), ..client_at("http", ports) }
     }
 
     /// Answers every request after a while, or hangs up if there is no answer.
@@ -532,7 +556,7 @@ pub(crate) mod tests {
         assert_eq!(names(&client.order(&Route::Any).unwrap()), "gcp aws azure");
         let azure = CloudId::new("azure").unwrap();
         assert_eq!(names(&client.order(&Route::Prefer(azure.clone())).unwrap()), "azure gcp aws");
-        client.clouds[2].cooling_until_ms.store(60_000, Ordering::Relaxed);
+        client.clouds()[2].cooling_until_ms.store(60_000, Ordering::Relaxed);
         assert_eq!(names(&client.order(&Route::Any).unwrap()), "aws azure gcp");
         assert_eq!(names(&client.order(&Route::Only(azure)).unwrap()), "azure");
         assert!(client.order(&Route::Only(CloudId::new("mars").unwrap())).is_err());
@@ -579,7 +603,7 @@ pub(crate) mod tests {
             asked = other.accept() => drop(asked.unwrap()),
         }
         assert!(tokio::time::timeout(Duration::from_millis(10), beside.accept()).await.is_err());
-        assert_eq!(client.clouds[2].nodes_in_order().last(), Some(&1), "the next call begins beside it");
+        assert_eq!(client.clouds()[2].nodes_in_order().last(), Some(&1), "the next call begins beside it");
     }
 
     #[tokio::test]

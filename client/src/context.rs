@@ -239,7 +239,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<Vec<u8>, ContextError> {
     read_bounded(path)
 }
 
-fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {
+pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {
     let len = metadata(path)?.len();
     if len > MAX_FILE_BYTES {
         let why = format!("it has {len} bytes, and the limit is {MAX_FILE_BYTES}");

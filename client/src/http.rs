@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once, OnceLock};
 use std::time::Duration;
 use tercet_api::health::{STALE_HEADER, Stale};
+use tercet_api::members::VERSIONS_HEADER;
 use tercet_api::problem::MEDIA_TYPE;
 use tokio::time::Instant;
 
@@ -171,6 +172,8 @@ struct Pool {
     client: reqwest::Client,
     /// When the node answered last, or these connections were new.
     heard: Mutex<Instant>,
+    /// The member lists that the node announced last, until the client has looked at them.
+    member_versions: Mutex<Option<HeaderValue>>,
 }
 
 impl Transport {
@@ -241,9 +244,15 @@ impl Transport {
             return Ok(pool.clone());
         }
         let client = self.client().map_err(|error| Failure::Unsent(cause(&error)))?;
-        let pool = Arc::new(Pool { client, heard: Mutex::new(Instant::now()) });
+        let pool = Arc::new(Pool { client, heard: Mutex::new(Instant::now()), member_versions: Mutex::default() });
         pools.insert(base.clone(), pool.clone());
         Ok(pool)
+    }
+
+    /// The versions of the member lists that a node announced in its last answer.
+    pub(crate) fn take_member_versions(&self, base: &Url) -> Option<String> {
+        let versions = lock(&lock(&self.pools).get(base)?.member_versions).take()?;
+        versions.to_str().ok().map(str::to_owned)
     }
 
     /// Nobody uses connections any more that brought nothing since then: whatever made one silent may have met them all. What
@@ -357,6 +366,7 @@ impl Transport {
             Missed { failure: if is_unsent { Failure::Unsent(why) } else { Failure::Lost(why) }, untrusted }
         })?;
         *lock(&pool.heard) = Instant::now();
+        *lock(&pool.member_versions) = response.headers().get(VERSIONS_HEADER).cloned();
         // If it was forgotten meanwhile, it was only slow. A new connection for each request would double the wait.
         lock(&self.pools).insert(base.clone(), pool);
         Ok(response)

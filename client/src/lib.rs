@@ -1,8 +1,8 @@
 //! The Tercet client library. It finds a cluster ([`context`]), sends requests with failover and retries ([`client`]), signs a tenant's
 //! events ([`sign`]) and verifies certificates offline ([`verify`]). The command line is a separate crate (`cli/`).
 //!
-//! The library trusts only the context's certificate authority, sends the token only to addresses that the context names, and never
-//! reports a success that no cloud confirmed.
+//! The library trusts only the context's certificate authority, sends the token only to nodes that this authority has certified, and
+//! never reports a success that no cloud confirmed.
 
 /// Writes a message to stderr like `eprintln!`, but escapes control characters and never panics.
 #[macro_export]
@@ -12,6 +12,7 @@ macro_rules! tell {
 }
 
 mod accounts;
+mod addresses;
 pub mod agent;
 mod anchors;
 mod audit_log;
@@ -43,6 +44,7 @@ pub mod kept;
 pub mod leases;
 pub mod logs;
 pub mod loopback;
+mod members;
 mod metering;
 mod notifications;
 pub mod objects;

@@ -202,7 +202,12 @@ impl Client {
 
     /// The same, where a node that takes longer than `timeout` counts as unreachable.
     pub async fn cluster_status_within(&self, timeout: Duration) -> ClusterStatus {
-        let mut clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
+        let before = self.clouds();
+        let mut clouds = join_all(before.iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
+        // An answer has announced other members.
+        if !std::ptr::eq(before, self.clouds()) {
+            clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
+        }
         let clock = compare_clocks(clouds.iter_mut().flatten());
         let views: Vec<(CloudId, NodeStatus)> = self
             .clouds()
@@ -227,6 +232,7 @@ impl Client {
             };
             let ((status, asked, took), ready) =
                 futures::join!(timed, self.transport().attempt(id, &node.url, &ready, timeout));
+            self.follow_members(cloud, node).await;
             let listens = !matches!(status, Err(Missed { failure: Failure::Unsent(_), untrusted: false }));
             let status = status.map_err(|missed| missed.failure);
             let answers = match &status {

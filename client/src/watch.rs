@@ -93,7 +93,9 @@ impl<'a> Watch<'a> {
         }
         for step in 0..cloud.nodes.len() {
             let node = &cloud.nodes[(self.node + step) % cloud.nodes.len()];
-            match self.client.transport().open(&node.url, &call, OPEN_TIMEOUT).await {
+            let opened = self.client.transport().open(&node.url, &call, OPEN_TIMEOUT).await;
+            self.client.follow_members(cloud, node).await;
+            match opened {
                 Ok(stream) => {
                     self.node += step;
                     self.stream = Some(stream);
@@ -109,6 +111,8 @@ impl<'a> Watch<'a> {
                 }
             }
         }
+        // A quiet stream may have outlasted all nodes of its cloud. The other clouds know the new ones.
+        self.client.ask_for_members().await;
         Ok(false)
     }
 }

@@ -5,6 +5,7 @@
 pub mod memory;
 
 use crate::keys::CertificateEnd;
+use crate::members::Members;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::io;
@@ -32,6 +33,11 @@ pub trait PeerNetwork: Send + Sync + 'static {
     /// The certificates that this node proves itself with, and when they end. A simulated network needs none.
     fn certificates(&self) -> Vec<CertificateEnd> {
         Vec::new()
+    }
+
+    /// The members that this network reaches, if they are stored. Without them a node keeps its member lists in memory.
+    fn members(&self) -> Option<Members> {
+        None
     }
 
     /// Whether devices' addresses can be probed from this network. A simulated one has only nodes.

@@ -19,6 +19,7 @@ pub mod keys;
 pub mod local_alerts;
 pub mod log_fields;
 pub mod log_file;
+pub mod members;
 mod metering;
 pub mod node;
 mod notifications;

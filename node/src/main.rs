@@ -1,6 +1,8 @@
 //! The `tercetd` command line: `up` runs a whole cluster on this machine; `create` and `run` deploy nodes on separate
 //! machines.
 
+mod join_command;
+
 use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use std::io::IsTerminal;
@@ -42,6 +44,9 @@ enum Command {
     /// Run one node of a cluster
     #[command(after_help = RUN_HELP)]
     Run(Run),
+    /// Prepare a new node for a running cluster, with keys that are generated on its machine
+    #[command(subcommand, after_help = join_command::HELP)]
+    Join(join_command::Join),
     /// Recover a cloud that permanently lost its state, with new node keys and a new epoch
     #[command(after_help = RENEW_HELP)]
     Renew(Renew),
@@ -209,6 +214,7 @@ fn main() -> ExitCode {
                     up::say(&up::renew_from_backup(&config, &cloud, &backup, &tercetd::env::Os).await?);
                     Ok(())
                 }
+                Command::Join(join) => join.run().map(|text| up::say(&text)),
                 Command::Renew(args) => {
                     up::say(&up::renew(&args.config, &args.cloud, &tercetd::env::Os)?);
                     Ok(())
@@ -256,6 +262,7 @@ fn allow_open_files() {
 async fn run_node(run: Run, log: Option<Arc<LogFile>>) -> Result<()> {
     up::die_with_parent()?;
     let in_terminal = log.is_none() && std::io::stderr().is_terminal();
+    up::check_not_removed(&run.config, &run.node)?;
     let (config, keys) = Config::load(&run.config, &run.node)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

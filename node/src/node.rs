@@ -1,7 +1,9 @@
 //! One running node. It opens its files in a fixed order, starts Raft, federation and the API, and stops them in reverse order.
 //! [`Core`] is the part without sockets and files, which the simulation runs unchanged.
 
-use crate::config::{Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR};
+use crate::config::{
+    Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR, latest_opening, read_lists,
+};
 use crate::controllers::Controllers;
 use crate::dns::Published;
 use crate::env::{Env, Os};
@@ -9,6 +11,7 @@ use crate::federation::Federation;
 use crate::http::{self, Api};
 use crate::keys::{self, Certificates, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
 use crate::local_alerts::LocalAlerts;
+use crate::members::{self, Members};
 use crate::peer::tls::TlsNetwork;
 use crate::peer::{PeerClient, PeerServer};
 use crate::raft::{Replica, ReplicaConfig, Retention, open_log};
@@ -16,10 +19,12 @@ use crate::service;
 use crate::storage;
 use crate::storage::wal::Log;
 use anyhow::{Context, Result, anyhow, bail};
+use futures::future::{FutureExt, join};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::NodeId;
 use tercet_core::signature::SigningKey;
@@ -41,6 +46,7 @@ pub struct Core {
     pub replica: Replica,
     pub federation: Arc<Federation>,
     controllers: AbortOnDropHandle<()>,
+    membership: AbortOnDropHandle<()>,
     published: Published,
     _server: PeerServer,
 }
@@ -83,24 +89,32 @@ impl Core {
         databases: Option<PathBuf>,
     ) -> Result<Self> {
         let node = config.node.clone();
-        let mates = config.members.clone();
-        let peers = PeerClient::new(env.clone());
+        let members = env.network.members().unwrap_or_else(|| Members::in_memory(directory.clone(), node.clone()));
+        let peers = PeerClient::among(env.clone(), Some(members.clone()));
         let replica = Replica::start_on(config, log, env.clone(), peers.clone()).await?;
-        let federation = Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers);
+        let federation =
+            Federation::start_with_keys(directory, node, keys, replica.clone(), env.clone(), peers.clone());
         let mut methods = replica.methods();
         methods.extend(federation.methods());
-        let same_cloud = Arc::new(move |peer: &NodeId| mates.contains(peer));
+        let membership = join(
+            members::gossip::run(members.clone(), peers, replica.clone()),
+            members::change::run(federation.clone()),
+        );
+        let membership = AbortOnDropHandle::new(tokio::spawn(membership.map(drop)));
+        let lists = members::gossip::handler(members.clone());
+        let same_cloud = Arc::new(move |peer: &NodeId| members.admits_to_cloud(peer));
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
         let published = Published::default();
         let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run_with(published.clone())));
-        let server = PeerServer::start(env, same_cloud, methods, federation.streams());
-        Ok(Self { replica, federation, controllers, published, _server: server })
+        let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(lists));
+        Ok(Self { replica, federation, controllers, membership, published, _server: server })
     }
 
     /// Stops signing and pulling, then the replica. Peers are served until the end.
     pub async fn stop(&self) {
         self.controllers.abort();
+        self.membership.abort();
         self.federation.stop().await;
         self.replica.stop().await;
     }
@@ -122,7 +136,10 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         let _ = http_stops.wait_for(|stop| *stop).await;
     };
     let mut serving = tokio::spawn(http::serve(client_listener, api_tls, serving, http_stop));
-    let network = Arc::new(TlsNetwork::start(directory.clone(), certificates.clone(), peer_listener)?);
+    let members = open_members(&config, directory.clone())?;
+    let network =
+        TlsNetwork::start_among(directory.clone(), Some(members.clone()), certificates.clone(), peer_listener);
+    let network = Arc::new(network?);
     // Both tasks run before there is a replica to report to.
     let alerts = Arc::new(OnceLock::new());
     let addresses = follow_addresses(config.file.clone(), network.clone(), alerts.clone());
@@ -178,6 +195,15 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
             core.replica.hand_over().await;
             Ok(())
         }
+        () = members.removal_of(&config.node) => {
+            tracing::warn!("this node was removed from its cloud, and stops for good; delete {}", config.data_dir.display());
+            service::tell(service::STOPPING);
+            // A node that was down at the time never applied the signer set that made it destroy its key.
+            if let Err(error) = std::fs::remove_file(config.data_dir.join(keys::SIGNING_KEY)) {
+                tracing::warn!("cannot delete this node's signing key: {error}");
+            }
+            Ok(())
+        }
         reason = core.replica.failed() => Err(anyhow!("the replica cannot go on: {reason}")),
         ended = &mut serving => Err(anyhow!("the API stopped serving: {ended:?}")),
     };
@@ -189,6 +215,13 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     }
     core.stop().await;
     outcome
+}
+
+/// The member lists in the node's directory.
+fn open_members(config: &Config, directory: Arc<Directory>) -> Result<Members> {
+    let (saved, file) = (read_lists(&config.data_dir)?, config.data_dir.join(LISTS_FILE));
+    let save = move |lists: &MemberLists| keys::write_private(&file, &lists.to_file()).map_err(io::Error::other);
+    Ok(Members::new(directory, config.node.clone(), saved, Box::new(save)))
 }
 
 /// On SIGHUP, takes up where other nodes moved to.
@@ -225,6 +258,9 @@ async fn replica_config(config: &Config) -> Result<ReplicaConfig> {
     // After opening: a broken state was set aside, and this is a fresh folder.
     config.mark(&marked)?;
     let mut members: Vec<NodeId> = cloud.nodes.iter().map(|entry| entry.node.clone()).collect();
+    // cluster.toml may also name nodes that joined later.
+    let opening = latest_opening(&config.directory.openings, &cloud.cloud);
+    members.retain(|node| *node == config.node || opening.is_none_or(|opening| opening.key(node).is_some()));
     members.sort();
     Ok(ReplicaConfig {
         genesis: config.directory.genesis.clone(),

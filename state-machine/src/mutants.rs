@@ -221,6 +221,10 @@ planted! {
     RestoreKeepsRoleVotes, Core, "state-machine/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
     LinkWrittenWithoutHistory, Core, "state-machine/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
     LongStopIgnored, Node, "node/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
+    // ---- membership ----
+    RaftIdByPosition, Simulation, "node/src/raft/group.rs", "a node's Raft id is its place among the current members, so a removal renumbers the others";
+    VotersNotReconciled, Simulation, "node/src/members/change.rs", "the Raft voters do not follow a committed signer set";
+    ListsStayInCloud, Simulation, "node/src/members/gossip.rs", "member lists are not sent to the other clouds";
 }
 /// The variable was not looked at yet.
 const UNREAD: u8 = 0;

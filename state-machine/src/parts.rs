@@ -161,6 +161,7 @@ domains! {
     Billing: billing, billing::Command, Clouds, billing::Metering;
     Erasure: erasure, erasure::Command, Clouds, erasure::Erasure;
     Backups: backups, backups::Command, Clients;
+    Members: members, Box<members::Command>, Clouds;
 }
 
 macro_rules! kinds {

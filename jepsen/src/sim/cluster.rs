@@ -1,6 +1,8 @@
 //! The nine simulated nodes: [`tercetd::node::Core`] with its real Raft, federation and router, on a simulated disk,
 //! network, clock and random source. A node can be killed at any moment and restarted from its disk.
 
+mod members;
+
 use super::disk::{Disk, Mount};
 use super::lane::Seat;
 use super::narrow::Narrow;
@@ -97,6 +99,7 @@ pub struct Place {
     /// Failures of the disk that were known when the last process started.
     failures: u64,
     directory: Arc<Directory>,
+    membership: members::Membership,
     pub keys: Arc<MemoryKeys>,
     starts: u64,
     /// Held while a process starts. Two starts at once would each unmount the other's disk, and both would fail.
@@ -203,11 +206,6 @@ impl Cluster {
         lock(&self.places).keys().cloned().collect()
     }
 
-    /// The seats of a cloud; a twin's are not among them.
-    pub fn seats_of(&self, cloud: &str) -> Vec<Seat> {
-        (1..=NODES_PER_CLOUD).map(|n| format!("{cloud}-{n}")).collect()
-    }
-
     /// From the next start of each node on its disk takes only so many bytes a second.
     pub fn narrow(&self, bytes_per_s: u64) {
         self.narrow.get_or_init(|| bytes_per_s);
@@ -248,7 +246,7 @@ impl Cluster {
     /// no error: the fault that spoiled the disk starts it again.
     pub async fn start(&self, seat: &Seat) -> Result<(), String> {
         let _starting = self.with(seat, |place| place.starting.clone()).lock_owned().await;
-        if self.running(seat).is_some() {
+        if self.running(seat).is_some() || self.is_discarded(seat) {
             return Ok(());
         }
         let (env, config, mount, directory, keys, start) = self.with(seat, |place| {
@@ -257,7 +255,8 @@ impl Cluster {
             let mount = place.disk.mount();
             let name = format!("{seat} start {}", place.starts);
             let entropy = Arc::new(SeededEntropy::new(self.seed, &name));
-            let env = Env { wall: place.wall.clone(), entropy, network: self.network.start(seat, &place.node) };
+            let network = members::network(place, self.network.start(seat, &place.node));
+            let env = Env { wall: place.wall.clone(), entropy, network };
             let config = self.replica_config(place, mount.clone());
             (env, config, mount, place.directory.clone(), place.keys.clone(), place.starts)
         });
@@ -288,7 +287,8 @@ impl Cluster {
         };
         let (router, gone) = (http::router(api), CancellationToken::new());
         let running = Arc::new(Running { core, router, mount, start, gone: gone.clone() });
-        let replica = running.core.replica.clone();
+        let (replica, members) = (running.core.replica.clone(), running.core.federation.members().clone());
+        let node = self.with(seat, |place| place.node.clone());
         self.with(seat, |place| place.running = Some(running));
         self.trace.note(|| format!("{seat} starts"));
         let (cluster, seat) = (self.clone(), seat.clone());
@@ -296,6 +296,7 @@ impl Cluster {
             tokio::select! {
                 biased;
                 () = gone.cancelled() => {}
+                () = members.removal_of(&node) => cluster.discard(&seat),
                 why = replica.failed() => cluster.exited(&seat, &why),
             }
         });
@@ -364,7 +365,7 @@ impl Cluster {
     /// The epoch that the next renewal of a cloud opens.
     pub fn next_opening(&self, cloud: &str) -> Opening {
         let directory = self.directory();
-        let entry = directory.clouds.iter().find(|entry| entry.cloud.as_str() == cloud).expect("a cloud of this run");
+        let entry = &self.current_entry(cloud, &directory);
         let number = directory.openings.iter().filter(|opening| opening.cloud == entry.cloud).count() as u32;
         opening(&directory.genesis, entry, number)
     }
@@ -378,10 +379,11 @@ impl Cluster {
         *current = Arc::new(renewed);
         for seat in self.seats_of(cloud) {
             self.with(&seat, |place| {
-                place.directory = current.clone();
+                place.directory = members::with_node(&current, &place.cloud, &place.node);
                 place.keys = MemoryKeys::new(node_key(&place.node, number));
             });
         }
+        self.renew_members(&self.current_entry(cloud, &current), number, &current.genesis);
     }
 
     /// A second copy of a cloud's places, with its keys and what its disks hold now. Returns the
@@ -418,6 +420,7 @@ fn place(node: &NodeId, cloud: &CloudId, disk: Disk, directory: &Arc<Directory>,
         running: None,
         failures: 0,
         directory: directory.clone(),
+        membership: members::Membership::default(),
         keys: MemoryKeys::new(node_key(node, 0)),
         starts: 0,
         starting: Arc::default(),

@@ -3,6 +3,7 @@
 
 mod links;
 mod loss;
+mod members;
 mod restore;
 
 use super::backups::Taken;
@@ -168,8 +169,11 @@ impl Nemesis {
     // ---- what is written down ----
 
     fn begin(&self, fault: Fault, on: &[Seat], detail: String) -> Harm {
+        self.begin_named(fault.name().to_owned(), on, detail)
+    }
+
+    fn begin_named(&self, name: String, on: &[Seat], detail: String) -> Harm {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let name = fault.name().to_owned();
         self.cluster.trace.note(|| format!("fault {number} {name} on {on:?} {detail}"));
         self.recorder.write(What::FaultBegan { number, fault: name, on: on.to_vec(), detail });
         Harm { number, cuts: Vec::new(), slowed: Vec::new(), proven: false }

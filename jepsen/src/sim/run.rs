@@ -182,7 +182,7 @@ async fn storm(
             liar.run(*lie, until).await;
         }
     };
-    tokio::join!(nemesis.run(), lying);
+    tokio::join!(nemesis.run(), nemesis.change_members(), lying);
     nemesis.restart_all().await;
     if let Some((liar, _)) = &liar {
         liar.note_detectable().await;

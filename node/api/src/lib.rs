@@ -28,6 +28,7 @@ pub mod health;
 pub mod kinds;
 pub mod leases;
 pub mod logs;
+pub mod members;
 pub mod metering;
 pub mod notifications;
 pub mod objects;

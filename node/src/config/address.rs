@@ -5,7 +5,7 @@
 //! one.
 
 use rustls::pki_types::DnsName;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -55,6 +55,17 @@ impl Address {
 
     pub fn port(&self) -> u16 {
         self.socket.port()
+    }
+
+    /// Whether others can connect to it: it has a port, and is not a wildcard such as 0.0.0.0.
+    pub(crate) fn is_connectable(&self) -> bool {
+        self.port() != 0 && !matches!(self.host, Host::Ip(ip) if ip.is_unspecified())
+    }
+}
+
+impl Serialize for Address {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

@@ -5,12 +5,14 @@
 mod address;
 mod error;
 mod file;
+mod joined;
 #[cfg(test)]
 mod tests;
 
 pub use address::{Address, AddressError, Host};
 pub use error::{At, ConfigError};
 pub use file::{CloudSection, ClusterFile, EngineKind, NodeSection, RaftSection};
+pub(crate) use joined::{JOIN_FILE, Joined, node_dir, read_lists};
 
 use crate::keys::{self, NodeKeys, SIGNING_KEY};
 use serde::{Deserialize, Serialize};
@@ -21,7 +23,7 @@ use tercet_core::epochs::{Opening, OpeningError, SignerSet};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, FedId, NodeId};
 
-/// Who is where: what every node knows about the whole federation.
+/// The federation as its files describe it. For the current nodes, ask [`Members`](crate::members::Members).
 #[derive(Debug, Clone)]
 pub struct Directory {
     pub genesis: Genesis,
@@ -98,7 +100,8 @@ pub struct Config {
 impl Config {
     /// Reads and checks everything that this node needs to start, and changes nothing.
     pub fn load(path: &Path, node: &NodeId) -> Result<(Self, NodeKeys), ConfigError> {
-        let file = ClusterFile::read(path)?;
+        let mut file = ClusterFile::read(path)?;
+        file.add_joined(node)?;
         let (cloud, entry) = file.find(node)?;
         let root = file.root().to_owned();
         let data_dir = file.data_dir(entry);
@@ -206,7 +209,9 @@ fn check_key(
     data_dir: &Path,
 ) -> Result<(), ConfigError> {
     let latest = latest_opening(openings, cloud).ok_or_else(|| ConfigError::NoOpening { cloud: cloud.clone() })?;
-    if latest.key(node) == Some(&keys.signing.public()) {
+    // A node that joins generates its real key when it becomes a voter.
+    let has_joined = latest.key(node).is_none() && data_dir.join(JOIN_FILE).exists();
+    if has_joined || latest.key(node) == Some(&keys.signing.public()) {
         return Ok(());
     }
     let switched = data_dir.join(keys::SIGNER_SET);

@@ -40,8 +40,8 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
 impl Federation {
     pub(crate) async fn erasure_on_nodes(&self, subject: &Subject) -> Vec<NodeErasure> {
         let shared = &*self.shared;
-        let members = shared.directory.cloud_of(&shared.node).map_or(&[][..], |cloud| &cloud.nodes[..]);
-        let asked: Vec<_> = members.iter().map(|member| of_member(shared, &member.node, subject)).collect();
+        let members = shared.members.own_nodes();
+        let asked: Vec<_> = members.iter().map(|member| of_member(shared, member, subject)).collect();
         join_all(asked).await
     }
 }

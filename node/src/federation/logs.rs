@@ -141,9 +141,9 @@ impl Federation {
     fn tell_members(&self, message: Message) {
         let shared = self.shared.clone();
         self.shared.tasks.spawn(async move {
-            let members = shared.directory.cloud_of(&shared.node).map_or(&[][..], |cloud| &cloud.nodes[..]);
-            let others = members.iter().filter(|member| member.node != shared.node);
-            let sent: Vec<_> = others.map(|member| send(&shared, &member.node, &message)).collect();
+            let members = shared.members.own_nodes();
+            let others = members.iter().filter(|member| **member != shared.node);
+            let sent: Vec<_> = others.map(|member| send(&shared, member, &message)).collect();
             join_all(sent).await;
         });
     }

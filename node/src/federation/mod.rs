@@ -48,6 +48,7 @@ use crate::config::{Directory, latest_opening};
 use crate::domains::{self, Domains};
 use crate::env::Env;
 use crate::keys::SigningKeys;
+use crate::members::Members;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
 use leases::LeaseQuestion;
@@ -86,6 +87,7 @@ const COMMANDS_SINCE: u32 = 4;
 /// What every part of the federation works with. Domains see the public fields, and the methods in `requests.rs`.
 pub(crate) struct Shared {
     pub directory: Arc<Directory>,
+    pub members: Members,
     pub fed: FedId,
     pub me: CloudId,
     pub replica: Replica,
@@ -110,8 +112,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// Another cloud that a node belongs to.
-    fn other_cloud_of(&self, node: &NodeId) -> Option<&CloudId> {
-        self.directory.cloud_of(node).map(|entry| &entry.cloud).filter(|cloud| **cloud != self.me)
+    fn other_cloud_of(&self, node: &NodeId) -> Option<CloudId> {
+        self.members.admit(node).filter(|cloud| *cloud != self.me)
     }
 
     /// An epoch of this cloud, whether the state knows it already or only the configuration.
@@ -176,7 +178,9 @@ impl Federation {
         let fed = directory.genesis.fed_id();
         let me = directory.cloud_of(&node).expect("the configuration names this node").cloud.clone();
         let others: Vec<CloudId> = directory.genesis.clouds().filter(|cloud| **cloud != me).cloned().collect();
+        let members = peers.members().cloned().unwrap_or_else(|| Members::in_memory(directory.clone(), node.clone()));
         let shared = Arc::new(Shared {
+            members,
             fed,
             me,
             node,
@@ -263,11 +267,12 @@ impl Federation {
     pub fn streams(self: &Arc<Self>) -> StreamHandler {
         let shared = self.shared.clone();
         Arc::new(move |connection| {
-            let shared = shared.clone();
+            let (shared, peer) = (shared.clone(), connection.peer.clone());
             Box::pin(async move {
                 tokio::select! {
                     biased;
                     () = shared.stop.cancelled() => {}
+                    () = shared.members.removal_of(&peer) => {}
                     () = serve::serve(shared.clone(), connection) => {}
                 }
             })
@@ -277,6 +282,11 @@ impl Federation {
     /// This cloud's latest signed note, on its leader.
     pub fn signed_note(&self) -> watch::Receiver<Option<Arc<SignedNote>>> {
         self.shared.signed.subscribe()
+    }
+
+    /// The current nodes of all clouds.
+    pub fn members(&self) -> &Members {
+        &self.shared.members
     }
 
     pub fn peers(&self) -> Vec<PeerCloud> {

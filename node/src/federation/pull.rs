@@ -38,17 +38,17 @@ enum Greeted {
 
 /// Keeps a connection to another cloud's leader for as long as this node leads.
 pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
-    let entry = shared.directory.cloud(&cloud);
-    let nodes: Vec<NodeId> =
-        entry.map(|entry| entry.nodes.iter().map(|n| n.node.clone()).collect()).unwrap_or_default();
     let alerts = shared.replica.local_alerts().while_leading().after(UNREACHABLE_AFTER);
-    if nodes.is_empty() {
-        let message = format!("cluster.toml names no nodes of cloud {cloud}; add them and restart this node");
-        return alerts.after(Duration::ZERO).raise(cloud.as_str(), UNREACHABLE, Severity::High, message);
-    }
     let (mut at, mut backoff, mut failures) = (0, BACKOFF, 0);
     // Old machines of a renewed cloud go by the names of the new ones, and would take their places.
     while !shared.peer_status.is_replaced() {
+        let (changed, nodes) = (shared.members.changed(), shared.members.nodes_of(&cloud));
+        if nodes.is_empty() {
+            let message = format!("cluster.toml names no nodes of cloud {cloud}; add them and restart this node");
+            alerts.after(Duration::ZERO).raise(cloud.as_str(), UNREACHABLE, Severity::High, message);
+            changed.await;
+            continue;
+        }
         shared.peer_status.with(&cloud, |peer| peer.pinged = peer.pinged.or(Some(Instant::now())));
         let greeted_by = shared.peer_status.with(&cloud, |peer| peer.greeted_by.take()).flatten();
         if let Some(leader) = greeted_by.and_then(|leader| nodes.iter().position(|node| *node == leader)) {

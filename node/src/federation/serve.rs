@@ -38,7 +38,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Takes over a connection that a node of another cloud opened.
 pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
     let peer = connection.peer.clone();
-    let Some(cloud) = shared.other_cloud_of(&peer).cloned() else {
+    let Some(cloud) = shared.other_cloud_of(&peer) else {
         tracing::warn!(%peer, "a federation connection from a node of no other cloud was closed");
         return;
     };

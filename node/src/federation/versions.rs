@@ -62,10 +62,9 @@ impl Versions {
 
     /// The other nodes of this cloud that were never asked, or for which `holds` is false.
     fn failing(&self, shared: &Shared, holds: impl Fn(&Version) -> bool) -> Vec<NodeId> {
-        let nodes = shared.directory.cloud_of(&shared.node).into_iter().flat_map(|cloud| &cloud.nodes);
+        let others = shared.members.own_nodes().into_iter().filter(|node| *node != shared.node);
         let all = lock(&self.0);
-        let others = nodes.map(|entry| &entry.node).filter(|node| **node != shared.node);
-        others.filter(|node| !all.get(*node).is_some_and(&holds)).cloned().collect()
+        others.filter(|node| !all.get(node).is_some_and(&holds)).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Maps every error to `application/problem+json`: rejections by the state machine, failed proposals, malformed requests, and axum's
 //! own rejections.
 
-use crate::config::Directory;
+use crate::members::Members;
 use crate::raft::ProposeError;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -79,12 +79,12 @@ impl Problem {
     }
 
     /// Only the leader can answer; says who leads and where.
-    pub fn not_leader(leader: Option<NodeId>, directory: &Directory) -> Self {
+    pub fn not_leader(leader: Option<NodeId>, members: &Members) -> Self {
         let Some(leader) = leader else { return ProposeError::NoLeader.into() };
         let problem =
             Self::new(Code::NotLeader, format!("only the leader can answer this request; send it to {leader}"));
         let problem = problem.with("leader", leader.as_str());
-        match directory.node(&leader) {
+        match members.entry(&leader) {
             Some(node) => problem.with("leaderUrl", format!("https://{}", node.client_addr)),
             None => problem,
         }

@@ -247,7 +247,11 @@ impl Context {
     /// Only the leader can answer what depends on the latest signed note.
     fn must_lead(&self) -> Result<(), Problem> {
         let leadership = self.api.replica.leadership().borrow().clone();
-        if leadership.is_leader { Ok(()) } else { Err(Problem::not_leader(leadership.leader, &self.api.directory)) }
+        if leadership.is_leader {
+            Ok(())
+        } else {
+            Err(Problem::not_leader(leadership.leader, self.api.federation.members()))
+        }
     }
 
     fn known_cloud(&self, cloud: &CloudId) -> Result<(), Problem> {
@@ -268,7 +272,7 @@ impl Context {
     /// A failed proposal as an answer that names the leader's address.
     fn refused(&self, error: ProposeError) -> Problem {
         match error {
-            ProposeError::NotLeader { leader } => Problem::not_leader(leader, &self.api.directory),
+            ProposeError::NotLeader { leader } => Problem::not_leader(leader, self.api.federation.members()),
             error => error.into(),
         }
     }

@@ -2,7 +2,7 @@
 //! cannot differ.
 
 use super::resources::metrics::{self, Measure};
-use super::resources::traffic;
+use super::resources::{members, traffic};
 use super::rights::{Access, Policy, Rule};
 use super::{Context, auth, error, freshness};
 use crate::http::error::Problem;
@@ -146,6 +146,7 @@ impl Routes {
             .layer(from_fn(limit_time))
             .layer(from_fn_with_state(context.clone(), freshness::mark_stale))
             .layer(from_fn_with_state(context.clone(), auth::require_token))
+            .layer(from_fn_with_state(context.clone(), members::announce))
             .layer(from_fn_with_state(context.clone(), metrics::count))
             .layer(map_response_with_state(context.clone(), traffic::tell_degraded))
             .with_state(context)

@@ -5,7 +5,7 @@ use super::files::KeyError;
 use crate::config::Host;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SignatureAlgorithm,
 };
 use tercet_core::ids::{FedId, NodeId};
 use time::{Duration, OffsetDateTime};
@@ -72,30 +72,73 @@ impl Authority {
 
     /// For a node among nodes: it both dials and accepts.
     pub fn certify_peer(&self, fed: &FedId, node: &NodeId) -> Result<Pair, KeyError> {
-        let uri = SanType::URI(peer_uri(fed, node).try_into()?);
-        self.certify(node, vec![uri], &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth])
+        with_new_key(|key| self.certify_peer_key(fed, node, key))
     }
 
     /// For a node's API, which clients reach at this host.
     pub fn certify_api(&self, node: &NodeId, host: &Host) -> Result<Pair, KeyError> {
+        with_new_key(|key| self.certify_api_key(node, host, key))
+    }
+
+    /// The certificate of [`Self::certify_peer`] for a key that stays on its node. `key` comes from [`tls_public_key`].
+    pub(crate) fn certify_peer_key(&self, fed: &FedId, node: &NodeId, key: &[u8]) -> Result<String, KeyError> {
+        let uri = SanType::URI(peer_uri(fed, node).try_into()?);
+        self.certify(node, key, vec![uri], &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth])
+    }
+
+    /// Likewise for [`Self::certify_api`].
+    pub(crate) fn certify_api_key(&self, node: &NodeId, host: &Host, key: &[u8]) -> Result<String, KeyError> {
         let name = match host {
             Host::Ip(ip) => SanType::IpAddress(*ip),
             Host::Name(name) => SanType::DnsName((*name).try_into()?),
         };
-        self.certify(node, vec![name], &[ExtendedKeyUsagePurpose::ServerAuth])
+        self.certify(node, key, vec![name], &[ExtendedKeyUsagePurpose::ServerAuth])
     }
 
-    fn certify(&self, node: &NodeId, names: Vec<SanType>, uses: &[ExtendedKeyUsagePurpose]) -> Result<Pair, KeyError> {
-        let key = KeyPair::generate()?;
+    fn certify(
+        &self,
+        node: &NodeId,
+        key: &[u8],
+        names: Vec<SanType>,
+        uses: &[ExtendedKeyUsagePurpose],
+    ) -> Result<String, KeyError> {
         let mut params = base_params(node.as_str());
         params.subject_alt_names = names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
-        let cert = params.signed_by(&key, &self.issuer)?;
-        Ok(Pair { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
+        Ok(params.signed_by(&P256Point(key), &self.issuer)?.pem())
     }
+}
+
+/// The length of a node's public TLS key, an uncompressed P-256 point.
+pub(crate) const TLS_KEY_BYTES: usize = 65;
+
+struct P256Point<'a>(&'a [u8]);
+
+impl PublicKeyData for P256Point<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// A node's private TLS key, in PEM form.
+pub(crate) fn make_tls_key() -> Result<String, KeyError> {
+    Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem())
+}
+
+pub(crate) fn tls_public_key(key_pem: &str) -> Result<Vec<u8>, KeyError> {
+    Ok(KeyPair::from_pem(key_pem)?.public_key_raw().to_vec())
+}
+
+fn with_new_key(certify: impl FnOnce(&[u8]) -> Result<String, KeyError>) -> Result<Pair, KeyError> {
+    let key_pem = make_tls_key()?;
+    Ok(Pair { cert_pem: certify(&tls_public_key(&key_pem)?)?, key_pem })
 }
 
 /// How a peer certificate names its node.

@@ -3,8 +3,9 @@
 //! failed dial fail with that dial's error.
 
 use super::reach::Reach;
-use super::{Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
+use super::{MEMBER_LISTS, Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
 use crate::env::{Connection, Env};
+use crate::members::Members;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -32,6 +33,7 @@ pub struct PeerClient {
 
 struct Inner {
     env: Env,
+    members: Option<Members>,
     links: Mutex<HashMap<NodeId, Arc<Link>>>,
     reach: Mutex<Reach>,
 }
@@ -92,7 +94,16 @@ struct Calls {
 
 impl PeerClient {
     pub fn new(env: Env) -> Self {
-        Self { inner: Arc::new(Inner { env, links: Mutex::default(), reach: Mutex::default() }) }
+        Self::among(env, None)
+    }
+
+    /// Without `members`, the nodes that use this client keep the membership of their configuration.
+    pub(crate) fn among(env: Env, members: Option<Members>) -> Self {
+        Self { inner: Arc::new(Inner { env, members, links: Mutex::default(), reach: Mutex::default() }) }
+    }
+
+    pub(crate) fn members(&self) -> Option<&Members> {
+        self.inner.members.as_ref()
     }
 
     /// Sends a request and waits for its answer. Cancel-safe. An error says nothing about whether
@@ -115,7 +126,12 @@ impl PeerClient {
 
     /// A fresh connection for a federation stream.
     pub async fn open_federation(&self, to: &NodeId) -> io::Result<Connection> {
-        self.inner.dial(to, Service::Federation).await
+        self.inner.dial(to, Service::Federation as u8).await
+    }
+
+    /// A fresh connection for one exchange of member lists.
+    pub(crate) async fn open_member_lists(&self, to: &NodeId) -> io::Result<Connection> {
+        self.inner.dial(to, MEMBER_LISTS).await
     }
 
     async fn live(&self, to: &NodeId) -> io::Result<Arc<Live>> {
@@ -140,7 +156,7 @@ impl PeerClient {
     fn start_dial(&self, link: Arc<Link>, to: NodeId) -> Dial {
         let inner = self.inner.clone();
         let task = tokio::spawn(async move {
-            let dialled = inner.dial(&to, Service::Cloud).await.map(Live::start).map_err(Broken::from);
+            let dialled = inner.dial(&to, Service::Cloud as u8).await.map(Live::start).map_err(Broken::from);
             let mut state = lock(&link.state);
             state.stage = match &dialled {
                 Ok(live) => {
@@ -161,10 +177,10 @@ impl PeerClient {
 }
 
 impl Inner {
-    async fn dial(&self, to: &NodeId, service: Service) -> io::Result<Connection> {
+    async fn dial(&self, to: &NodeId, service: u8) -> io::Result<Connection> {
         let open = async {
             let mut connection = self.env.network.dial(to.clone()).await?;
-            connection.sink.send(Bytes::copy_from_slice(&[service as u8])).await?;
+            connection.sink.send(Bytes::copy_from_slice(&[service])).await?;
             Ok(connection)
         };
         let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("{to} does not answer")));

@@ -45,6 +45,9 @@ impl Service {
     }
 }
 
+/// The first frame of a connection on which two nodes exchange member lists (`members/gossip.rs`).
+const MEMBER_LISTS: u8 = 3;
+
 /// Methods of the `Cloud` service: the first byte of each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Method {

@@ -1,7 +1,7 @@
 //! The server side of peer connections: accepts them, reads which service each is for, and answers requests. The
 //! server's task owns every connection and request, so dropping the server ends them all.
 
-use super::{Handler, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe};
+use super::{Handler, MEMBER_LISTS, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe};
 use crate::env::{Connection, Env, FrameSink};
 use crate::shares::Shares;
 use bytes::Bytes;
@@ -39,6 +39,7 @@ struct Routes {
     same_cloud: Arc<dyn Fn(&NodeId) -> bool + Send + Sync>,
     methods: HashMap<Method, Handler>,
     federation: StreamHandler,
+    member_lists: Option<StreamHandler>,
 }
 
 impl PeerServer {
@@ -49,7 +50,18 @@ impl PeerServer {
         methods: Vec<(Method, Handler)>,
         federation: StreamHandler,
     ) -> Self {
-        let routes = Arc::new(Routes { same_cloud, methods: methods.into_iter().collect(), federation });
+        Self::start_with(env, same_cloud, methods, federation, None)
+    }
+
+    /// The same for a node that exchanges member lists.
+    pub(crate) fn start_with(
+        env: Env,
+        same_cloud: Arc<dyn Fn(&NodeId) -> bool + Send + Sync>,
+        methods: Vec<(Method, Handler)>,
+        federation: StreamHandler,
+        member_lists: Option<StreamHandler>,
+    ) -> Self {
+        let routes = Arc::new(Routes { same_cloud, methods: methods.into_iter().collect(), federation, member_lists });
         Self { task: tokio::spawn(accept_all(env, routes)) }
     }
 }
@@ -79,6 +91,9 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_FRAME_TIMEOUT, connection.source.recv()).await else {
         return;
     };
+    if let Some(exchange) = routes.member_lists.as_ref().filter(|_| *first == [MEMBER_LISTS]) {
+        return exchange(connection).await;
+    }
     let service = if first.len() == 1 { Service::from_byte(first[0]) } else { None };
     match service {
         Some(Service::Cloud) if (routes.same_cloud)(&peer) => {
@@ -87,7 +102,7 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
             }
         }
         Some(Service::Cloud) => {
-            tracing::warn!(%peer, "refused: a node of another cloud asked for this cloud's internal service")
+            tracing::warn!(%peer, "refused: a node that is not a member of this cloud asked for its internal service")
         }
         Some(Service::Federation) => (routes.federation)(connection).await,
         None => tracing::warn!(%peer, "refused: the peer asked for an unknown service; it may run a different version"),
@@ -106,7 +121,8 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
             ended = &mut writer => return ended.unwrap_or(Ok(())),
             Some(_) = handlers.join_next() => continue,
         };
-        let Some(request) = request else { return Ok(()) };
+        // The peer may have been removed since it connected.
+        let Some(request) = request.filter(|_| (routes.same_cloud)(&peer)) else { return Ok(()) };
         let (id, method, payload) = unframe(request).ok_or(io::ErrorKind::InvalidData)?;
         let handler = Method::from_byte(method).and_then(|method| Some((method, routes.methods.get(&method)?)));
         let Some((method, handler)) = handler else {

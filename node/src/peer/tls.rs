@@ -3,10 +3,11 @@
 //! silently dead peer within a few seconds.
 
 use super::names::Names;
-use crate::config::{CloudEntry, Directory};
+use crate::config::{CloudEntry, Directory, NodeEntry};
 use crate::env::{Connection, FrameSink, FrameSource, MAX_FRAME_BYTES, PeerNetwork};
 use crate::keys::certificates::peer_uri;
 use crate::keys::{CertificateEnd, Certificates, Shown};
+use crate::members::Members;
 use crate::shares::{Shares, host};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -47,7 +48,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The network as one node sees it.
 pub struct TlsNetwork {
-    directory: Arc<Directory>,
+    directory: Arc<Nodes>,
     names: Arc<Names>,
     certificates: Certificates,
     connector: TlsConnector,
@@ -55,9 +56,37 @@ pub struct TlsNetwork {
     _acceptor: AbortOnDropHandle<()>,
 }
 
+/// The nodes that may connect, and their addresses.
+struct Nodes {
+    configured: Arc<Directory>,
+    members: Option<Members>,
+}
+
+impl Nodes {
+    fn node(&self, node: &NodeId) -> Option<NodeEntry> {
+        self.members.as_ref().map_or_else(|| self.configured.node(node).cloned(), |members| members.entry(node))
+    }
+
+    /// Where members change, an unknown node may bring the list that names it. Each service then checks its membership.
+    fn may_connect(&self, node: &NodeId) -> bool {
+        self.members.is_some() || self.configured.node(node).is_some()
+    }
+}
+
 impl TlsNetwork {
     /// Accepts on `listener` from now on.
     pub fn start(directory: Arc<Directory>, certificates: Certificates, listener: TcpListener) -> anyhow::Result<Self> {
+        Self::start_among(directory, None, certificates, listener)
+    }
+
+    /// The same for a cluster whose members can change.
+    pub(crate) fn start_among(
+        configured: Arc<Directory>,
+        members: Option<Members>,
+        certificates: Certificates,
+        listener: TcpListener,
+    ) -> anyhow::Result<Self> {
+        let directory = Arc::new(Nodes { configured, members });
         let (client, server) = configs(&certificates.peer)?;
         let (queue, accepted) = mpsc::channel(ACCEPT_QUEUE);
         let acceptor = TlsAcceptor::from(Arc::new(server));
@@ -72,16 +101,20 @@ impl TlsNetwork {
         })
     }
 
-    /// Takes up where the nodes of a changed `cluster.toml` are reached, and names those that moved. Who belongs to the cluster never
-    /// changes.
+    /// Takes up where the nodes of a changed `cluster.toml` are reached, and names those that moved. The file cannot add or remove a
+    /// member.
     pub fn move_nodes(&self, clouds: &[CloudEntry]) -> Vec<NodeId> {
         let nodes = clouds.iter().flat_map(|cloud| &cloud.nodes);
         let known = nodes.filter_map(|node| Some((self.directory.node(&node.node)?, &node.peer_addr)));
-        known.filter(|(entry, now)| self.names.move_to(entry, now)).map(|(entry, _)| entry.node.clone()).collect()
+        known.filter(|(entry, now)| self.names.move_to(entry, now)).map(|(entry, _)| entry.node).collect()
     }
 }
 
 impl PeerNetwork for TlsNetwork {
+    fn members(&self) -> Option<Members> {
+        self.directory.members.clone()
+    }
+
     fn reaches_devices(&self) -> bool {
         true
     }
@@ -89,8 +122,10 @@ impl PeerNetwork for TlsNetwork {
     fn dial(&self, to: NodeId) -> BoxFuture<'static, io::Result<Connection>> {
         let (connector, directory, names) = (self.connector.clone(), self.directory.clone(), self.names.clone());
         async move {
-            let entry = directory.node(&to).ok_or_else(|| refused(format!("{to} is not in cluster.toml")))?;
-            let address = names.address_of(entry);
+            let entry = directory
+                .node(&to)
+                .ok_or_else(|| refused(format!("{to} is neither in cluster.toml nor in a member list")))?;
+            let address = names.address_of(&entry);
             let (stream, at) = names.connect(&address).await?;
             prepare(&stream)?;
             let name = ServerName::from(at.ip());
@@ -122,7 +157,7 @@ impl PeerNetwork for TlsNetwork {
 async fn accept_all(
     listener: TcpListener,
     acceptor: TlsAcceptor,
-    directory: Arc<Directory>,
+    directory: Arc<Nodes>,
     queue: mpsc::Sender<Connection>,
 ) {
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
@@ -157,7 +192,7 @@ async fn accept_all(
     }
 }
 
-async fn shake(stream: TcpStream, acceptor: &TlsAcceptor, directory: &Directory) -> io::Result<Connection> {
+async fn shake(stream: TcpStream, acceptor: &TlsAcceptor, directory: &Nodes) -> io::Result<Connection> {
     prepare(&stream)?;
     let stream = acceptor.accept(stream).await?;
     let peer = identify(directory, stream.get_ref().1.peer_certificates())?;
@@ -165,7 +200,7 @@ async fn shake(stream: TcpStream, acceptor: &TlsAcceptor, directory: &Directory)
 }
 
 /// The node that a certificate names, which must be one of this federation's.
-fn identify(directory: &Directory, certificates: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
+fn identify(directory: &Nodes, certificates: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
     let first = certificates.and_then(<[_]>::first).ok_or_else(|| refused("the peer has no certificate"))?;
     let parsed = webpki::EndEntityCert::try_from(first).map_err(|e| refused(format!("bad certificate: {e}")))?;
     let mut names = parsed.valid_uri_names();
@@ -173,9 +208,9 @@ fn identify(directory: &Directory, certificates: Option<&[CertificateDer<'_>]>) 
         return Err(refused("the peer's certificate must contain exactly one URI"));
     };
     let node = name.rsplit('/').next().and_then(|node| NodeId::new(node).ok());
-    let node = node.filter(|node| directory.node(node).is_some());
+    let node = node.filter(|node| directory.may_connect(node));
     let node = node.ok_or_else(|| refused(format!("{name} is not a node of this federation")))?;
-    if peer_uri(&directory.genesis.fed_id(), &node) != name {
+    if peer_uri(&directory.configured.genesis.fed_id(), &node) != name {
         return Err(refused(format!("{name} belongs to another federation")));
     }
     Ok(node)

@@ -81,6 +81,8 @@ pub struct Store {
     pub(super) scrub: super::scrub::Control,
     /// Told when the engine holds another state.
     pub reloaded: Notify,
+    /// Told when the Raft group, the requested membership or the signer set may have changed.
+    pub regrouped: watch::Sender<()>,
 }
 
 impl Store {
@@ -125,6 +127,7 @@ impl Store {
             sessions,
             scrub: Default::default(),
             reloaded: Notify::new(),
+            regrouped: watch::Sender::new(()),
         })
     }
 
@@ -186,6 +189,7 @@ impl Store {
         self.applied.send_replace(applied);
         let _ = self.facts.send(Arc::new(FactBatch { index: applied, facts: Vec::new() }));
         self.reloaded.notify_one();
+        self.regrouped.send_replace(());
         Ok(())
     }
 
@@ -247,6 +251,9 @@ impl Store {
         self.tell(due, agreed);
         self.flush.changed(since, bytes);
         self.publish(applied, batches);
+        if decoded.iter().any(|(_, payload)| payload.concerns_members()) {
+            self.regrouped.send_replace(());
+        }
         for (responder, outcome) in answers {
             // Only the leader has somebody who asked.
             if let Some(responder) = responder {
@@ -282,6 +289,13 @@ enum Decoded {
     Blank,
     Command(Result<command::Entry, CodecError>),
     Membership(Membership<u64, String>),
+}
+
+impl Decoded {
+    fn concerns_members(&self) -> bool {
+        use command::Command::{Epochs, Members};
+        matches!(self, Self::Membership(_) | Self::Command(Ok(command::Entry { command: Members(_) | Epochs(_), .. })))
+    }
 }
 
 impl From<EntryPayload<Proposal, u64, String>> for Decoded {

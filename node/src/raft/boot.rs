@@ -9,6 +9,8 @@
 //!   entry and ID). Otherwise the node adopts the highest vote that any member knows, and neither votes nor campaigns
 //!   until it has applied everything they have. That is safe because every entry it once acknowledged is also on one of
 //!   them.
+//! - The node joins a running cloud. It waits for a member list that names it, and never initialises a group. While it is
+//!   a learner, the leader's answer replaces those of all other members.
 
 use super::Shared;
 use super::apply::{Applier, Store};
@@ -23,7 +25,6 @@ use anyhow::{Context, anyhow, bail};
 use futures::future;
 use openraft::SnapshotPolicy;
 use openraft::errors::{InitializeError, RaftError};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -66,7 +67,7 @@ pub fn cannot_open_log(dir: &Path, error: &io::Error) -> anyhow::Error {
 }
 
 pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
-    let alone = shared.members.len() == 1;
+    let alone = shared.is_alone();
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     // Ours are counted from the leader's last sign of life. openraft waits its leader lease first, which is as long as its
     // longest election timeout, and only then a timeout.
@@ -146,11 +147,14 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     if let Some(purged) = plan.needs_state {
         fetch_state(shared, purged).await;
     }
-    let alone = shared.members.len() == 1;
+    let (id, alone) = (own_id(shared).await, shared.is_alone());
     let mut initialise = alone && plan.empty_log;
+    if initialise && shared.known.founders().is_none() {
+        bail!("the Raft log is missing, although this cloud has run before. {DAMAGED_LOG}");
+    }
     if (plan.empty_log || plan.reverted) && !alone {
-        match ask_all(shared).await {
-            Found::NewGroup => initialise = shared.id == 1,
+        match find_group(shared).await {
+            Found::NewGroup => initialise = id == 1,
             Found::Group { .. } if mutant!(WipedNodeVotesAtOnce) => {}
             Found::Group { vote, last } => rejoin(shared, vote, last).await?,
         }
@@ -164,16 +168,11 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     }
     cut_lost_tail(shared).context("cannot truncate the Raft log")?;
     let applier = Applier { store: shared.store.clone() };
-    let network = Network {
-        members: shared.members.clone(),
-        peers: shared.peers.clone(),
-        store: shared.store.clone(),
-        shared: Arc::downgrade(shared),
-    };
+    let network = Network { peers: shared.peers.clone(), store: shared.store.clone(), shared: Arc::downgrade(shared) };
     let log = LogStore::new(shared.store.log.clone());
     let mut told = JoinSet::new();
     told.spawn(tell_progress(shared.store.clone()));
-    let started = Raft::new(shared.id, Arc::new(config(shared)?), network, log, applier).await;
+    let started = Raft::new(id, Arc::new(config(shared)?), network, log, applier).await;
     drop(told);
     let raft = match started {
         Ok(raft) => raft,
@@ -186,8 +185,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
             ),
         },
     };
-    if initialise {
-        let members: BTreeMap<u64, String> = (1..).zip(shared.members.iter().map(NodeId::to_string)).collect();
+    if let Some(members) = shared.known.founders().filter(|_| initialise) {
         match raft.initialize(members).await {
             // It was initialised before this node was asked to.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
@@ -195,6 +193,18 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
         }
     }
     Ok(raft)
+}
+
+/// This node's Raft id, once a member list names the node.
+async fn own_id(shared: &Shared) -> u64 {
+    loop {
+        let (changed, stored) = (shared.known.changed(), shared.store.stored().membership);
+        if let Some(id) = shared.known.id(&stored) {
+            return id;
+        }
+        tracing::info!("this node is not a member yet; it waits for `tercet member add` or `tercet member replace`");
+        changed.await;
+    }
 }
 
 /// Raft applies again what the stored state lacks, which may be the whole log.
@@ -251,11 +261,45 @@ enum Found {
     Group { vote: Option<SavedVote>, last: Position },
 }
 
+/// Finds out what a node with an empty log may have promised. It starts again when the members change, so a dead member that is
+/// removed meanwhile no longer holds it up.
+async fn find_group(shared: &Shared) -> Found {
+    let found = loop {
+        tokio::select! {
+            biased;
+            () = shared.known.changed() => {}
+            found = ask_leader(shared), if shared.known.has_joined() => break found,
+            found = ask_all(shared) => break found,
+        }
+    };
+    shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    found
+}
+
+/// Comes back when the leader confirms that this node is a learner.
+async fn ask_leader(shared: &Shared) -> Found {
+    loop {
+        let ask = |member: NodeId| {
+            Box::pin(async move {
+                call(&shared.peers, &member, Method::RaftSnapshot, &MemberRequest::Learner, ASK_TIMEOUT).await
+            })
+        };
+        let asked: Vec<_> = shared.known.others().into_iter().map(ask).collect();
+        if !asked.is_empty()
+            && let Ok((MemberAnswer::Status { vote, last: Some(last) }, _)) = future::select_ok(asked).await
+        {
+            return Found::Group { vote: vote.as_ref().map(saved_vote), last: position(&last) };
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
 /// Asks every other member what it has; comes back when all have answered.
 async fn ask_all(shared: &Shared) -> Found {
     let unheard = || shared.unheard.lock().unwrap_or_else(PoisonError::into_inner);
-    unheard().extend(shared.others().cloned());
-    let answers = future::join_all(shared.others().map(async |member| {
+    let others = shared.known.others();
+    *unheard() = others.iter().cloned().collect();
+    let answers = future::join_all(others.iter().map(async |member| {
         let answer = ask(shared, member).await;
         unheard().remove(member);
         answer
@@ -276,6 +320,10 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
     loop {
         match call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Status, ASK_TIMEOUT).await {
             Ok(MemberAnswer::Status { vote, last }) => {
+                if last.is_some_and(|last| last.index > 0) && learn_members(shared, member).await {
+                    // `find_group` starts again, with the new members.
+                    std::future::pending::<()>().await;
+                }
                 return (vote.as_ref().map(saved_vote), last.as_ref().map(position));
             }
             Ok(_) => tracing::warn!(%member, "unexpected response; the member may run a different version"),
@@ -287,6 +335,19 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
         }
         tokio::time::sleep(RETRY).await;
     }
+}
+
+/// Returns whether a member held a newer list than this node. One of an older version does not know the request.
+async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
+    let Some(members) = &shared.known.members else { return false };
+    let before = members.versions();
+    if let Ok(MemberAnswer::Lists(lists)) =
+        call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Lists, ASK_TIMEOUT).await
+        && let Err(error) = members.merge(lists)
+    {
+        shared.store.fail(format!("the member lists cannot be stored: {error}"));
+    }
+    members.versions() != before
 }
 
 async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> anyhow::Result<()> {
@@ -303,7 +364,7 @@ async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> any
 async fn fetch_state(shared: &Arc<Shared>, purged: Position) {
     let mut attempt = 0u32;
     loop {
-        for member in shared.others() {
+        for member in &shared.known.others() {
             match fetch_from(shared, member, purged).await {
                 Ok(upto) => {
                     shared.alerts.clear("node.snapshot", "fetch-fails");

@@ -43,9 +43,9 @@ pub fn exists(dir: &Path) -> bool {
     dir.join(NAME).exists()
 }
 
-/// Removes the checkpoint, if there is one. Only a group of several can do without.
+/// Deletes the checkpoint, and a draft that was being written.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    if exists(dir) { fs::remove_file(dir.join(NAME)) } else { Ok(()) }
+    [NAME, DRAFT].iter().map(|name| dir.join(name)).filter(|path| path.exists()).try_for_each(fs::remove_file)
 }
 
 /// Reads the whole checkpoint, and checks every checksum.

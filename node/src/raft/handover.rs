@@ -1,13 +1,16 @@
-//! Leadership transfer on shutdown, so that the cloud does not wait for an election timeout. The leader asks the member
-//! with the longest log to campaign immediately, and tells the others to stop waiting for the old leader.
+//! Leadership transfer: on shutdown, before the leader is removed, or on request. The leader asks another voter to campaign
+//! immediately, and tells the others to stop waiting for the old leader, so the cloud does not wait for an election timeout.
 
 use super::Replica;
+use super::group::Group;
 use super::serve::{decode, encode, raft};
 use super::types::TypeConfig;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use std::time::Duration;
+use tercet_core::ids::NodeId;
+use tokio::time::timeout;
 
 /// How long the other member may take. It needs two round trips and two writes; where the whole cloud stops at once it never does.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -15,28 +18,30 @@ const PATIENCE: Duration = Duration::from_millis(500);
 impl Replica {
     /// Returns once another member leads, or if none takes over soon. On a follower it does nothing.
     pub async fn hand_over(&self) {
-        let shared = &self.inner.shared;
-        let Some(raft) = shared.raft.get() else { return };
-        let Some(next) = self.successor() else { return };
-        let mut leadership = self.leadership();
-        // An error means that Raft has ended, and with it this node's office.
-        let _ = raft.trigger().transfer_leader(next).await;
-        let handed_over = leadership.wait_for(|now| !now.is_leader && now.leader.is_some());
-        match tokio::time::timeout(PATIENCE, handed_over).await {
-            Ok(_) => tracing::info!(leader = ?self.leadership().borrow().leader, "transferred leadership"),
-            Err(_) => tracing::info!("no other node took over leadership; an election will follow"),
+        let Some(next) = self.successor(|_| true) else { return };
+        if !matches!(timeout(PATIENCE, self.transfer_to(next)).await, Ok(Some(_))) {
+            tracing::info!("no other node took over leadership; an election will follow");
         }
     }
 
-    /// Of the members that were heard of lately, the one that has the most of the log.
-    fn successor(&self) -> Option<u64> {
-        let shared = &self.inner.shared;
-        let metrics = shared.raft.get()?.metrics();
-        let replicated = metrics.borrow_watched().replication.clone()?;
+    /// Asks a voter to take over, and returns the next leader if there is one soon.
+    pub(crate) async fn transfer_to(&self, next: u64) -> Option<NodeId> {
+        let mut leadership = self.leadership();
+        // An error means that Raft has ended, and with it this node's office.
+        let _ = self.inner.shared.raft.get()?.trigger().transfer_leader(next).await;
+        let handed_over = leadership.wait_for(|now| !now.is_leader && now.leader.is_some());
+        let leader = timeout(2 * self.patience(), handed_over).await.ok()?.ok()?.leader.clone()?;
+        tracing::info!(%leader, "transferred leadership");
+        Some(leader)
+    }
+
+    /// Of the eligible voters that were heard of lately, the one that has the most of the log.
+    pub(crate) fn successor(&self, is_eligible: impl Fn(&NodeId) -> bool) -> Option<u64> {
+        let raft = self.inner.shared.raft.get()?;
+        let (group, replicated) = (Group::latest(raft), raft.metrics().borrow_watched().replication.clone()?);
         let heard = self.heard().into_iter().filter(|(_, ago)| ago.is_some_and(|ago| ago <= self.patience()));
-        let heard: Vec<_> = heard.map(|(member, _)| member).collect();
-        let others = (1..).zip(&shared.members).filter(|(_, member)| heard.contains(member));
-        others.map(|(id, _)| id).max_by_key(|id| replicated.get(id).copied().flatten())
+        let voters = heard.map(|(node, _)| node).filter(|node| group.voters.contains(node) && is_eligible(node));
+        voters.filter_map(|node| group.ids.get(&node).copied()).max_by_key(|id| replicated.get(id).copied().flatten())
     }
 }
 

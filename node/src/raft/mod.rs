@@ -11,6 +11,7 @@ mod checkpoint;
 mod flush;
 #[cfg(feature = "mutants")]
 mod foresee;
+mod group;
 mod handover;
 mod known;
 pub(crate) mod last_run;
@@ -42,6 +43,7 @@ use anyhow::{Context, anyhow};
 use apply::Store;
 pub(crate) use backup::StateReader;
 pub use backup::restore;
+pub(crate) use group::Group;
 use openraft::ReadPolicy;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -75,7 +77,7 @@ pub struct ReplicaConfig {
     pub cloud: CloudId,
     pub region: String,
     pub node: NodeId,
-    /// All nodes of this cloud, sorted; the index of a node here + 1 is its Raft id.
+    /// The nodes that the cloud began with, sorted, and this node. They count until the cloud has a member list.
     pub members: Vec<NodeId>,
     /// Folder of the Raft log; `None` keeps it in memory (simulation).
     pub log_dir: Option<PathBuf>,
@@ -150,8 +152,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What the replica's tasks share.
 struct Shared {
-    id: u64,
-    members: Vec<NodeId>,
+    known: group::Known,
     heartbeat: Duration,
     election_min: Duration,
     election_max: Duration,
@@ -174,8 +175,9 @@ struct Shared {
 }
 
 impl Shared {
-    fn others(&self) -> impl Iterator<Item = &NodeId> {
-        (1..).zip(&self.members).filter(|(id, _)| *id != self.id).map(|(_, member)| member)
+    /// Whether this node is its cloud's only member.
+    fn is_alone(&self) -> bool {
+        self.known.is_alone()
     }
 
     fn resign(&self) {
@@ -224,10 +226,13 @@ impl Replica {
         env: Env,
         peers: PeerClient,
     ) -> anyhow::Result<Self> {
-        let place = config.members.iter().position(|member| *member == config.node);
-        let place =
-            place.with_context(|| format!("node {} is not a member of its cloud; check cluster.toml", config.node))?;
-        let alone = config.members.len() == 1;
+        anyhow::ensure!(
+            config.members.contains(&config.node),
+            "node {} is not a member of its cloud; check cluster.toml",
+            config.node
+        );
+        let known = group::Known { node: config.node, configured: config.members, members: peers.members().cloned() };
+        let alone = known.is_alone();
         if let Some(dir) = &config.log_dir {
             spool::remove_leftovers(dir)
                 .with_context(|| format!("cannot remove temporary files from {}", dir.display()))?;
@@ -236,8 +241,10 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            if let Some(dir) = sessions.spool_dir.as_deref().filter(|_| alone) {
-                checkpoint::restore_if_needed(dir, &*engine, &*log)?;
+            // A node that has just stopped being alone may still have the only copy.
+            if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
+                checkpoint::restore_if_needed(dir, &*engine, &*log)
+                    .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
             }
             let store = Store::open(genesis, cloud, region, engine.clone(), log, sessions);
             let store =
@@ -251,10 +258,9 @@ impl Replica {
         };
         let leadership = watch::Sender::new(Leadership { term: 0, leader: None, is_leader: false });
         let shared = Arc::new(Shared {
-            id: place as u64 + 1,
-            acknowledged: reverted::Acknowledged::new(config.members.len()),
+            known,
+            acknowledged: reverted::Acknowledged::default(),
             unheard: Mutex::default(),
-            members: config.members,
             heartbeat: config.heartbeat,
             election_min: config.election_min,
             election_max: config.election_max,
@@ -460,9 +466,9 @@ impl Replica {
         let Some(raft) = shared.raft.get() else { return Vec::new() };
         let metrics = raft.metrics();
         let Some(heard) = metrics.borrow_watched().heartbeat.clone() else { return Vec::new() };
-        let others = (1..).zip(&shared.members).filter(|(id, _)| *id != shared.id);
+        let others = Group::latest(raft).ids.into_iter().filter(|(member, _)| *member != shared.known.node);
         let ago = |id| heard.get(&id).copied().flatten().map(|at| openraft::Instant::elapsed(&at.into_inner()));
-        others.map(|(id, member)| (member.clone(), ago(id))).collect()
+        others.map(|(member, id)| (member, ago(id))).collect()
     }
 
     /// Who leads, if this node heard of it lately: a follower keeps the name of a leader that is gone until there is another.
@@ -504,8 +510,8 @@ async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
             let now = metrics.borrow_watched();
             let is_leader = now.state == ServerState::Leader;
             // After a restart Raft remembers that this node led; it does not, until it is elected again.
-            let leader = now.current_leader.filter(|id| is_leader || *id != shared.id);
-            let leader = leader.and_then(|id| shared.members.get(id.checked_sub(1)? as usize)).cloned();
+            let leader = now.current_leader.filter(|id| is_leader || *id != now.id);
+            let leader = leader.and_then(|id| NodeId::new(now.membership_config.get_node(&id)?).ok());
             let leadership = Leadership { term: now.vote.leader_id.term, leader, is_leader };
             shared.leadership.send_if_modified(|known| {
                 let news = *known != leadership;

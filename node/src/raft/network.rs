@@ -66,8 +66,6 @@ async fn send<Q: Serialize, A: DeserializeOwned>(
 }
 
 pub struct Network {
-    /// The index of a member + 1 is its Raft id.
-    pub members: Vec<NodeId>,
     pub peers: PeerClient,
     pub store: Arc<Store>,
     /// It holds Raft, which holds this.
@@ -77,8 +75,8 @@ pub struct Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Member;
 
-    async fn new_client(&mut self, target: u64, _node: &String) -> Member {
-        let to = self.members[target as usize - 1].clone();
+    async fn new_client(&mut self, target: u64, node: &String) -> Member {
+        let to = NodeId::new(node).expect("only node ids are added to the group");
         Member { peers: self.peers.clone(), store: self.store.clone(), shared: self.shared.clone(), id: target, to }
     }
 }
@@ -124,7 +122,7 @@ impl Member {
                 return Ok(AppendEntriesResponse::HigherVote(self.unremembered(&request.vote, *vote)));
             }
             AppendEntriesResponse::Conflict => {
-                reverted::check_refusal(&shared, self.id, request).await.map_err(rpc_error)?;
+                reverted::check_refusal(&shared, self.id, &self.to, request).await.map_err(rpc_error)?;
             }
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {}
         }

@@ -7,6 +7,7 @@
 use super::Shared;
 use super::apply::Store;
 use super::checkpoint::{self, Verified};
+use super::group::Group;
 use super::log_store::off_worker;
 use super::types::{LogId, Raft, TypeConfig};
 use futures::future::select;
@@ -62,13 +63,41 @@ impl Default for Retention {
 }
 
 pub async fn run(shared: Arc<Shared>) {
+    let mut regrouped = shared.store.regrouped.subscribe();
+    loop {
+        let is_alone = is_sole_voter(&shared);
+        let switched = async {
+            // The store, which holds the sender, outlives this task.
+            let _ = regrouped.wait_for(|()| is_sole_voter(&shared) != is_alone).await;
+        };
+        tokio::select! {
+            biased;
+            () = switched => {}
+            () = retain(&shared, is_alone) => {}
+        }
+    }
+}
+
+/// A learner may lack the state, so it does not replace the checkpoint.
+fn is_sole_voter(shared: &Shared) -> bool {
+    let voters = Group::of(&shared.store.read().membership).voters;
+    if voters.is_empty() { shared.is_alone() } else { voters.len() == 1 && voters.contains(&shared.known.node) }
+}
+
+async fn retain(shared: &Arc<Shared>, is_alone: bool) {
     let (store, mut ages) = (&shared.store, Ages::default());
     let (mut applied, mut scrubs) = (store.applied.subscribe(), store.scrub.purge_upto.subscribe());
-    // Without a directory, a group of one has no place for a checkpoint and keeps its log.
-    let mut alone = match (shared.members.len(), &store.sessions.spool_dir) {
-        (1, Some(dir)) => Some(Alone::open(store, dir).await),
-        (1, None) => return,
-        _ => None,
+    let mut alone = match (is_alone, &store.sessions.spool_dir) {
+        (true, Some(dir)) => Some(Alone::open(store, dir).await),
+        // Without a directory, a group of one has no place for a checkpoint and keeps its log.
+        (true, None) => return std::future::pending().await,
+        (false, _) => {
+            // A node that lists only itself is replaying its log, and may need its checkpoint.
+            if !shared.is_alone() {
+                drop_checkpoint(shared);
+            }
+            None
+        }
     };
     // The log is to be purged up to here because of its age, or behind a checkpoint.
     let mut expired = 0;
@@ -79,29 +108,35 @@ pub async fn run(shared: Arc<Shared>) {
         ages.record(last, expired.max(purged(store)));
         let aged = ages.check(store, alone.as_ref().is_some_and(|alone| alone.has_shrunk(store, &ages)));
         if aged.is_some() {
-            report(&shared, off_worker(store.log.blocks(), || store.log.rotate()));
+            report(shared, off_worker(store.log.blocks(), || store.log.rotate()));
         }
         let erased = *scrubs.borrow_and_update();
         let is_scrubbing = erased > *store.scrub.checkpointed.borrow();
         let upto = match &mut alone {
             Some(alone) => {
-                expired = alone.update(&shared, aged.is_some() || is_scrubbing).await;
+                expired = alone.update(shared, aged.is_some() || is_scrubbing).await;
                 expired
             }
             None => {
+                // Raft builds no snapshots by itself if this node was alone at its start.
+                if last.saturating_sub(index(&raft.metrics().borrow_watched().snapshot))
+                    > shared.retention.snapshot_entries
+                {
+                    let _ = raft.trigger().snapshot().await;
+                }
                 expired = expired.max(aged.unwrap_or(0)).max(erased);
-                surplus(&shared, raft, expired)
+                surplus(shared, raft, expired)
             }
         };
         if is_scrubbing {
-            if !alone.as_ref().map_or_else(|| drop_checkpoint(&shared), |alone| !alone.is_due) {
+            if !alone.as_ref().map_or_else(|| drop_checkpoint(shared), |alone| !alone.is_due) {
                 continue;
             }
             store.scrub.checkpointed.send_replace(erased);
         }
         // A fatal error is told by Raft's metrics.
         let is_purging = purge(raft, upto).await.unwrap_or(false);
-        let is_held_back = alone.as_ref().map_or(upto < expired || is_long(&shared, raft), |alone| alone.is_due);
+        let is_held_back = alone.as_ref().map_or(upto < expired || is_long(shared, raft), |alone| alone.is_due);
         if !is_purging && !is_held_back {
             ages.record(last, expired.max(purged(store)));
             let (entry, scrub) = (pin!(applied.changed()), pin!(scrubs.changed()));

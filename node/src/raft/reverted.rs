@@ -6,6 +6,7 @@
 //! notices the gap during replication and tells the member.
 
 use super::Shared;
+use super::group::Group;
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
 use super::types::TypeConfig;
@@ -13,6 +14,7 @@ use crate::peer::Method;
 use crate::storage::wal::Position;
 use futures::future;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -26,7 +28,8 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 pub const ASKS: Position = Position { term: 0, node: 0, index: u64::MAX };
 
 /// What the others have acknowledged to this node in the last term that it led.
-pub struct Acknowledged(Vec<Mutex<Upto>>);
+#[derive(Default)]
+pub struct Acknowledged(Mutex<BTreeMap<u64, Upto>>);
 
 #[derive(Default, Clone, Copy)]
 struct Upto {
@@ -36,13 +39,8 @@ struct Upto {
 }
 
 impl Acknowledged {
-    pub fn new(members: usize) -> Self {
-        Self((0..members).map(|_| Mutex::default()).collect())
-    }
-
-    /// Their ids count from 1.
-    fn of(&self, member: u64) -> MutexGuard<'_, Upto> {
-        self.0[member as usize - 1].lock().unwrap_or_else(PoisonError::into_inner)
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Upto>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn note(
@@ -57,7 +55,8 @@ impl Acknowledged {
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
         };
         let (term, next) = (request.vote.leader_id.term, upto.map_or(0, |id| id.index + 1));
-        let mut known = self.of(member);
+        let mut all = self.all();
+        let known = all.entry(member).or_default();
         if (term, next) > (known.term, known.next) {
             *known = Upto { term, next };
         }
@@ -65,7 +64,7 @@ impl Acknowledged {
 
     /// The index after what a member acknowledged in a term.
     fn next(&self, member: u64, term: u64) -> u64 {
-        let known = *self.of(member);
+        let known = self.all().get(&member).copied().unwrap_or_default();
         if known.term == term { known.next } else { 0 }
     }
 }
@@ -73,27 +72,32 @@ impl Acknowledged {
 /// Whether somebody leads to whom this node acknowledged more than it has.
 pub async fn is_reverted(shared: &Shared) -> bool {
     let next = shared.store.log.state().last.map_or(0, |last| last.index + 1);
+    let others = shared.known.others();
     let ask = |member| call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Acknowledged, ASK_TIMEOUT);
-    let answers = future::join_all(shared.others().map(ask)).await;
+    let answers = future::join_all(others.iter().map(ask)).await;
     answers.into_iter().any(|answer| matches!(answer, Ok(MemberAnswer::Acknowledged { next: known }) if known > next))
 }
 
 /// What a member acknowledged to this node, if it leads.
 pub fn acknowledged(shared: &Shared, member: &NodeId) -> MemberAnswer {
     let leadership = shared.leadership.borrow().clone();
-    let id = shared.members.iter().position(|other| other == member).map(|place| place as u64 + 1);
+    let id = shared.raft.get().and_then(|raft| Group::latest(raft).ids.get(member).copied());
     let next = id.filter(|_| leadership.is_leader).map_or(0, |id| shared.acknowledged.next(id, leadership.term));
     MemberAnswer::Acknowledged { next }
 }
 
 /// A member refused entries because it lacks the one before them. If it had acknowledged that one, Raft may hear of the refusal
 /// only once the member knows that it has to catch up.
-pub async fn check_refusal(shared: &Shared, member: u64, request: &AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
+pub async fn check_refusal(
+    shared: &Shared,
+    member: u64,
+    to: &NodeId,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> io::Result<()> {
     let term = request.vote.leader_id.term;
     if request.prev_log_id.is_none_or(|previous| previous.index >= shared.acknowledged.next(member, term)) {
         return Ok(());
     }
-    let to = &shared.members[member as usize - 1];
     match call(&shared.peers, to, Method::RaftSnapshot, &MemberRequest::Rejoin, ASK_TIMEOUT).await {
         Ok(MemberAnswer::Rejoining) => {}
         Ok(_) => {
@@ -107,7 +111,7 @@ pub async fn check_refusal(shared: &Shared, member: u64, request: &AppendEntries
     let raft = shared.raft.get().ok_or_else(|| io::Error::other("this node is starting"))?;
     let allowed = raft.trigger().allow_next_revert(&member, true).await.map_err(io::Error::other)?;
     allowed.map_err(io::Error::other)?;
-    *shared.acknowledged.of(member) = Upto { term, next: 0 };
+    shared.acknowledged.all().insert(member, Upto { term, next: 0 });
     Ok(())
 }
 

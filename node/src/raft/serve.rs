@@ -2,7 +2,7 @@
 
 use super::snapshot::{self, MemberAnswer, MemberRequest};
 use super::types::{Raft, TypeConfig, Vote, log_id, vote};
-use super::{Replica, Shared, handover, leader, propose, reverted, sessions};
+use super::{Replica, Shared, group, handover, leader, propose, reverted, sessions};
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
@@ -77,6 +77,7 @@ pub(super) fn raft(replica: &Replica) -> Result<&Raft, String> {
 /// Its first poll hands the entries to Raft, so they keep the order of the connection.
 async fn append(replica: &Replica, from: &NodeId, request: Bytes) -> Result<Bytes, String> {
     let request: AppendEntriesRequest<TypeConfig> = decode(&request)?;
+    group::check_sole_voter(replica, from)?;
     let heard = || replica.inner.shared.heard_leader.send_replace(Some(Instant::now()));
     // The answer may wait for the disk.
     if replica.leadership().borrow().leader.as_ref() == Some(from) {
@@ -117,6 +118,11 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
             let state = shared.store.log.state();
             Ok(MemberAnswer::Status { vote: state.vote.map(vote), last: state.last.map(log_id) })
         }
+        MemberRequest::Learner => group::answer_learner(replica, &from).await,
+        MemberRequest::Lists => {
+            Ok(MemberAnswer::Lists(shared.known.members.iter().flat_map(|it| it.lists().lists).collect()))
+        }
+        MemberRequest::CaughtUp { index } => Ok(group::answer_caught_up(shared, index).await),
         MemberRequest::Acknowledged => Ok(reverted::acknowledged(shared, &from)),
         MemberRequest::Rejoin => reverted::rejoin(shared).await.map_err(|error| error.to_string()),
     };

@@ -29,6 +29,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
+use tercet_core::members::MemberList;
 use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tokio::time::Instant;
@@ -62,6 +63,12 @@ pub enum MemberRequest {
     Acknowledged,
     /// The leader tells a member that its log does not.
     Rejoin,
+    /// A member with an empty log asks whether the leader knows it as a learner.
+    Learner,
+    /// A member with an empty log asks for the member lists, because its own may be old.
+    Lists,
+    /// The leader asks whether a member has applied this entry and takes part in votes.
+    CaughtUp { index: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,6 +98,8 @@ pub enum MemberAnswer {
     },
     /// It knows, and takes no part in votes until it has caught up.
     Rejoining,
+    Lists(Vec<MemberList>),
+    CaughtUp(bool),
 }
 
 /// The snapshot that the engine holds, if there is one.

@@ -45,6 +45,11 @@ impl Authorities {
         write_pair(&folder, "client", &self.client.pair)
     }
 
+    /// The peer and client certificates for a node's own public keys.
+    pub fn certify_keys(&self, node: &NodeId, host: &Host, [peer, client]: &[Vec<u8>; 2]) -> Result<[String; 2]> {
+        Ok([self.peer.certify_peer_key(&self.fed, node, peer)?, self.client.certify_api_key(node, host, client)?])
+    }
+
     /// Writes both certificates of a node, which clients reach at `host`, into its folder.
     pub fn certify(&self, folder: &Path, node: &NodeId, host: &Host) -> Result<()> {
         write_pair(folder, "peer", &self.peer.certify_peer(&self.fed, node)?)?;
@@ -55,7 +60,7 @@ impl Authorities {
 /// Makes new certificates for all nodes whose folders are here, for the addresses that `cluster.toml` now has, and says how they get to
 /// the nodes.
 pub fn renew_certificates(config: &Path) -> Result<String> {
-    let file = ClusterFile::read(config)?;
+    let file = ClusterFile::read_current(config)?;
     let root = file.root();
     let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
     let authorities = Authorities::renew(root, genesis.fed_id())?;
@@ -78,7 +83,8 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     );
     for node in away {
         out += &format!(
-            "\n{} got no certificates, because its directory ({}) is not on this machine.",
+            "\n{} got no certificates, because its directory ({}) is not on this machine. If it joined later, repeat its \
+             `tercetd join` commands.",
             node.id.get_ref(),
             file.data_dir(node).display()
         );

@@ -135,6 +135,9 @@ impl Children {
         let config = word(&self.config);
         let node = &mut self.nodes[at];
         node.process = None;
+        if super::check_not_removed(&self.config, &node.id).is_err() {
+            return say!("\n  {} was removed from its cloud, and has stopped", node.id);
+        }
         say!("\n  {} exited: {status}", node.id);
         if let Some(words) = last_words(&node.log_path) {
             say!("    last log line: {words}");

@@ -33,7 +33,7 @@ pub fn write<'a>(root: &Path, clouds: impl Iterator<Item = (&'a CloudId, Nodes<'
 
 /// `tercetd context`: writes what is beside `cluster.toml` again, and says how to use it.
 pub fn context(config: &Path) -> Result<String> {
-    let file = ClusterFile::read(config)?;
+    let file = ClusterFile::read_current(config)?;
     write_again(&file)?;
     let path = file.root().join(CONTEXT);
     let path = path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?;

@@ -90,9 +90,9 @@ fn numbered(cloud: &str, count: usize) -> Result<Vec<NodeId>> {
 }
 
 /// A node with its addresses. The listeners hold the ports until all are chosen.
-struct Placed {
+pub(super) struct Placed {
     node: NodeId,
-    at: Addresses<Address>,
+    pub at: Addresses<Address>,
     _held: Option<[TcpListener; 2]>,
 }
 
@@ -167,7 +167,7 @@ fn place(template: &Template, addresses: &BTreeMap<NodeId, Addresses<Address>>) 
     template.clouds.iter().map(cloud).collect()
 }
 
-fn place_node(node: &NodeId, address: IpAddr) -> Result<Placed> {
+pub(super) fn place_node(node: &NodeId, address: IpAddr) -> Result<Placed> {
     let listen = || TcpListener::bind((address, 0)).with_context(|| format!("no free port on {address}"));
     let held = [listen()?, listen()?];
     let at = Addresses { peer: held[0].local_addr()?, client: held[1].local_addr()?, listen: None };

@@ -68,8 +68,8 @@ impl Cluster {
         for node in &self.lost {
             say!(
                 "  {node} is NOT STARTED: its directory nodes/{node}, which holds its keys, is missing. Restore it \
-                 from a backup. Without a backup the other nodes keep running, and `tercetd renew` can issue new \
-                 keys for the whole cloud"
+                 from a backup. Without a backup the other nodes keep running, and you can replace it (`tercet member \
+                 replace --help`). If its cloud has no quorum left, `tercetd renew` issues new keys for the whole cloud"
             );
         }
     }
@@ -91,10 +91,10 @@ pub fn prepare(options: &Options) -> Result<Cluster> {
         check_names(&options.clouds, template.clouds.iter().map(|cloud| &cloud.name))?;
         create(dir, &template, &Os)?;
     }
-    let file = ClusterFile::read(&path)?;
     if !made {
-        check_same(&file, template.as_ref(), options, dir)?;
+        check_same(&ClusterFile::read(&path)?, template.as_ref(), options, dir)?;
     }
+    let file = ClusterFile::read_current(&path)?;
     check_names(&options.clouds, file.clouds.iter().map(|cloud| &cloud.name))?;
     let wanted = |cloud: &CloudId| options.clouds.is_empty() || options.clouds.contains(cloud);
     let running: Vec<CloudId> = file.clouds.iter().map(|cloud| cloud.name.clone()).filter(wanted).collect();
@@ -186,7 +186,7 @@ fn check_nodes(file: &ClusterFile, path: &Path, running: &[CloudId]) -> Result<(
             for address in config.listens() {
                 check_free(node.id.get_ref(), &address, path)?;
             }
-            directory = Some(config.directory);
+            directory = Some(Directory { clouds: file.entries(), ..config.directory });
         }
     }
     let directory = directory.with_context(|| {

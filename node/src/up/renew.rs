@@ -33,11 +33,12 @@ struct Renewal<'a> {
     signer_sets: Vec<Opening>,
     /// In the order of the section's nodes.
     keys: Vec<SigningKey>,
+    root_key: SigningKey,
 }
 
 /// Makes the new epoch in the files beside `config`, and says what to do next.
 pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<String> {
-    let file = ClusterFile::read(config)?;
+    let file = ClusterFile::read_current(config)?;
     let renewal = Renewal::prepare(config, &file, cloud, None, entropy)?;
     let (number, next) = (renewal.opening.number, renewal.write()?);
     Ok(format!(
@@ -55,7 +56,7 @@ pub async fn renew_from_backup(
     backup: &Backup,
     entropy: &dyn Entropy,
 ) -> Result<String> {
-    let file = ClusterFile::read(config)?;
+    let file = ClusterFile::read_current(config)?;
     let renewal = Renewal::prepare(config, &file, cloud, Some(backup), entropy)?;
     let folders: Vec<_> = renewal.section.nodes.iter().map(|node| file.data_dir(node)).collect();
     let drafts = backup.draft(&renewal.opening, &folders, file.storage.engine).await?;
@@ -125,12 +126,12 @@ impl<'a> Renewal<'a> {
             read_json::<TrustBundle>(&root.join("trust.json")).map(|former| former.openings).unwrap_or_default();
         let backed_up = backup.into_iter().flat_map(|backup| backup.summary.trailer.trust.openings.clone());
         let signer_sets = former.into_iter().chain(backed_up).filter(|keys| !keys.is_epoch()).collect();
-        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys })
+        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys, root_key })
     }
 
     /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
     fn write(self) -> Result<String> {
-        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh } = self;
+        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh, root_key } = self;
         let (root, fed) = (file.root(), genesis.fed_id());
         let authorities = Authorities::renew(root, fed)?;
         let epoch = opening.id(&fed).to_string();
@@ -142,6 +143,7 @@ impl<'a> Renewal<'a> {
             authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
         }
+        super::renewed_members::write(file, section, opening.number, &fed, &root_key)?;
         openings.push(opening);
         let mut trust = TrustBundle::new(genesis, openings.clone());
         trust.merge(signer_sets);

@@ -35,6 +35,7 @@ pub mod domain {
     pub const DEVICE_REQUEST: &str = "tercet/v1/device-request";
     pub const SNAPSHOT: &str = "tercet/v1/snapshot";
     pub const BUNDLE: &str = "tercet/v1/bundle";
+    pub const MEMBERS: &str = "tercet/v1/members";
     pub const LEDGER_ROW: &str = "tercet/v1/ledger-row";
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }

@@ -6,6 +6,7 @@ pub mod agents;
 pub mod alerts;
 pub mod backups;
 pub mod leases;
+pub mod members;
 pub(crate) mod scope;
 pub mod secrets;
 pub mod services;

@@ -31,6 +31,7 @@ mod invoice;
 mod keep;
 mod lease;
 mod man;
+mod member;
 mod pricing;
 mod proxy;
 mod queue;

@@ -102,7 +102,9 @@ pub async fn stream(State(context): State<Arc<Context>>, caller: Caller) -> Resu
     expect_administrator(&caller)?;
     expect_upgraded(&context).await?;
     let backup = context.api.federation.backup().await.map_err(|refusal| match refusal {
-        NoBackup::Raft(ProposeError::NotLeader { leader }) => Problem::not_leader(leader, &context.api.directory),
+        NoBackup::Raft(ProposeError::NotLeader { leader }) => {
+            Problem::not_leader(leader, context.api.federation.members())
+        }
         NoBackup::Raft(error) => error.into(),
         NoBackup::Broken(broken) => broken.into(),
         NoBackup::Busy => Problem::new(Code::Overloaded, refusal.to_string()),

@@ -28,6 +28,7 @@ pub mod invoices;
 pub mod leases;
 pub mod listing;
 pub mod logs;
+pub mod members;
 pub mod metering;
 pub mod metrics;
 pub mod notifications;
@@ -79,6 +80,7 @@ pub fn routes() -> Routes {
         .and(leases::routes())
         .and(listing::routes())
         .and(logs::routes())
+        .and(members::routes())
         .and(metering::routes())
         .and(metrics::routes())
         .and(notifications::routes())

@@ -216,6 +216,31 @@ async fn only_administrators_take_and_record_backups() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_administrators_see_and_change_members_and_only_with_the_root_key() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    let change = json!({ "add": { "node": "gcp-2", "peerAddr": "127.0.3.1:7002", "clientAddr": "127.0.3.1:8002" } });
+    let unsigned = clouds.post("gcp-1", "/v1/members/plan", &change).await.expect(200).json()["list"].clone();
+    let as_account = async |token: &str, mut call: axum::http::Request<Body>| {
+        call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+        clouds.call("gcp-1", call).await
+    };
+    for (method, path, body, status) in [
+        ("GET", "/v1/members", json!({}), 200),
+        ("POST", "/v1/members/plan", change.clone(), 200),
+        ("POST", "/v1/members/leader", json!({ "node": "gcp-1" }), 200),
+        ("PUT", "/v1/members", json!({ "change": change, "list": unsigned }), 400),
+    ] {
+        clouds.call("gcp-1", json_request(method, path, &body)).await.expect(status);
+        for token in ["a-1-0", "a-3-3"] {
+            as_account(token, json_request(method, path, &body)).await.expect(403);
+        }
+    }
+    let lists = as_account("a-0-0", request("GET", "/v1/members/lists").body(Body::empty()).unwrap()).await.expect(200);
+    assert_eq!((lists.json(), lists.header("tercet-members")), (json!({ "lists": [] }), ""));
+}
+
+#[tokio::test(start_paused = true)]
 async fn lists_show_each_account_its_own() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;

@@ -1,0 +1,200 @@
+//! `tercet member add`, `remove` and `replace`: show the plan, then take its steps until the cloud reports that none is left.
+
+use super::{cloud_of, parse_node};
+use crate::exit::{Failure, TIMED_OUT};
+use crate::output;
+use crate::session::{DEFAULT_TIMEOUT, Globals};
+use crate::signers::{read_root_key, update_trust_file};
+use clap::Args;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+use tercet::client::Patience;
+use tercet::http::{Call, Failure as Attempt};
+use tercet::{Client, Error};
+use tercet_api::members::{MemberChange, MemberPlan, MemberStep};
+use tercet_core::ids::{CloudId, FedId, NodeId};
+use tercet_core::members::ListedNode;
+use tercet_core::signature::SigningKey;
+use tokio::time::{Instant, sleep};
+
+/// How long a change may take unless `--timeout` says otherwise. A new node first copies its cloud's whole state.
+const DEFAULT_LIMIT: Duration = Duration::from_secs(30 * 60);
+/// How long a cloud may be without a leader once the change has begun.
+const STEP_PATIENCE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(100);
+/// How long the new node may take to answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet member add aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200 --plan
+  tercet member add aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200
+
+First prepare the node with `tercetd join`, and start it. It becomes a learner, and a voter once it has caught up. If this command is \
+interrupted, run it again.")]
+pub struct Add {
+    #[command(flatten)]
+    pub new: NewNode,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet member remove aws-3 --plan
+  tercet member remove aws-2 aws-3
+
+The nodes that stay must all be up. A removed node stops by itself, and its name cannot be used again.")]
+pub struct Remove {
+    /// The nodes, all of one cloud
+    #[arg(value_name = "NODE", value_parser = parse_node, required = true)]
+    pub nodes: Vec<NodeId>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet member replace aws-1 aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200 --plan
+  tercet member replace aws-1 aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200
+
+First prepare the new node with `tercetd join`, and start it. The old node stays a voter until the new one has caught up; it may be dead, or \
+have lost its keys. If this command is interrupted, run it again.")]
+pub struct Replace {
+    /// The node to remove
+    #[arg(value_name = "OLD", value_parser = parse_node)]
+    pub old: NodeId,
+    #[command(flatten)]
+    pub new: NewNode,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, Args)]
+pub struct NewNode {
+    /// The new node
+    #[arg(value_name = "NEW", value_parser = parse_node)]
+    node: NodeId,
+    /// Where other nodes reach it
+    #[arg(long, value_name = "HOST:PORT")]
+    peer_addr: String,
+    /// Where clients reach it
+    #[arg(long, value_name = "HOST:PORT")]
+    client_addr: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Show the plan, or why the change is refused, and change nothing
+    #[arg(long, visible_alias = "dry-run")]
+    plan: bool,
+    /// The cloud's root key [default: roots/CLOUD.key next to the context]
+    #[arg(long, value_name = "FILE")]
+    root_key: Option<PathBuf>,
+}
+
+pub async fn run(
+    globals: &Globals,
+    new: Option<NewNode>,
+    remove: Vec<NodeId>,
+    options: &Options,
+) -> Result<(), Failure> {
+    let context = globals.context()?;
+    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT)))?;
+    let change = MemberChange::new(new.map(|it| ListedNode::new(it.node, it.peer_addr, it.client_addr)), remove);
+    let cloud = cloud_of(globals, &client, change.remove.iter().chain(change.add.as_ref().map(|it| &it.node)))?;
+    let plan = client.plan_members(&cloud, &change).await?;
+    let genesis = context.trust_bundle()?.genesis;
+    let root_key = read_root_key(&context, &cloud, options.root_key.as_deref(), &genesis)?;
+    if let Some(new) = change.add.as_ref().filter(|new| !plan.voters_now.contains(&new.node)) {
+        expect_running(&client, new).await?;
+    }
+    if !globals.is_json() {
+        output::print(&describe(&cloud, &change, &plan))?;
+    }
+    if !options.plan {
+        let client = globals.client(&context, Patience::through_outages(Some(STEP_PATIENCE)))?;
+        let done = complete(globals, &client, (&cloud, &change), (&genesis.fed_id(), &root_key)).await;
+        let updated = update_trust_file(&context, &client).await;
+        done.and(updated)?;
+    }
+    if globals.is_json() {
+        let MemberPlan { voters_now, voters_after, .. } = plan;
+        return output::json(
+            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "applied": !options.plan }),
+        );
+    }
+    if options.plan {
+        return output::print("Nothing was changed.");
+    }
+    output::print(&format!("Done. The voters of {cloud} are {}.", names(&plan.voters_after)))
+}
+
+async fn complete(
+    globals: &Globals,
+    client: &Client,
+    (cloud, change): (&CloudId, &MemberChange),
+    (fed, root_key): (&FedId, &SigningKey),
+) -> Result<(), Failure> {
+    let (begun, mut shown) = (Instant::now(), String::new());
+    loop {
+        let plan = client.plan_members(cloud, change).await?;
+        if plan.step == MemberStep::Done {
+            return Ok(());
+        }
+        if plan.detail != shown && !globals.is_json() {
+            tercet::tell!("{:>4}s  {}", begun.elapsed().as_secs(), plan.detail);
+        }
+        if begun.elapsed() > globals.timeout.unwrap_or(DEFAULT_LIMIT) {
+            let why = format!(
+                "timed out while {}; run the same command to continue, or see `tercet member list`",
+                plan.detail
+            );
+            return Err(Failure::new(TIMED_OUT, why));
+        }
+        match client.take_member_step(change, &plan, fed, root_key).await {
+            // An earlier attempt of this request, or somebody else, took a step meanwhile.
+            Err(error) if error.code() == Some("change_conflict") => {}
+            taken => taken?,
+        }
+        shown = plan.detail;
+        sleep(POLL).await;
+    }
+}
+
+/// Catches a mistyped address or a node that was not started, before its name is used up.
+async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure> {
+    let ListedNode { node, client_addr, .. } = new;
+    let url = format!("https://{client_addr}")
+        .parse()
+        .map_err(|_| Error::Invalid(format!("{client_addr} is not HOST:PORT")))?;
+    match client.transport().attempt(node.as_str(), &url, &Call::get(&["livez"]), PROBE_TIMEOUT).await {
+        Err(Attempt::Unsent(why) | Attempt::Lost(why)) => Err(Failure::usage(format!(
+            "{node} does not answer at {client_addr}: {why}. Prepare it with `tercetd join --help`, start it, and check the address"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String {
+    let mut lines = vec![format!("Plan for {cloud}:")];
+    lines.extend(
+        change.add.iter().map(|it| format!("  + {} (peer {}, client {})", it.node, it.peer_addr, it.client_addr)),
+    );
+    lines.extend(change.remove.iter().map(|node| format!("  - {node}")));
+    for (label, voters) in [("now:  ", &plan.voters_now), ("after:", &plan.voters_after)] {
+        lines.push(format!("  voters {label} {} (quorum {})", names(voters), voters.len() / 2 + 1));
+    }
+    let count = plan.voters_after.len();
+    if count == 1 {
+        lines.push("  warning: with one node, the cloud's state has no second copy in this cloud".into());
+    } else if count.is_multiple_of(2) {
+        lines.push(format!("  warning: {count} nodes tolerate no more failures than {}; use an odd number", count - 1));
+    }
+    lines.join("\n")
+}
+
+fn names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}

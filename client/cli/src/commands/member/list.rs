@@ -1,0 +1,50 @@
+//! `tercet member list`.
+
+use crate::exit::Failure;
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use futures::future::join_all;
+use serde_json::json;
+use tercet_api::members::{MemberStatus, Membership};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet member list
+  tercet member list --cloud aws -o json
+
+Each cloud's leader answers for its nodes. For a cloud without a leader, use `tercet status`.")]
+pub struct List {}
+
+pub async fn run(globals: &Globals) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let clouds = client.clouds().iter().map(|cloud| &cloud.name);
+    let clouds = clouds.filter(|cloud| globals.cloud.as_ref().is_none_or(|wanted| wanted == *cloud));
+    let (mut answers, mut failure) = (Vec::new(), None);
+    for answer in join_all(clouds.map(|cloud| client.membership(cloud))).await {
+        match answer {
+            Ok(membership) => answers.push(membership),
+            Err(error) => failure = failure.or(Some(Failure::from(error))),
+        }
+    }
+    if !answers.is_empty() {
+        show(globals, &answers)?;
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+fn show(globals: &Globals, clouds: &[Membership]) -> Result<(), Failure> {
+    if globals.is_json() {
+        return output::json(&json!({ "clouds": clouds }));
+    }
+    let row = |cloud: &Membership, it: &MemberStatus| {
+        let [role, health] = [json!(it.role), json!(it.health)].map(|word| output::text(&word));
+        vec![cloud.cloud.to_string(), it.node.to_string(), role, health, it.peer_addr.clone(), it.client_addr.clone()]
+    };
+    let rows = clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |it| row(cloud, it)));
+    output::print(&output::table(&["CLOUD", "NODE", "ROLE", "HEALTH", "PEER ADDRESS", "CLIENT ADDRESS"], rows))?;
+    for cloud in clouds.iter().filter(|cloud| cloud.changing) {
+        output::print(&format!("A membership change of {} is in progress.", cloud.cloud))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,31 @@
+//! `tercet member transfer-leader`.
+
+use super::{cloud_of, parse_node};
+use crate::exit::Failure;
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use serde_json::json;
+use tercet_core::ids::NodeId;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet member transfer-leader aws-2
+  tercet member transfer-leader --cloud aws      to the follower with the longest log
+
+A leader that is stopped or removed transfers its leadership by itself.")]
+pub struct TransferLeader {
+    /// The next leader
+    #[arg(value_name = "NODE", value_parser = parse_node)]
+    node: Option<NodeId>,
+}
+
+pub async fn run(globals: &Globals, command: &TransferLeader) -> Result<(), Failure> {
+    let (_, client) = globals.asking()?;
+    let cloud = cloud_of(globals, &client, &command.node)?;
+    let leader = client.transfer_leader(&cloud, command.node.as_ref()).await?;
+    if globals.is_json() {
+        return output::json(&json!({ "cloud": cloud, "leader": leader }));
+    }
+    output::print(&format!("{leader} leads {cloud}"))
+}

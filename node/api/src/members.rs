@@ -1,0 +1,235 @@
+//! A cloud's membership, and the steps that change it.
+
+#[cfg(feature = "schemas")]
+use crate::schemas::Name;
+use serde::{Deserialize, Serialize};
+use tercet_core::epochs::SignerSet;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::members::{ListedNode, MemberList};
+
+/// Names the versions of the member lists that a node holds, as in `aws=0.3, gcp=1.0`. It is absent until a cloud's membership changes.
+pub const VERSIONS_HEADER: &str = "tercet-members";
+/// The file in which nodes and clients keep the [`MemberLists`].
+pub const LISTS_FILE: &str = "members.json";
+
+/// The value of [`VERSIONS_HEADER`].
+pub fn versions(lists: &[MemberList]) -> String {
+    let each = lists.iter().map(|list| format!("{}={}.{}", list.cloud, list.epoch, list.serial));
+    each.collect::<Vec<_>>().join(", ")
+}
+
+/// The clouds and versions in a [`VERSIONS_HEADER`]. Malformed items are skipped.
+pub fn parse_versions(header: &str) -> impl Iterator<Item = (&str, (u32, u32))> {
+    header.split(',').filter_map(|item| {
+        let (cloud, version) = item.trim().split_once('=')?;
+        let (epoch, serial) = version.split_once('.')?;
+        Some((cloud, (epoch.parse().ok()?, serial.parse().ok()?)))
+    })
+}
+
+/// The latest signed member list of each cloud whose membership has changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MemberLists {
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Object>))]
+    pub lists: Vec<MemberList>,
+}
+
+impl MemberLists {
+    pub fn new(lists: Vec<MemberList>) -> Self {
+        Self { lists }
+    }
+
+    pub fn of(&self, cloud: &CloudId) -> Option<&MemberList> {
+        self.lists.iter().find(|list| list.cloud == *cloud)
+    }
+
+    pub fn lacks(&self, list: &MemberList) -> bool {
+        self.of(&list.cloud).is_none_or(|known| known.version() < list.version())
+    }
+
+    /// Keeps a list if it is newer than its cloud's, and returns whether it was. The caller has verified it.
+    pub fn insert(&mut self, list: MemberList) -> bool {
+        let is_newer = self.lacks(&list);
+        if is_newer {
+            self.lists.retain(|known| known.cloud != list.cloud);
+            self.lists.push(list);
+            self.lists.sort_by(|a, b| a.cloud.cmp(&b.cloud));
+        }
+        is_newer
+    }
+
+    /// The contents of a [`LISTS_FILE`].
+    pub fn to_file(&self) -> Vec<u8> {
+        let mut bytes = serde_json::to_vec_pretty(self).expect("lists are plain JSON");
+        bytes.push(b'\n');
+        bytes
+    }
+}
+
+/// A cloud's nodes, as its leader sees them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Membership {
+    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    pub cloud: CloudId,
+    pub nodes: Vec<MemberStatus>,
+    /// Whether the leader is still carrying out a change.
+    pub changing: bool,
+}
+
+impl Membership {
+    pub fn new(cloud: CloudId, nodes: Vec<MemberStatus>, changing: bool) -> Self {
+        Self { cloud, nodes, changing }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MemberStatus {
+    #[cfg_attr(feature = "schemas", schema(value_type = Name))]
+    pub node: NodeId,
+    pub peer_addr: String,
+    pub client_addr: String,
+    pub role: MemberRole,
+    pub health: MemberHealth,
+}
+
+impl MemberStatus {
+    pub fn new(
+        ListedNode { node, peer_addr, client_addr, .. }: ListedNode,
+        role: MemberRole,
+        health: MemberHealth,
+    ) -> Self {
+        Self { node, peer_addr, client_addr, role, health }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MemberRole {
+    Leader,
+    Follower,
+    /// It receives the Raft log, but neither votes nor signs.
+    Learner,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MemberHealth {
+    /// It has applied everything that the leader had applied when it asked.
+    Healthy,
+    CatchingUp,
+    Unreachable,
+}
+
+/// The wanted change. With both fields, it replaces nodes in one step.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct MemberChange {
+    /// `node`, `peerAddr` and `clientAddr` of a node that has run `tercetd join`.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Object>))]
+    pub add: Option<ListedNode>,
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub remove: Vec<NodeId>,
+}
+
+impl MemberChange {
+    pub fn new(add: Option<ListedNode>, remove: Vec<NodeId>) -> Self {
+        Self { add, remove }
+    }
+}
+
+/// The effect of a change, and its next step. A client takes that step and asks again, until the step is `done`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MemberPlan {
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub voters_now: Vec<NodeId>,
+    #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
+    pub voters_after: Vec<NodeId>,
+    pub step: MemberStep,
+    /// The step, for people.
+    pub detail: String,
+    /// The unsigned list of a step that needs one.
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Object>))]
+    pub list: Option<MemberList>,
+}
+
+impl MemberPlan {
+    /// A plan whose step is `done`.
+    pub fn new(voters_now: Vec<NodeId>, voters_after: Vec<NodeId>) -> Self {
+        Self { voters_now, voters_after, step: MemberStep::Done, detail: "the change is complete".into(), list: None }
+    }
+
+    #[must_use]
+    pub fn with_step(self, step: MemberStep, detail: String, list: Option<MemberList>) -> Self {
+        Self { step, detail, list, ..self }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MemberStep {
+    /// Sign the list and send it.
+    SignList,
+    /// Get new keys of `votersAfter` from `/v1/signers/keys`, sign that set and the list, and send both.
+    SignListAndSigners,
+    Wait,
+    Done,
+}
+
+/// A step of a plan, signed by the cloud's root key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SignedMemberStep {
+    pub change: MemberChange,
+    #[cfg_attr(feature = "schemas", schema(value_type = Object))]
+    pub list: MemberList,
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Object>))]
+    pub signers: Option<SignerSet>,
+}
+
+impl SignedMemberStep {
+    pub fn new(change: MemberChange, list: MemberList, signers: Option<SignerSet>) -> Self {
+        Self { change, list, signers }
+    }
+}
+
+/// The node that is to lead its cloud, or that leads it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CloudLeader {
+    /// In a request, omit it to choose the follower with the longest log.
+    #[serde(default)]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
+    pub node: Option<NodeId>,
+}
+
+impl CloudLeader {
+    pub fn new(node: Option<NodeId>) -> Self {
+        Self { node }
+    }
+}

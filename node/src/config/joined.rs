@@ -1,0 +1,111 @@
+//! The files that record membership changes, beside a cluster.toml that no program edits: `join.json` in the directory of a node that joined
+//! later, and the member lists in `members.json`.
+
+use super::{Address, ClusterFile, ConfigError, NodeEntry, NodeSection, read_json};
+use crate::keys::KeyError;
+use crate::members::entry_of;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use tercet_api::members::{LISTS_FILE, MemberLists};
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, NodeId};
+use toml::Spanned;
+
+pub(crate) const JOIN_FILE: &str = "join.json";
+
+/// The settings of a node that cluster.toml does not name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Joined {
+    pub cloud: CloudId,
+    pub peer_addr: Address,
+    pub client_addr: Address,
+    pub listen: Option<IpAddr>,
+}
+
+impl Joined {
+    pub fn read(data_dir: &Path) -> Result<Option<Self>, ConfigError> {
+        read_if_present(&data_dir.join(JOIN_FILE), "the settings of a joined node")
+    }
+}
+
+/// The default directory of a node.
+pub(crate) fn node_dir(root: &Path, node: &NodeId) -> PathBuf {
+    root.join("nodes").join(node.as_str())
+}
+
+/// The lists that a node or a client stored in this directory. They are not verified yet.
+pub(crate) fn read_lists(dir: &Path) -> Result<MemberLists, ConfigError> {
+    Ok(read_if_present(&dir.join(LISTS_FILE), "member lists")?.unwrap_or_default())
+}
+
+fn read_if_present<T: DeserializeOwned>(path: &Path, what: &'static str) -> Result<Option<T>, ConfigError> {
+    match read_json(path, what) {
+        Err(ConfigError::Keys(KeyError::Missing { .. })) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+impl ClusterFile {
+    /// Reads the file, adds the nodes that have joined, and leaves out those that were removed.
+    pub fn read_current(path: &Path) -> Result<Self, ConfigError> {
+        let mut file = Self::read(path)?;
+        for list in file.member_lists()?.lists {
+            for entry in list.members().filter_map(entry_of) {
+                let listen = Joined::read(&node_dir(file.root(), &entry.node))?.and_then(|joined| joined.listen);
+                file.add(&list.cloud, entry, listen);
+            }
+            for cloud in file.clouds.iter_mut().filter(|cloud| cloud.name == list.cloud) {
+                cloud.nodes.retain(|node| list.is_member(node.id.get_ref()));
+            }
+        }
+        Ok(file)
+    }
+
+    /// The latest member lists that any node or client has stored below this file's directory.
+    pub(crate) fn member_lists(&self) -> Result<MemberLists, ConfigError> {
+        let named = self.clouds.iter().flat_map(|cloud| &cloud.nodes).map(|node| self.data_dir(node));
+        let present = std::fs::read_dir(self.root().join("nodes")).into_iter().flatten().flatten().map(|it| it.path());
+        let dirs = named.chain(present).filter(|dir| dir.is_dir()).chain([self.root().to_owned()]);
+        // A damaged copy is reported by the node that owns it.
+        let found: Vec<_> = dirs.flat_map(|dir| read_lists(&dir).unwrap_or_default().lists).collect();
+        let mut latest = MemberLists::default();
+        if !found.is_empty() {
+            let genesis: Genesis = read_json(&self.root().join(&self.federation.genesis), "the genesis")?;
+            for list in found {
+                if latest.lacks(&list) && list.check(&genesis).is_ok() {
+                    latest.insert(list);
+                }
+            }
+        }
+        Ok(latest)
+    }
+
+    /// Adds a node that the file does not name, from its own directory.
+    pub(super) fn add_joined(&mut self, node: &NodeId) -> Result<(), ConfigError> {
+        let dir = node_dir(self.root(), node);
+        if let Some(Joined { cloud, peer_addr, client_addr, listen }) = Joined::read(&dir)? {
+            self.add(&cloud, NodeEntry { node: node.clone(), peer_addr, client_addr }, listen);
+        }
+        Ok(())
+    }
+
+    /// Does nothing if the file names the node.
+    fn add(&mut self, cloud: &CloudId, entry: NodeEntry, listen: Option<IpAddr>) {
+        if self.find(&entry.node).is_ok() {
+            return;
+        }
+        let Some(cloud) = self.clouds.iter_mut().find(|section| section.name == *cloud) else { return };
+        let [peer_addr, client_addr] = [entry.peer_addr, entry.client_addr].map(|address| Spanned::new(0..0, address));
+        cloud.nodes.push(NodeSection {
+            id: Spanned::new(0..0, entry.node),
+            peer_addr,
+            client_addr,
+            listen,
+            data_dir: None,
+        });
+        cloud.nodes.sort_by(|a, b| a.id.get_ref().cmp(b.id.get_ref()));
+    }
+}

@@ -1,0 +1,108 @@
+//! The arguments of `tercetd join`.
+
+use anyhow::Result;
+use clap::Subcommand;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use tercet_core::ids::NodeId;
+use tercetd::config::Address;
+use tercetd::env::Os;
+use tercetd::up;
+
+pub const HELP: &str = "\
+Examples:
+  tercetd join local --node aws-4      for a cluster from `tercetd up`
+
+  ssh 10.1.0.4 tercetd join request --node aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200 > aws-4.json
+  tercetd join approve aws-4.json --config federation/cluster.toml | ssh 10.1.0.4 tercetd join accept
+
+Then start the node, and run `tercet member add` or `tercet member replace`. A new node's name begins with its cloud's name and a hyphen, and was never used before. To renew the certificates of a node that joined, repeat its three commands.";
+
+const REQUEST_HELP: &str = "\
+Examples:
+  tercetd join request --node aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200 > aws-4.json
+
+The request holds no secret. Running the command again keeps the keys.";
+
+const APPROVE_HELP: &str = "\
+Examples:
+  tercetd join approve aws-4.json --config federation/cluster.toml | ssh 10.1.0.4 tercetd join accept
+
+This command needs the CA keys (ca/*.key) next to cluster.toml. Its output holds the cluster's token, so keep it secret.";
+
+const ACCEPT_HELP: &str = "\
+Examples:
+  tercetd join accept approval.json --data-dir /etc/tercet
+
+An existing cluster.toml is kept.";
+
+const LOCAL_HELP: &str = "\
+Examples:
+  tercetd join local --node aws-4";
+
+#[derive(Subcommand)]
+pub enum Join {
+    /// On the new machine: generate the node's keys, and print its request
+    #[command(after_help = REQUEST_HELP)]
+    Request {
+        /// The new node's ID, such as aws-4
+        #[arg(long, value_name = "NODE")]
+        node: NodeId,
+        /// Where other nodes reach it
+        #[arg(long, value_name = "HOST:PORT")]
+        peer_addr: Address,
+        /// Where clients reach it
+        #[arg(long, value_name = "HOST:PORT")]
+        client_addr: Address,
+        /// The local address to listen on, if the machine does not own those addresses
+        #[arg(long, value_name = "IP")]
+        listen: Option<IpAddr>,
+        /// The directory for cluster.toml and nodes/NODE
+        #[arg(long, value_name = "DIR", default_value = "/etc/tercet")]
+        data_dir: PathBuf,
+    },
+    /// Where the cluster was created: certify a request, and print the approval
+    #[command(after_help = APPROVE_HELP)]
+    Approve {
+        /// The request, or - for the standard input
+        #[arg(value_name = "FILE", default_value = "-")]
+        request: PathBuf,
+        /// The cluster configuration file
+        #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
+        config: PathBuf,
+    },
+    /// On the new machine: store the approval
+    #[command(after_help = ACCEPT_HELP)]
+    Accept {
+        /// The approval, or - for the standard input
+        #[arg(value_name = "FILE", default_value = "-")]
+        approval: PathBuf,
+        /// The same directory as for the request
+        #[arg(long, value_name = "DIR", default_value = "/etc/tercet")]
+        data_dir: PathBuf,
+    },
+    /// All three steps, with free ports, for a cluster that runs on this machine
+    #[command(after_help = LOCAL_HELP)]
+    Local {
+        /// The new node's ID, such as aws-4
+        #[arg(long, value_name = "NODE")]
+        node: NodeId,
+        /// The cluster configuration file
+        #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
+        config: PathBuf,
+    },
+}
+
+impl Join {
+    /// Returns the text to print.
+    pub fn run(self) -> Result<String> {
+        match self {
+            Self::Request { node, peer_addr, client_addr, listen, data_dir } => {
+                up::request_join(&data_dir, &node, [peer_addr, client_addr], listen, &Os)
+            }
+            Self::Approve { request, config } => up::approve_join(&config, &request),
+            Self::Accept { approval, data_dir } => up::accept_join(&data_dir, &approval),
+            Self::Local { node, config } => up::join_locally(&config, &node, &Os),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The nodes of all three clouds, and their addresses, as they change over time.
+//!
+//! cluster.toml names the nodes that a cluster began with. From a cloud's first membership change on, its signed member list decides who
+//! belongs to it. [`Members`] holds the latest lists and stores them on disk, `gossip.rs` spreads them, `plan.rs` checks a requested change,
+//! and `change.rs` carries it out. An address in cluster.toml overrides a list's, so a machine can reach a node by another route.
+
+pub(crate) mod change;
+pub(crate) mod gossip;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use crate::config::{CloudEntry, Directory, NodeEntry, latest_opening};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use tercet_api::members::MemberLists;
+use tercet_core::genesis::CLOUDS;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::members::{ListedNode, MemberList, owner_of_name};
+use tokio::sync::watch;
+
+/// Writes the lists durably.
+pub type Save = Box<dyn Fn(&MemberLists) -> io::Result<()> + Send + Sync>;
+
+/// One node's view of who belongs to the cluster. Clones share it.
+#[derive(Clone)]
+pub struct Members(Arc<Inner>);
+
+struct Inner {
+    configured: Arc<Directory>,
+    node: NodeId,
+    cloud: CloudId,
+    current: watch::Sender<Arc<Current>>,
+    /// Held while lists are merged.
+    save: Mutex<Save>,
+    /// Whether a node that no list names has connected since the last check.
+    met_stranger: AtomicBool,
+    /// Held on the leader while it plans or carries out a step of a change.
+    changing: tokio::sync::Mutex<()>,
+}
+
+struct Current {
+    lists: MemberLists,
+    clouds: Vec<CloudEntry>,
+    removed: Vec<NodeEntry>,
+}
+
+impl Members {
+    /// The members that a node knows at its start. `configured` names the node, and `saved` is what `save` last wrote.
+    pub fn new(configured: Arc<Directory>, node: NodeId, saved: MemberLists, save: Save) -> Self {
+        let cloud = configured.cloud_of(&node).expect("the configuration names this node").cloud.clone();
+        let mut lists = MemberLists::default();
+        for list in saved.lists.into_iter().filter(|list| is_acceptable(&configured, &cloud, list)) {
+            lists.insert(list);
+        }
+        let current = watch::Sender::new(Arc::new(Current::new(&configured, lists)));
+        let (save, met_stranger, changing) = (Mutex::new(save), AtomicBool::new(false), Default::default());
+        Self(Arc::new(Inner { configured, node, cloud, current, save, met_stranger, changing }))
+    }
+
+    /// For a node without a disk. After a restart it learns the lists from the others again.
+    pub fn in_memory(configured: Arc<Directory>, node: NodeId) -> Self {
+        Self::new(configured, node, MemberLists::default(), Box::new(|_| Ok(())))
+    }
+
+    /// The current members of a cloud, including learners.
+    pub fn nodes_of(&self, cloud: &CloudId) -> Vec<NodeId> {
+        let current = self.0.current.borrow();
+        let entries = current.clouds.iter().filter(|entry| entry.cloud == *cloud).flat_map(|entry| &entry.nodes);
+        entries.map(|entry| entry.node.clone()).collect()
+    }
+
+    /// The cloud of a current member.
+    pub fn cloud_of(&self, node: &NodeId) -> Option<CloudId> {
+        let current = self.0.current.borrow();
+        current.clouds.iter().find(|entry| names(entry, node)).map(|entry| entry.cloud.clone())
+    }
+
+    /// The addresses of a current or removed member.
+    pub fn entry(&self, node: &NodeId) -> Option<NodeEntry> {
+        let current = self.0.current.borrow();
+        current.entries().chain(&current.removed).find(|entry| entry.node == *node).cloned()
+    }
+
+    pub fn lists(&self) -> MemberLists {
+        self.0.current.borrow().lists.clone()
+    }
+
+    /// The value of the header that tells clients which lists this node holds.
+    pub(crate) fn versions(&self) -> Option<String> {
+        let lists = &self.0.current.borrow().lists.lists;
+        (!lists.is_empty()).then(|| tercet_api::members::versions(lists))
+    }
+
+    /// The list of this node's cloud, if its membership has changed in this epoch or an earlier one.
+    pub(crate) fn own_list(&self) -> Option<MemberList> {
+        self.0.current.borrow().lists.of(&self.0.cloud).cloned()
+    }
+
+    /// The members of this node's cloud.
+    pub(crate) fn own_nodes(&self) -> Vec<NodeId> {
+        self.nodes_of(&self.0.cloud)
+    }
+
+    /// Whether this node joined a running cloud, and so is not among the nodes that its epoch began with.
+    pub(crate) fn has_joined(&self) -> bool {
+        latest_opening(&self.0.configured.openings, &self.0.cloud).is_some_and(|it| it.key(&self.0.node).is_none())
+    }
+
+    /// Whether a node that connects is a member of this cloud.
+    pub(crate) fn admits_to_cloud(&self, peer: &NodeId) -> bool {
+        self.admit(peer).is_some_and(|cloud| cloud == self.0.cloud)
+    }
+
+    /// The cloud of a node that connects. An unknown node may have joined while this one was away, so it prompts a request for lists.
+    pub(crate) fn admit(&self, peer: &NodeId) -> Option<CloudId> {
+        let cloud = self.cloud_of(peer);
+        if cloud.is_none() && !self.is_removed(peer) {
+            self.0.met_stranger.store(true, Ordering::Relaxed);
+        }
+        cloud
+    }
+
+    pub fn is_removed(&self, node: &NodeId) -> bool {
+        self.0.current.borrow().has_removed(node)
+    }
+
+    /// Resolves once a list has removed this node.
+    pub async fn removal_of(&self, node: &NodeId) {
+        // The sender lives as long as `self`.
+        let _ = self.0.current.subscribe().wait_for(|current| current.has_removed(node)).await;
+    }
+
+    /// Resolves when a newer list arrives after this call.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let (mut current, alive) = (self.0.current.subscribe(), self.clone());
+        async move {
+            let _ = current.changed().await;
+            drop(alive);
+        }
+    }
+
+    /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored.
+    pub(crate) fn merge(&self, offered: Vec<MemberList>) -> io::Result<()> {
+        let Inner { configured, cloud, current, save, .. } = &*self.0;
+        let save = save.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut lists, mut is_changed) = (self.lists(), false);
+        for list in offered.into_iter().take(CLOUDS) {
+            if lists.lacks(&list) && is_acceptable(configured, cloud, &list) {
+                let nodes = joined(list.members().map(|it| &it.node));
+                tracing::info!(cloud = %list.cloud, serial = list.serial, %nodes, "new member list");
+                is_changed = lists.insert(list);
+            }
+        }
+        if is_changed {
+            save(&lists)?;
+            current.send_replace(Arc::new(Current::new(configured, lists)));
+        }
+        Ok(())
+    }
+
+    /// The current members of all clouds.
+    fn all(&self) -> Vec<NodeEntry> {
+        self.0.current.borrow().entries().cloned().collect()
+    }
+}
+
+/// A list of this node's own cloud must be of its epoch, because each epoch has its own Raft group and ids.
+fn is_acceptable(configured: &Directory, own: &CloudId, list: &MemberList) -> bool {
+    let epoch = latest_opening(&configured.openings, &list.cloud).map_or(0, |opening| opening.number);
+    (list.cloud != *own || list.epoch == epoch) && list.check(&configured.genesis).is_ok()
+}
+
+impl Current {
+    fn new(configured: &Directory, lists: MemberLists) -> Self {
+        let (mut clouds, mut removed) = (configured.clouds.clone(), Vec::new());
+        for cloud in &mut clouds {
+            let Some(list) = lists.of(&cloud.cloud) else { continue };
+            cloud.nodes.clear();
+            for listed in list.nodes.iter().filter(|it| owner(configured, &it.node) == Some(&list.cloud)) {
+                let entry = configured.node(&listed.node).cloned().or_else(|| entry_of(listed));
+                if listed.removed { removed.extend(entry) } else { cloud.nodes.extend(entry) }
+            }
+        }
+        Self { lists, clouds, removed }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &NodeEntry> {
+        self.clouds.iter().flat_map(|cloud| &cloud.nodes)
+    }
+
+    fn has_removed(&self, node: &NodeId) -> bool {
+        self.removed.iter().any(|entry| entry.node == *node)
+    }
+}
+
+/// The only cloud whose list may name this node.
+fn owner<'a>(configured: &'a Directory, node: &NodeId) -> Option<&'a CloudId> {
+    let opened = || configured.openings.iter().find(|opening| opening.key(node).is_some()).map(|it| &it.cloud);
+    let named = configured.cloud_of(node).map(|entry| &entry.cloud);
+    named.or_else(opened).or_else(|| owner_of_name(node, configured.genesis.clouds()))
+}
+
+fn names(cloud: &CloudEntry, node: &NodeId) -> bool {
+    cloud.nodes.iter().any(|entry| entry.node == *node)
+}
+
+/// `None` if an address is malformed.
+pub(crate) fn entry_of(listed: &ListedNode) -> Option<NodeEntry> {
+    let (peer_addr, client_addr) = (listed.peer_addr.parse().ok()?, listed.client_addr.parse().ok()?);
+    Some(NodeEntry { node: listed.node.clone(), peer_addr, client_addr })
+}
+
+/// Node names for a message.
+fn joined<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,45 @@
+//! The member list of a renewed cloud. Each epoch has a new Raft group, so its list numbers the nodes again. It keeps the removed names.
+
+use super::create::write_json;
+use crate::config::{CloudSection, ClusterFile, JOIN_FILE, Joined, NodeSection};
+use crate::keys::write_private;
+use anyhow::Result;
+use tercet_api::members::LISTS_FILE;
+use tercet_core::ids::FedId;
+use tercet_core::members::{ListedNode, MemberList};
+use tercet_core::signature::SigningKey;
+
+/// Gives the nodes of a new epoch the member lists, if any cloud's members have changed. Their directories exist.
+pub(super) fn write(
+    file: &ClusterFile,
+    cloud: &CloudSection,
+    epoch: u32,
+    fed: &FedId,
+    root_key: &SigningKey,
+) -> Result<()> {
+    let mut lists = file.member_lists()?;
+    if let Some(before) = lists.of(&cloud.name) {
+        let listed = |it: &NodeSection| {
+            ListedNode::new(it.id.get_ref().clone(), it.peer_addr.get_ref(), it.client_addr.get_ref())
+        };
+        let nodes = cloud.nodes.iter().map(listed).chain(before.nodes.iter().filter(|it| it.removed).cloned());
+        let list = MemberList::unsigned(cloud.name.clone(), epoch, 0, nodes.collect());
+        lists.insert(list.signed_by(fed, root_key));
+    }
+    if lists.lists.is_empty() {
+        return Ok(());
+    }
+    for node in &cloud.nodes {
+        let dir = file.data_dir(node);
+        write_private(&dir.join(LISTS_FILE), &lists.to_file())?;
+        // Only nodes that cluster.toml names have a position in it.
+        if node.id.span().is_empty() {
+            let (peer_addr, client_addr) = (*node.peer_addr.get_ref(), *node.client_addr.get_ref());
+            write_json(
+                &dir.join(JOIN_FILE),
+                &Joined { cloud: cloud.name.clone(), peer_addr, client_addr, listen: node.listen },
+            )?;
+        }
+    }
+    Ok(write_private(&file.root().join(LISTS_FILE), &lists.to_file())?)
+}
