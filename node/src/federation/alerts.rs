@@ -32,8 +32,8 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
 impl Shared {
     /// The local alerts of every member of this cloud that answers, each with the node that observed it.
     pub(crate) async fn local_alerts(&self) -> Vec<(NodeId, LocalAlert)> {
-        let members = self.directory.cloud_of(&self.node).map_or(&[][..], |cloud| &cloud.nodes[..]);
-        let asked: Vec<_> = members.iter().map(|member| of_member(self, &member.node)).collect();
+        let members = self.members.own_nodes();
+        let asked: Vec<_> = members.iter().map(|member| of_member(self, member)).collect();
         join_all(asked).await.into_iter().flatten().collect()
     }
 }
