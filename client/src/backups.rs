@@ -3,14 +3,16 @@
 use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::http::{Call, Failure, cause};
+use crate::objects::Author;
 use crate::status::NODE_TIMEOUT;
 use bytes::Bytes;
 use futures::future::join_all;
 use reqwest::Method;
 use std::io;
-use std::time::Duration;
-use tercet_api::backups::{BackupRecord, Backups, NotACopy};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tercet_api::backups::{BackupRecord, BackupRequest, Backups, NotACopy, REQUEST_HEADER};
 use tercet_core::ids::CloudId;
+use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a leader may take to begin; it first flushes its state.
@@ -32,10 +34,17 @@ impl Download {
 }
 
 impl Client {
-    /// Starts a backup at the leader of the first cloud that can make one. Only for administrators.
-    pub async fn download_backup(&self, route: &Route) -> Result<Download, Error> {
-        let (call, begun, patience) = (Call::get(&["v1", "backups", "stream"]), Instant::now(), self.patience());
+    /// Starts a backup at the leader of the first cloud that can make one. It needs an administrator's token and, unless the cluster has
+    /// no accounts, an administrator as `author`.
+    pub async fn download_backup(&self, route: &Route, author: Option<&Author>) -> Result<Download, Error> {
+        let (begun, patience) = (Instant::now(), self.patience());
         loop {
+            let mut call = Call::get(&["v1", "backups", "stream"]);
+            if let Some(author) = author {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                let request = BackupRequest::new(WallMillis(now.as_millis() as u64), |hash| author.signature(hash));
+                call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
+            }
             let (mut refusal, mut silence) = (None, None);
             for node in self.order(route)?.into_iter().flat_map(|cloud| &cloud.nodes) {
                 match self.transport().open(&node.url, &call, OPEN_TIMEOUT).await {

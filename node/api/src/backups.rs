@@ -1,10 +1,34 @@
 //! The record of a cloud's latest backup. A backup itself is binary (docs/backup.md).
 
 use serde::{Deserialize, Serialize};
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, Hash};
+use tercet_core::tenants::TenantSignature;
 use tercet_core::time::WallMillis;
+use tercet_core::wire::Writer;
 
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.backup";
+/// The header that holds a [`BackupRequest`] as JSON.
+pub const REQUEST_HEADER: &str = "tercet-backup-request";
+
+/// An administrator's signed request for a backup. A token alone must not reveal the secrets in one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BackupRequest {
+    pub signed_at: WallMillis,
+    /// By the account's key, as if [`BackupRequest::hash`] were an event's content hash.
+    pub signature: TenantSignature,
+}
+
+impl BackupRequest {
+    pub fn new(signed_at: WallMillis, sign: impl FnOnce(&Hash) -> TenantSignature) -> Self {
+        Self { signed_at, signature: sign(&Self::hash(signed_at)) }
+    }
+
+    pub fn hash(signed_at: WallMillis) -> Hash {
+        Writer::new("tercet/v1/backup-request").u64(signed_at.0).hash()
+    }
+}
 
 /// A backup that was stored and verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

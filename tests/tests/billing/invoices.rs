@@ -2,19 +2,14 @@
 
 use crate::{billing_cluster, write};
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_core::billing::Month;
 use tercet_core::time::WallMillis;
+use tercet_tests::process::faketime;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-fn faketime() -> Option<PathBuf> {
-    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
-    folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|library| library.exists())
-}
 
 fn import(cluster: &Cluster, customer: &str, model: &str, row: &str) {
     let file = write(cluster, "usage.csv", format!("TIMESTAMP,ContextTokens,GeneratedTokens\n{row}\n"));

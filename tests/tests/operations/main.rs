@@ -6,3 +6,4 @@ mod members;
 mod monitoring;
 mod notifications;
 mod rotation;
+mod backup;

@@ -4,7 +4,7 @@ use super::metrics::{Measure, Seconds};
 use crate::federation::NoBackup;
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{expect_plain, read_json};
+use crate::http::request::{expect_plain, from_json, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::raft::ProposeError;
@@ -17,15 +17,16 @@ use futures::StreamExt;
 use prometheus_client::registry::Registry;
 use std::convert::Infallible;
 use std::sync::Arc;
-use tercet_api::backups::{BackupRecord, Backups, MEDIA_TYPE, NotACopy};
+use tercet_api::backups::{BackupRecord, BackupRequest, Backups, MEDIA_TYPE, NotACopy, REQUEST_HEADER};
 use tercet_api::schemas::Bytes;
+use tercet_core::accounts;
 use tercet_core::backups::{self, Backup, SINCE};
 use tercet_core::command::Command;
 use tercet_core::rejection::Code;
 
 const MAX_RECORD_BYTES: usize = 1 << 10;
-/// How far a recorded backup may lie ahead of this node's clock, in milliseconds.
-const MAX_AHEAD_MS: u64 = 300_000;
+/// How far a client's time may be from this node's clock, in milliseconds.
+const MAX_SKEW_MS: u64 = 300_000;
 
 pub fn routes() -> Routes {
     routes![
@@ -51,6 +52,37 @@ fn measure(registry: &mut Registry) -> Measure {
 fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
     let detail = "a backup holds the data and secrets of all tenants, so only a cluster administrator may do this";
     matches!(caller, Caller::Administrator(_)).then_some(()).ok_or_else(|| Problem::new(Code::Forbidden, detail))
+}
+
+/// No token alone may read secrets. A cluster without administrators has only its token, and cannot have been given secrets by one.
+fn expect_signed(context: &Context, headers: &HeaderMap) -> Result<(), Problem> {
+    let (replica, refuse) = (&context.api.replica, |detail: &str| Err(Problem::new(Code::Forbidden, detail)));
+    let administrators = replica.read(|view| accounts::administrators(view.records))?;
+    if administrators.at(u64::MAX).is_empty() {
+        return Ok(());
+    }
+    let Some(header) = headers.get(REQUEST_HEADER) else {
+        return refuse(
+            "a backup holds all secrets, so the request must also be signed with an administrator's account key; pass yours to \
+             `tercet backup create` with --account-key",
+        );
+    };
+    let BackupRequest { signed_at, signature, .. } = from_json(header.as_bytes())?;
+    let message = signature.message(&context.fed, &BackupRequest::hash(signed_at));
+    let is_valid = message.is_some_and(|message| signature.key().verify(&message, signature.signature()).is_ok());
+    let is_administrator = replica.read(|view| {
+        let counting = administrators.at(view.state.register().sealed());
+        Ok(accounts::by_key(view.records, signature.key())?.is_some_and(|(id, _)| counting.contains(&id)))
+    })?;
+    if !(is_valid && is_administrator) {
+        return refuse("the request for a backup is not signed by an administrator's account key; check --account-key");
+    }
+    if signed_at.0.abs_diff(context.api.env.wall.now().0) > MAX_SKEW_MS {
+        return refuse(
+            "the request for a backup was signed more than five minutes from this node's time; check both clocks",
+        );
+    }
+    Ok(())
 }
 
 async fn expect_upgraded(context: &Context) -> Result<(), Problem> {
@@ -80,7 +112,7 @@ pub async fn record(
 ) -> Result<Json<Backups>, Problem> {
     expect_administrator(&caller)?;
     let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
-    if record.taken_at.0 > context.api.env.wall.now().0 + MAX_AHEAD_MS {
+    if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
     }
     expect_upgraded(&context).await?;
@@ -96,10 +128,19 @@ pub async fn record(
 /// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`.
 #[utoipa::path(
     get, path = "/v1/backups/stream", tag = "backups",
+    params((
+        "tercet-backup-request" = Option<String>, Header,
+        description = "The request, signed with an administrator's account key (docs/backup.md). Required once the cluster has one.",
+    )),
     responses((status = 200, content_type = "application/vnd.tercet.backup", body = Bytes)),
 )]
-pub async fn stream(State(context): State<Arc<Context>>, caller: Caller) -> Result<Response, Problem> {
+pub async fn stream(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
     expect_administrator(&caller)?;
+    expect_signed(&context, &headers)?;
     expect_upgraded(&context).await?;
     let backup = context.api.federation.backup().await.map_err(|refusal| match refusal {
         NoBackup::Raft(ProposeError::NotLeader { leader }) => {

@@ -3,14 +3,16 @@
 use super::fixture::{CLOUDS, Clouds, json_request, request};
 use crate::http::resources::openapi::document;
 use axum::body::Body;
-use axum::http::StatusCode;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::{Value, json, value::to_raw_value};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tercet_api::backups::{BackupRequest, REQUEST_HEADER};
 use tercet_core::ids::{CloudId, Hash, RequestId};
 use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::TenantSignature;
+use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 use tower::ServiceExt;
 
@@ -194,9 +196,26 @@ async fn only_administrators_see_and_send_anchors() {
 async fn only_administrators_take_and_record_backups() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;
+    let (fed, status) = (clouds.directory.genesis.fed_id(), clouds.get("gcp-1", "/v1/status").await.json());
+    let now = WallMillis::from_rfc3339(status["now"].as_str().unwrap()).unwrap();
+    let signed_request = |seed: u8, at: WallMillis| {
+        let request =
+            BackupRequest::new(at, |hash| TenantSignature::sign(&fed, hash, &SigningKey::from_seed(&[seed; 32])));
+        HeaderValue::from_str(&serde_json::to_string(&request).unwrap()).unwrap()
+    };
+    // The cluster's token with no signature, another key's, an old one, and one whose time was changed.
+    let (old, fresh) = (WallMillis(now.0 - 600_000), signed_request(8, now));
+    let redated = signed_request(8, old).to_str().unwrap().replace(&old.0.to_string(), &now.0.to_string());
+    for header in [None, Some(signed_request(9, now)), Some(signed_request(8, old)), redated.parse().ok()] {
+        let mut call = request("GET", "/v1/backups/stream").body(Body::empty()).unwrap();
+        assert_ne!(header.as_ref(), Some(&fresh));
+        call.headers_mut().extend(header.map(|header| (HeaderName::from_static(REQUEST_HEADER), header)));
+        clouds.call("gcp-1", call).await.expect(403);
+    }
     let record = json!({ "takenAt": 5, "bytes": 6, "events": 7 });
     let call = async |token: Option<&str>, method: &str, path: &str| {
         let mut call = json_request(method, path, &record);
+        call.headers_mut().insert(REQUEST_HEADER, signed_request(8, now));
         if let Some(token) = token {
             call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
         }

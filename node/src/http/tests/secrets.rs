@@ -213,9 +213,7 @@ async fn no_answer_to_a_cluster_administrator_holds_a_value_or_its_plain_hash() 
 
     let events = clouds.get("gcp-1", "/v1/tenants/system/events?limit=1000").await.expect(200).json();
     let mut paths = Vec::new();
-    // A backup holds every secret by design, and only administrators get one (`rights.rs`).
-    let is_read = |route: &str| !["/v1/watch", "/v1/backups/stream"].contains(&route);
-    for (_, route) in super::listed().into_iter().filter(|(method, route)| method == "GET" && is_read(route)) {
+    for (_, route) in super::listed().into_iter().filter(|(method, route)| method == "GET" && route != "/v1/watch") {
         let route = route.replace("{kind}", "secret").replace("{cloud}", "aws").replace("{agent}", "a");
         for (tenant, name) in [("shop", "web"), ("shop", "a"), ("system", "shop%2Fdb")] {
             paths.push(route.replace("{tenant}", tenant).replace("{name}", name));

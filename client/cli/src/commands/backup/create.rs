@@ -1,6 +1,7 @@
 //! `tercet backup create`: downloads a backup, verifying and optionally encrypting it on the way.
 
 use super::progress::Progress;
+use crate::declared::AccountArgs;
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::session::Globals;
 use clap::Args;
@@ -10,6 +11,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 use tercet::backups::Download;
+use tercet::objects::key_path;
 use tercet_api::backups::BackupRecord;
 use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_backup};
 use tokio::runtime::Handle;
@@ -24,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --from-backup`. You also
 need the cluster folder for that, because a backup holds no root keys.
 
-A backup holds every payload and secret, so only you can read the file. An earlier backup at that path is replaced once the new one is
+A backup holds every payload and secret, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
 complete. Any other file is left alone.")]
 pub struct Create {
     /// The file to write, or - for stdout
@@ -32,18 +34,23 @@ pub struct Create {
     /// Encrypt the backup with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    account: AccountArgs,
 }
 
 pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let passphrase = super::passphrase(command.passphrase_file.as_deref())?;
     let (context, client) = globals.asking()?;
     let (name, fed_id) = (command.file.display().to_string(), context.trust_bundle()?.genesis.fed_id());
+    // Without a key, the node says whether it needs one.
+    let has_key = command.account.account_key.is_some() || key_path(&context, None).exists();
+    let author = has_key.then(|| command.account.author(&context)).transpose()?;
     let unwritable = |error: io::Error| Failure::new(OTHER, format!("cannot write {name}: {error}"));
     let interrupted = interruption().map_err(unwritable)?;
     let (file, draft) = open(&command.file).map_err(|error| Failure::usage(unwritable(error).message))?;
     let is_json = globals.is_json();
     let copied = async {
-        let download = client.download_backup(&globals.reading()).await?;
+        let download = client.download_backup(&globals.reading(), author.as_ref()).await?;
         let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default() };
         let outcome = tokio::task::spawn_blocking(move || copy(input, file, passphrase.as_ref(), is_json));
         outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| match error {
