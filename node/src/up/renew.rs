@@ -59,6 +59,7 @@ pub async fn renew_from_backup(
     let file = ClusterFile::read_current(config)?;
     let renewal = Renewal::prepare(config, &file, cloud, Some(backup), entropy)?;
     let folders: Vec<_> = renewal.section.nodes.iter().map(|node| file.data_dir(node)).collect();
+    let stays_here = renewal.section.nodes.iter().all(is_local);
     let drafts = backup.draft(&renewal.opening, &folders, file.storage.engine).await?;
     let (number, next) = (renewal.opening.number, renewal.write()?);
     drafts.put_in_place()?;
@@ -67,10 +68,14 @@ pub async fn renew_from_backup(
         format!("\n  {} renew --config {} --cloud {}", program("tercetd"), word(config), other.name)
     };
     let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
+    let leftovers = match stays_here {
+        true => "",
+        false => "\n\nOnce the nodes run, delete the `raft` and `state` directories under nodes/ here: they hold all data and secrets.",
+    };
     Ok(format!(
         "Restored the backup of {taken_at}, with {events} events, as epoch {number} of {cloud}. Its nodes fetch anything newer \
          from the other clouds, and vote once both have closed the old epoch. {AFTERWARDS}\n\n\
-         Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n{next}"
+         Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n{next}{leftovers}"
     ))
 }
 
