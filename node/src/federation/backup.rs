@@ -97,6 +97,10 @@ fn obstacle(shared: &Shared) -> Result<Option<&'static str>, Broken> {
                 return Ok(Some("it is still fetching the old log of a renewed cloud"));
             }
         }
+        let register = view.state.register();
+        if register.head().results.height == 0 && register.waiting() > 0 {
+            return Ok(Some("its first administrator is not in force yet"));
+        }
         let is_alone = view.state.note_body().is_none_or(|body| body.audits.is_empty());
         Ok(is_alone.then_some("it has never heard from another cloud"))
     })

@@ -221,7 +221,8 @@ struct Alone<'a> {
 impl<'a> Alone<'a> {
     async fn open(store: &Store, dir: &'a Path) -> Self {
         let verified = checkpoint::verify(dir).await.inspect_err(|error| {
-            if purged(store) > 0 {
+            // A node that was restored from a backup starts without one.
+            if purged(store) > 0 && error.kind() != std::io::ErrorKind::NotFound {
                 tracing::warn!(%error, "the checkpoint cannot be read; writing a new one");
             }
         });

@@ -70,7 +70,9 @@ pub async fn renew_from_backup(
     let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
     let leftovers = match stays_here {
         true => "",
-        false => "\n\nOnce the nodes run, delete the `raft` and `state` directories under nodes/ here: they hold all data and secrets.",
+        false => {
+            "\n\nOnce the nodes run, delete the `raft` and `state` directories under nodes/ here: they hold all data and secrets."
+        }
     };
     Ok(format!(
         "Restored the backup of {taken_at}, with {events} events, as epoch {number} of {cloud}. Its nodes fetch anything newer \

@@ -62,6 +62,13 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let env = [("LD_PRELOAD", library.display().to_string()), ("FAKETIME", ahead), ("DONT_FAKE_MONOTONIC", "1".into())];
     cluster.env = env.into();
     ["aws-1", "azure-1"].iter().for_each(|node| cluster.run(node));
+    // To them, weeks have passed since the stop.
+    for cloud in ["aws", "azure"] {
+        eventually("a cloud is told that it is no copy", LIMIT, || {
+            let told = cli.run(&["backup", "not-a-copy", "--cloud", cloud]);
+            check(told.code == 0, || told.stderr)
+        });
+    }
     let has_status = |cloud: &str, status: &str| {
         let shown = cli.run(&["--cloud", cloud, "invoice", "show", "acme", "--month", &month_text, "-o", "json"]);
         check(shown.code == 0 && shown.json()["status"] == status, || shown.text() + &shown.stderr)?;

@@ -4,7 +4,7 @@ use super::status::role;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::routes::{Routes, routes};
-use crate::raft::Replica;
+use crate::raft::{Replica, View};
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::health::{Check, Health, Live, Ready, Stale};
 use tercet_core::ids::NodeId;
+use tercet_core::records::Broken;
 use tokio::time::timeout;
 
 /// How long a leader may take to hear from a majority.
@@ -55,6 +56,7 @@ pub async fn readyz(
 }
 
 const CLOUD_WAITS: &str = "this cloud was renewed: it is waiting for all other clouds to close its old epoch and return their copies of its log";
+const HISTORY_WAITS: &str = "this cloud was renewed: it is fetching accounts and tenants from the other clouds";
 const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is needed";
 
 /// What a replica lacks for its part, as far as it knows by itself.
@@ -65,7 +67,16 @@ pub fn waits_for(replica: &Replica) -> Option<String> {
     if replica.leader().is_none() {
         return Some(LEADER_WAITS.into());
     }
-    replica.read(|view| Ok(view.state.is_recovering())).unwrap_or(false).then(|| CLOUD_WAITS.into())
+    replica.read(|view| renewal_waits(&view)).ok().flatten().map(Into::into)
+}
+
+/// What a renewed cloud needs before it can serve. Without the register it would refuse every account.
+fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
+    if view.state.is_recovering() {
+        return Ok(Some(CLOUD_WAITS));
+    }
+    let has_no_register = view.state.register().head().results.height == 0;
+    Ok((has_no_register && view.state.lacks_history(view.records)?).then_some(HISTORY_WAITS))
 }
 
 /// A node with an empty log cannot know whether its cloud is new or its disk was lost: it asks all others first.
@@ -88,19 +99,19 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let leader = replica.leader().filter(|_| has_quorum);
     let takes_part = replica.takes_part();
     let member_detail = if takes_part { "has its log".into() } else { member_waits(&replica.unheard()) };
-    let (open, recovering) = replica.read(|view| {
+    let (open, renewal) = replica.read(|view| {
         let open = view.state.head(&context.cloud).is_some_and(|head| head.size > 0);
-        Ok((open, view.state.is_recovering()))
+        Ok((open, renewal_waits(&view)?))
     })?;
     let queued = context.submits.queued();
     let leader_detail = match &leader {
         Some(leader) => format!("{leader} leads"),
         None => LEADER_WAITS.to_owned(),
     };
-    let epoch_detail = match (open, recovering) {
-        (_, true) => CLOUD_WAITS,
-        (false, _) => "this cloud's log is not open yet",
-        (true, false) => "open",
+    let epoch_detail = match (open, renewal) {
+        (_, Some(waits)) => waits,
+        (false, None) => "this cloud's log is not open yet",
+        (true, None) => "open",
     };
     let refusal = context.api.federation.peers().into_iter().find_map(|peer| peer.refusal);
     let flagged = replica.read(|view| Ok(view.state.is_flagged(&context.cloud)))?;
@@ -114,7 +125,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     Ok(vec![
         check("leader", leader.is_some(), leader_detail),
         check("member", takes_part, member_detail),
-        check("epoch", open && !recovering, epoch_detail.to_owned()),
+        check("epoch", open && renewal.is_none(), epoch_detail.to_owned()),
         check(SIGNING, refusal.is_none() && !flagged, signing_detail),
         check("queue", queue_ok, format!("{queued} submissions wait")),
     ])
