@@ -8,6 +8,8 @@ use maud::{Markup, Render, html};
 const COLOURS: usize = 6;
 /// A span is at least this wide, in percent, so that a short one stays visible.
 const MIN_SPAN_WIDTH: f64 = 0.5;
+/// From this width on, a span shows its label.
+const LABELLED_WIDTH: f64 = 10.0;
 
 pub struct Series {
     pub name: String,
@@ -99,16 +101,30 @@ pub fn timeline(label: &str, from_ms: u64, to_ms: u64, lanes: &[Lane]) -> Markup
             @for lane in lanes {
                 span { (text(&lane.name)) }
                 svg.lane role="img" aria-label=(lane.spans.iter().map(|span| span.label.as_str()).collect::<Vec<_>>().join("; ") + ".") {
-                    @for span in lane.spans.iter().filter(|span| span.to >= from_ms && span.from <= to_ms) {
-                        @let left = place(span.from, from_ms, to_ms).min(100.0 - MIN_SPAN_WIDTH);
-                        @let width = (place(span.to, from_ms, to_ms) - left).max(MIN_SPAN_WIDTH);
-                        rect.(span.tone.class()) x=(at(left)) width=(at(width)) height="100%" rx="3" { title { (span.label) } }
+                    @for (span, left, width) in placed(&lane.spans, from_ms, to_ms) {
+                        // A nested SVG clips the label to its span.
+                        svg.(span.tone.class()).wide[width >= LABELLED_WIDTH] x=(at(left)) width=(at(width)) {
+                            title { (span.label) }
+                            rect width="100%" height="100%" rx="4" {}
+                            @if width >= LABELLED_WIDTH { text x="8" y="50%" dy="4" { (span.label) } }
+                        }
                     }
                 }
             }
             (time_axis(from_ms, to_ms))
         }
     }
+}
+
+/// Each span with its left edge and width in percent. The narrowest come last, so that nothing covers them.
+fn placed(spans: &[Span], from: u64, to: u64) -> Vec<(&Span, f64, f64)> {
+    let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to >= from && span.from <= to));
+    spans.sort_by_key(|span| std::cmp::Reverse(span.to.saturating_sub(span.from)));
+    let placed = spans.into_iter().map(|span| {
+        let left = place(span.from, from, to).min(100.0 - MIN_SPAN_WIDTH);
+        (span, left, (place(span.to, from, to) - left).max(MIN_SPAN_WIDTH))
+    });
+    placed.collect()
 }
 
 fn bar(fraction: f64, tone: Tone) -> Markup {

@@ -4,6 +4,7 @@ mod access;
 mod browser;
 mod cluster;
 mod dashboard;
+mod domains;
 mod evidence;
 mod tour;
 

@@ -41,14 +41,14 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let anchored = list.snapshots.iter().rev().find(|it| it.anchored_by.is_some());
     let points = Vec::from_iter(list.snapshots.iter().map(|it| (it.snapshot.time.0, it.snapshot.log_size as f64)));
     let next = shown.snapshots.first().filter(|oldest| oldest.number > 1).map(|oldest| oldest.number.to_string());
-    let header = [">Snapshot", "Made", ">Events", "Digest", "State", "Anchors", "Download"];
+    let header = ["Snapshot", "Made", ">Events", "Digest", "State", "Anchors", "Download"];
     Ok(page(html! {
         (anchor_problems(&anchors))
         (stats([
             stat("Latest snapshot", number(newest.number), if newest.provisional { "not seen by all clouds yet" } else { "seen by all three clouds" }),
             stat("Made", view.ago(newest.snapshot.time), "by two clouds or more"),
             stat("Events covered", number(newest.snapshot.log_size), "of all tenants"),
-            stat("Anchored up to", anchored.map_or("–".into(), |it| number(it.number)), if anchored.is_some() { "and all earlier snapshots" } else { "no recent snapshot" }),
+            stat("Anchored up to", anchored.map_or("–".into(), |it| number(it.number)), if anchored.is_some() { "and all earlier snapshots" } else { "no recent snapshot has an anchor" }),
         ]))
         .grid {
             @if !anchors.is_refused("forbidden") { (card("Anchors", anchor_table(view, &anchors, newest.number))) }
@@ -66,7 +66,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
 fn row(view: &View, it: &SnapshotView) -> Markup {
     html! {
         tr {
-            td.num { (number(it.number)) }
+            td { (number(it.number)) }
             td.nowrap { (view.ago(it.snapshot.time)) }
             td.num { (number(it.snapshot.log_size)) }
             td { (hash(it.digest)) }

@@ -34,6 +34,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     }
     let shares = Vec::from_iter(all.routes.hosts.iter().flat_map(|host| &host.shares));
     let down = shares.iter().filter(|share| share.health == Health::Down).count();
+    let unreachable = all.routes.hosts.iter().filter(|host| state(host) == State::Unreachable).count();
     let overridden = all.routes.hosts.iter().filter(|host| is_overridden(host)).count();
     let mut hosts = Vec::from_iter(all.routes.hosts.iter().filter(|host| view.matches(&host.host)));
     hosts.sort_by_cached_key(|host| state(host));
@@ -41,6 +42,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     Ok(page(html! {
         (stats([
             stat("Hosts", number(all.routes.hosts.len() as u64), "with DNS failover"),
+            stat("Hosts unreachable", number(unreachable as u64), "no eligible endpoint is up"),
             stat("Endpoints down", format!("{down} of {}", number(shares.len() as u64)), "as two clouds see them"),
             stat("Manual overrides", number(overridden as u64), "shifted, pinned or frozen"),
         ]))
@@ -76,7 +78,7 @@ fn host_card(view: &View, host: &HostRoute, weights: Option<&[ReducedWeight]>) -
         .row {
             @if let Some(service) = &route.service { span.small { "served by " (link(Href::to("services").with("name", service), service)) } }
             @if weights.is_some() { (badge(Tone::Muted, "adaptive weights")) }
-            @if let Some(Shift { percent, to }) = &route.shift { (badge(Tone::Info, format!("{percent} % shifted to {to}"))) }
+            @if let Some(Shift { percent, to }) = &route.shift { (badge(Tone::Info, format!("{percent}% shifted to {to}"))) }
             @if let Some(cloud) = &route.pin { (badge(Tone::Warn, format!("pinned to {cloud}"))) }
             @if route.frozen.is_some() { (badge(Tone::Warn, "frozen")) }
             @match state(host) {
@@ -100,10 +102,10 @@ fn host_card(view: &View, host: &HostRoute, weights: Option<&[ReducedWeight]>) -
             @let tone = match share.health { Health::Up => Tone::Ok, Health::Down => Tone::Bad, _ => Tone::Warn };
             tr {
                 td { (name(&share.endpoint)) div.muted.small { (name(&share.address)) } }
-                td { (text(share.cloud.as_str())) }
-                td { (badge(tone, share.health.as_str())) }
                 td { (meter(f64::from(share.permille) / 1000.0, Tone::Info, percent(f64::from(share.permille) / 1000.0))) }
-                td { (text(reason(host, share, weights.unwrap_or_default()))) }
+                td { (badge(tone, share.health.as_str())) }
+                td { (text(share.cloud.as_str())) }
+                td.prose { (text(reason(host, share, weights.unwrap_or_default()))) }
             }
         }
     };
@@ -114,7 +116,7 @@ fn host_card(view: &View, host: &HostRoute, weights: Option<&[ReducedWeight]>) -
         text(&host.host),
         badges,
         html! {
-            (table(&format!("Endpoints of {}", host.host), &["Endpoint", "Cloud", "Health", "Share", "Why"], rows))
+            (table(&format!("Endpoints of {}", host.host), &["Endpoint", "Share", "Health", "Cloud", "Why"], rows))
             @if view.may_act() {
                 .row.controls {
                     (view.action_form("shift", &[("host", &host.host)], inputs, "Shift traffic"))
@@ -130,10 +132,12 @@ fn reason(HostRoute { route, .. }: &HostRoute, share: &Share, weights: &[Reduced
         (Some(why), ..) => format!("Left out: {why}."),
         (None, Some(cloud), _) if *cloud == share.cloud => format!("The host is pinned to {cloud}."),
         _ if share.health == Health::Down => "Answered although it is down, because no eligible endpoint is up.".into(),
-        (None, _, Some(Shift { percent, to })) if *to == share.cloud => format!("{percent} % are shifted to {to}."),
+        (None, _, Some(Shift { percent, to })) if *to == share.cloud => {
+            format!("A manual shift asks for {percent}% in {to}.")
+        }
         (None, _, Some(Shift { to, .. })) => format!("Shares what {to} does not get, by weight."),
         _ if share.health == Health::Busy => "Has half of its weight, because it is busy.".into(),
-        _ => "Has its share by weight.".into(),
+        _ => "Healthy, so it shares the visitors by weight.".into(),
     };
     match weights.iter().find(|weight| weight.endpoint == share.endpoint) {
         Some(ReducedWeight { halvings, why, .. }) => {
@@ -155,12 +159,12 @@ pub async fn plan_shift(view: &View) -> Result<Plan, Failure> {
     let now = f64::from(there.iter().map(|it| it.permille).sum::<u32>()) / 1000.0;
     let note = html! {
         p {
-            "Cloud " (name(to)) " has " (percent(now)) " of the answers now. It gets " (share) " % while it and another cloud are up, "
+            "Cloud " (name(to)) " has " (percent(now)) " of the answers now. It gets " (share) "% while it and another cloud are up, "
             "and the other clouds share the rest. The shift stays until you end it."
         }
         @if there.iter().all(|it| it.health == Health::Down) { (notice(Tone::Warn, "That cloud's endpoints are down, so they get nothing until they are back.")) }
     };
-    let title = format!("Shift {share} % of {} to {to}", host.host);
+    let title = format!("Shift {share}% of {} to {to}", host.host);
     let shift = json!({ "percent": share, "to": to });
     let edit = |spec: &mut Map<String, Value>| {
         spec.remove("pin");

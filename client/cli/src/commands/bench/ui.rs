@@ -108,6 +108,9 @@ pub async fn run(globals: &Globals, command: &Ui) -> Result<(), Failure> {
         format!("services?after={}", services - 1),
         format!("services?name={service}"),
         format!("events?tenant={tenant}"),
+        "events?level=PENDING".to_owned(),
+        "changes?by=clouds".to_owned(),
+        "alerts?tab=history".to_owned(),
     ];
     let mut pages = Vec::new();
     for page in lists.map(String::from).into_iter().chain(details) {
@@ -263,6 +266,8 @@ impl Browser {
 
     async fn keep_open(&self, cluster: &Cluster<'_>, tabs: u32, duration: Duration) -> Result<TabLoad, Failure> {
         self.load("services").await?;
+        // The first load starts all polls at once. A count that began right then would miss one round of them.
+        sleep(TAB_EVERY / 2).await;
         let (before, begun) = (node_requests(cluster).await?, Instant::now());
         let tab = async |at: u32| {
             let (mut loads, mut next) = (0_u32, begun + TAB_EVERY * at / tabs);

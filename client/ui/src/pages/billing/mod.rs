@@ -41,11 +41,11 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         _ => proposals::section(view).await?,
     };
     let here = month.into_iter().fold(Href::to("billing"), |href, month| href.with("month", month));
-    let to = |month: Month| html! { a.button href=(view.here().without("page").with("month", month)) { (month.to_string()) } };
+    let to = |month: Month, label: &str| html! { a.button href=(view.here().without("page").with("month", month)) { (label) } };
     let months = html! {
         nav.row aria-label="Month" {
-            (to(usage.month.previous())) strong { (usage.month.to_string()) }
-            @if usage.month < Month::of(view.now()) { (to(usage.month.next())) }
+            (to(usage.month.previous(), "Previous month")) strong { (usage.month.to_string()) }
+            @if usage.month < Month::of(view.now()) { (to(usage.month.next(), "Next month")) }
         }
     };
     let page = page(html! {

@@ -28,7 +28,7 @@ pub async fn section(view: &View, usage: &UsageReports) -> Result<Markup, Failur
     let form = card(
         "Scenario",
         html! {
-            form.form action="billing" {
+            form.form.scenario action="billing" {
                 input type="hidden" name="tab" value="what-if";
                 input type="hidden" name="month" value=(usage.month.to_string());
                 (select("Provider", "provider", [ALL].into_iter().chain(providers), given("provider")))

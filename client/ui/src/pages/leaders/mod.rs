@@ -19,6 +19,8 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Each lane of the timeline and each tenant's agents take a request of their own.
 const MAX_LANES: usize = 8;
 const MAX_AGENT_TENANTS: usize = 16;
+/// How many roles without a holder the notice at the top names.
+const NAMED_ROLES: usize = 5;
 
 /// Roles by `TENANT/NAME`, as one cloud lists them.
 type Listed = BTreeMap<String, ListedLeader>;
@@ -47,6 +49,9 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         )));
     }
     let (total, held) = (roles.len(), roles.iter().filter(|role| role.holder().is_some()).count());
+    let vacant =
+        Vec::from_iter(roles.iter().filter(|role| role.holder().is_none()).map(|role| role.id).take(NAMED_ROLES));
+    let covered = roles.iter().filter(|role| !role.standbys().is_empty()).count();
     roles.retain(|role| view.matches(role.id));
     roles.sort_by_key(|role| (role.holder().is_some(), !role.listed.summary.frozen));
     let (shown, pager) = view.paged(&roles);
@@ -56,10 +61,15 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let alive = agents.iter().filter(|(_, agent)| agent.status == Status::Alive).count();
     Ok(page(html! {
         @if held < total {
-            (notice(Tone::Bad, format!("No confirmed holder: {} of {}.", total - held, plural(total as u64, "role"))))
+            (notice(Tone::Bad, html! {
+                "No holder is confirmed for "
+                @for (at, id) in vacant.iter().enumerate() { @if at > 0 { ", " } (link(Href::to("leaders").with("name", id), id)) }
+                @if total - held > vacant.len() { " and " (total - held - vacant.len()) " more" } "."
+            }))
         }
         (stats([
             stat("Roles held", format!("{held} of {total}"), "by the votes of the clouds"),
+            stat("Ready to fail over", format!("{covered} of {total}"), "roles with another ready agent"),
             stat("Agents alive", format!("{alive} of {}", agents.len()), "in the tenants of the roles below"),
         ]))
         (card_with("Roles", view.filter("Filter by role"), html! {

@@ -11,6 +11,11 @@ use tercet_core::time::WallMillis;
 
 const EVERY: Duration = Duration::from_secs(1);
 const MAX_CHANGES: u64 = 200;
+const MAX_GAPS: usize = 5;
+/// The label of a gap begins with this, and ends with its cause.
+const GAP: &str = "no holder: ";
+const EXPIRED: &str = "the holder stopped renewing its lease";
+const RELEASED: &str = "the holder released the role";
 const HOUR_MS: u64 = 3_600_000;
 /// The value of `?window=`, its label and its length.
 const WINDOWS: [(&str, &str, u64); 4] = [
@@ -71,9 +76,31 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
         windows,
         html! {
             (timeline("Tenures of each role over time", from, now, &lanes))
-            p.row.small {
-                (badge(Tone::Ok, "held")) (badge(Tone::Info, "held by the next leader"))
-                (badge(Tone::Warn, "holder silent")) (badge(Tone::Bad, "no holder"))
+            p.row.small.muted { span.dot.ok { "held" } span.dot.warn { "holder silent" } span.dot.bad { "no holder" } }
+            (gaps(view, &lanes, now))
+        },
+    )
+}
+
+/// The latest times without a holder. Most are too short to read in the timeline.
+fn gaps(view: &View, lanes: &[Lane], now: u64) -> Markup {
+    let spans = lanes.iter().flat_map(|lane| lane.spans.iter().map(move |span| (&lane.name, span)));
+    let mut gaps = Vec::from_iter(spans.filter_map(|(role, span)| Some((role, span, span.label.strip_prefix(GAP)?))));
+    if gaps.is_empty() {
+        return html! {};
+    }
+    gaps.sort_by_key(|(_, gap, _)| std::cmp::Reverse(gap.to));
+    table(
+        "The latest gaps",
+        &["Latest gaps", "Began", ">Without a holder", "Cause"],
+        html! {
+            @for (role, gap, cause) in gaps.into_iter().take(MAX_GAPS) {
+                tr {
+                    td { (name(role)) }
+                    td { (view.ago(WallMillis(gap.from))) }
+                    td.num.bad[gap.to == now] { (span(gap.to - gap.from)) @if gap.to == now { " so far" } }
+                    td { (cause) }
+                }
             }
         },
     )
@@ -81,17 +108,16 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
 
 /// `changes` has the newest first. The last tenure lasts until `end`, unless it was released.
 fn spans(changes: &[Change], lease_ms: u64, end: u64, now: u64) -> Vec<Span> {
-    let (mut spans, mut tenures) = (Vec::new(), 0);
+    let mut spans = Vec::new();
     // The tenure that has not ended yet, and the time of the latest release.
     let (mut open, mut released): (Option<Span>, Option<u64>) = (None, None);
-    let gap =
-        |from: u64, to: u64, cause: &str| Span { from, to, tone: Tone::Bad, label: format!("no holder: {cause}") };
+    let gap = |from: u64, to: u64, cause: &str| Span { from, to, tone: Tone::Bad, label: format!("{GAP}{cause}") };
     let expire = |spans: &mut Vec<Span>, tenure: Span, expired: u64, until: u64| {
         let expired = expired.max(tenure.from);
         let silent = expired.saturating_sub(lease_ms).max(tenure.from);
         spans.push(Span { to: silent, ..tenure });
         spans.push(Span { from: silent, to: expired, tone: Tone::Warn, label: "holder silent".into() });
-        spans.push(gap(expired, until, "the lease expired"));
+        spans.push(gap(expired, until, EXPIRED));
     };
     for change in changes.iter().rev() {
         match &change.what {
@@ -100,13 +126,11 @@ fn spans(changes: &[Change], lease_ms: u64, end: u64, now: u64) -> Vec<Span> {
                 match (open.take(), released.take()) {
                     (Some(tenure), _) if *because == Because::Expired => expire(&mut spans, tenure, vacant_since, *at),
                     (Some(tenure), _) => {
-                        spans.extend([Span { to: vacant_since, ..tenure }, gap(vacant_since, *at, "released")])
+                        spans.extend([Span { to: vacant_since, ..tenure }, gap(vacant_since, *at, RELEASED)])
                     }
-                    (None, since) => spans.extend(since.map(|since| gap(since, *at, "released"))),
+                    (None, since) => spans.extend(since.map(|since| gap(since, *at, RELEASED))),
                 }
-                let tone = if tenures % 2 == 0 { Tone::Ok } else { Tone::Info };
-                open = Some(Span { from: *at, to: now, tone, label: format!("{holder}, token {token}") });
-                tenures += 1;
+                open = Some(Span { from: *at, to: now, tone: Tone::Ok, label: format!("{holder}, token {token}") });
             }
             What::Released { .. } => {
                 spans.extend(open.take().map(|tenure| Span { to: change.time.0, ..tenure }));
@@ -118,7 +142,7 @@ fn spans(changes: &[Change], lease_ms: u64, end: u64, now: u64) -> Vec<Span> {
     match open {
         Some(tenure) if end < now => expire(&mut spans, tenure, end, now),
         Some(tenure) => spans.push(tenure),
-        None => spans.extend(released.map(|since| gap(since, now, "released"))),
+        None => spans.extend(released.map(|since| gap(since, now, RELEASED))),
     }
     // Clocks of different nodes can make a short span end before it begins.
     spans.retain(|span| span.from < span.to);
@@ -155,13 +179,16 @@ mod tests {
         let past = [
             "1000-16500 ann, token 1",
             "16500-19500 holder silent",
-            "19500-20000 no holder: the lease expired",
+            "19500-20000 no holder: the holder stopped renewing its lease",
             "20000-30000 bob, token 2",
-            "30000-30200 no holder: released",
+            "30000-30200 no holder: the holder released the role",
         ];
         assert_eq!(shown(50_000), [&past[..], &["30200-50000 ann, token 3"]].concat());
-        let died =
-            ["30200-37000 ann, token 3", "37000-40000 holder silent", "40000-50000 no holder: the lease expired"];
+        let died = [
+            "30200-37000 ann, token 3",
+            "37000-40000 holder silent",
+            "40000-50000 no holder: the holder stopped renewing its lease",
+        ];
         assert_eq!(shown(40_000), [&past[..], &died].concat());
     }
 }

@@ -75,14 +75,18 @@ pub fn section(view: &View, details: &ServiceDetails, compliance: &Compliance) -
         @for unmet in &details.unmet { (notice(Tone::Warn, text(format!("Below its tier: {unmet}.")))) }
         (card_with("Diversity matrix", tier, html! {
             (matrix(view, replicas, &all, failed))
+            @if let Some(domain) = failed {
+                @let remaining = domain.remaining(replicas);
+                (notice(Tone::Info, html! {
+                    .row {
+                        span { "If " strong { (text(domain.title())) } " fails, " (remaining) " of " (replicas.len()) " replicas remain." }
+                        (verdict(remaining, replicas.len()))
+                        a.button.small.end href=(view.here().without("fail")) { "Clear" }
+                    }
+                }))
+            }
             p.muted.small {
-                @if let Some(domain) = failed {
-                    @let remaining = domain.remaining(replicas);
-                    "If " strong { (text(domain.title())) } " fails, " (remaining) " of " (replicas.len()) " replicas remain. "
-                    (verdict(remaining, replicas.len())) " " (link(view.here().without("fail"), "Clear"))
-                } @else {
-                    "Tinted cells are shared by several replicas. Select a cell to see what happens if it fails."
-                }
+                "Amber cells are shared by several replicas. Select a cell to see what happens if it fails."
                 @if compliance.test_root { " The hardware is attested under a test root, which proves nothing." }
                 @if judgement.rests_on == Some(Evidence::Declared) { " These facts are declared, not verified." }
             }
@@ -109,10 +113,13 @@ fn matrix(view: &View, replicas: &[ServiceReplica], all: &BTreeSet<Domain>, fail
         "Failure domains of each replica",
         &["Device", "Cloud", "Network", "Vendor", "Power region", "Country"],
         html! {
-            @for ServiceReplica { device, facts, .. } in replicas {
+            @for ServiceReplica { device, facts, state, .. } in replicas {
                 @let is_hit = failed.is_some_and(|domain| domain.takes(facts));
                 tr {
-                    td { (name(device.as_str())) @if is_hit { " " (badge(Tone::Bad, "would be lost")) } }
+                    td {
+                    (name(device.as_str()))
+                    @if is_lost(state) { " " (badge(Tone::Bad, "lost already")) } @else if is_hit { " " (badge(Tone::Bad, "would be lost")) }
+                }
                     @for (column, (_, groups)) in domains(facts).iter().enumerate() {
                         @let own = Vec::from_iter(all.iter().filter(|it| it.column == column && groups.contains(&it.group)));
                         @let is_shared = own.iter().any(|it| replicas.iter().filter(|other| it.takes(&other.facts)).count() > 1);

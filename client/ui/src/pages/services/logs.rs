@@ -36,7 +36,7 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
     let choice = tabs([("All replicas", view.here().without("device"), one.is_none())].into_iter().chain(each));
     let rows = html! {
         @for (device, line) in &lines {
-            tr {
+            tr.log {
                 td.nowrap.mono.muted { (format!("{:.23}", line.time.to_string()).replace('T', " ")) }
                 td.nowrap { (name(device.as_str())) span.muted { " v" (line.version) } }
                 td.mono.prose { @if line.stream == LogStream::Stderr { span.muted { "stderr " } } (text(line.text.replace('\t', "    "))) }
@@ -46,7 +46,7 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
     Ok(html! {
         @for problem in &problems { (notice(Tone::Warn, prose(problem))) }
         (card_with("Logs, newest first", html! { .row { (choice) a.button href=(view.here()) { "Reload" } } }, html! {
-            @if lines.is_empty() { (none("No lines.")) } @else { .log { (table("Log lines", &["Time (UTC)", "Replica", "Line"], rows)) } }
+            @if lines.is_empty() { (none("No lines.")) } @else { (table("Log lines", &["Time (UTC)", "Replica", "Line"], rows)) }
         }))
     })
 }

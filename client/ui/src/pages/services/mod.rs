@@ -75,7 +75,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         (lists)
         @if shows_devices {
             (card_with("Devices", view.filter("Filter by device"), list?))
-            .grid {
+            .grid.thirds {
                 (distribution("Networks", &diversity.network_distribution))
                 (distribution("Hardware vendors", &diversity.vendor_distribution))
                 (distribution("Power regions", &diversity.power_region_distribution))

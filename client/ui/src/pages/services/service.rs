@@ -41,7 +41,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
         @for alert in &service.alerts { (notice(Tone::Warn, html! { (severity(alert.severity)) " " (prose(&alert.says)) })) }
         (stats([
             stat("Replicas running", format!("{running} of {}", service.guarantees.replicas), majority),
-            stat("Version", number(rollout.wanted_version), format!("rollout {}", rollout.state.as_str())),
+            stat("Declared version", number(rollout.wanted_version), rollout.stable_version.map_or("none has worked yet".into(), |stable| format!("version {stable} is stable"))),
             stat("Uptime, 30 days", uptime.map_or("–".into(), slo::ppm), format!("the target is {}", slo::ppm(service.guarantees.uptime_ppm.into()))),
             stat("Diversity", score(service.judgement.score.total), format!("{:+.2} in 30 days", compliance.trend as f64 / 1000.0)),
         ]))

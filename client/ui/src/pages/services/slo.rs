@@ -21,28 +21,30 @@ pub async fn section(view: &View, id: &str, compliance: &Compliance) -> Result<M
     let ms = |ms: Option<u16>| ms.map(|ms| format!("{ms} ms"));
     Ok(html! {
         (card("Error budgets, last 30 days", budgets(month, &compliance.guarantees)))
-        (card("Probes by the devices", table("Probes", &["Window", ">Uptime", ">Errors", ">p95 latency", ">Probes"], html! {
-            @for it in &compliance.windows {
-                tr {
-                    td { "last " (text(&it.window)) }
-                    (figure(it.uptime_ppm.map(ppm), it.broken.contains(&Promise::Uptime)))
-                    (figure(it.errors_ppm.map(ppm), it.broken.contains(&Promise::Errors)))
-                    (figure(ms(it.p95_ms), it.broken.contains(&Promise::Latency)))
-                    td.num { (number(it.probes)) }
-                }
-            }
-        })))
-        @if !reported.windows.is_empty() {
-            (card("Requests that the service reported", table("Requests", &["Window", ">Errors", ">p95 latency", ">Requests"], html! {
-                @for it in &reported.windows {
+        .grid {
+            (card("Probes by the devices", table("Probes", &["Window", ">Uptime", ">Errors", ">p95 latency", ">Probes"], html! {
+                @for it in &compliance.windows {
                     tr {
                         td { "last " (text(&it.window)) }
+                        (figure(it.uptime_ppm.map(ppm), it.broken.contains(&Promise::Uptime)))
                         (figure(it.errors_ppm.map(ppm), it.broken.contains(&Promise::Errors)))
                         (figure(ms(it.p95_ms), it.broken.contains(&Promise::Latency)))
-                        td.num { (number(it.requests)) }
+                        td.num { (number(it.probes)) }
                     }
                 }
             })))
+            @if !reported.windows.is_empty() {
+                (card("Requests that the service reported", table("Requests", &["Window", ">Errors", ">p95 latency", ">Requests"], html! {
+                    @for it in &reported.windows {
+                        tr {
+                            td { "last " (text(&it.window)) }
+                            (figure(it.errors_ppm.map(ppm), it.broken.contains(&Promise::Errors)))
+                            (figure(ms(it.p95_ms), it.broken.contains(&Promise::Latency)))
+                            td.num { (number(it.requests)) }
+                        }
+                    }
+                })))
+            }
         }
     })
 }
@@ -88,7 +90,7 @@ fn budgets(month: &ComplianceWindow, tier: &Tier) -> Markup {
                         td { (badge(tone, state)) }
                         td.nowrap { (target) }
                         td.num { (value) }
-                        td { (meter(used.min(1.0), tone, format!("{:.0} % {of}", used * 100.0))) }
+                        td { (meter(used.min(1.0), tone, format!("{:.0}% {of}", used * 100.0))) }
                     } @else {
                         td { (badge(Tone::Muted, "not measured")) } td.nowrap { (target) } td.num { "–" } td {}
                     }
@@ -109,5 +111,5 @@ fn figure(value: Option<String>, is_missed: bool) -> Markup {
 
 /// Millionths as a percentage with all of its digits, because 99.99 % is not 100 %.
 pub fn ppm(ppm: u64) -> String {
-    format!("{} %", ppm as f64 / 10_000.0)
+    format!("{}%", ppm as f64 / 10_000.0)
 }
