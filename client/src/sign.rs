@@ -5,11 +5,15 @@ use crate::context::read_signing_key;
 use crate::lock;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 pub use tercet_api::events::BatchSignature;
 use tercet_core::ids::{FedId, Hash, TenantId};
 use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::{TenantSignature, batch_message};
 use tercet_core::transparency::{Frontier, leaf_hash};
+
+/// How often a signer that is in use reads its key file.
+pub const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs in the name of one tenant of one federation, or not at all for unsigned tenants.
 #[derive(Debug, Clone)]
@@ -17,39 +21,70 @@ pub struct Signer {
     fed: FedId,
     tenant: TenantId,
     /// Shared by all clones, so that each of them uses a replaced key.
-    key: Arc<Mutex<Option<Arc<SigningKey>>>>,
+    keys: Arc<Mutex<Keys>>,
     key_file: Option<Arc<PathBuf>>,
+}
+
+#[derive(Debug)]
+struct Keys {
+    current: Option<Arc<SigningKey>>,
+    /// The key before the file changed. It is used again if the clouds do not know the file's key yet.
+    former: Option<Arc<SigningKey>>,
+    /// The key that the file held when it was last read, and when that was.
+    filed: Option<PublicKey>,
+    read_at: Instant,
 }
 
 impl Signer {
     pub fn new(fed: FedId, tenant: TenantId, key: Option<SigningKey>) -> Self {
-        Self { fed, tenant, key: Arc::new(Mutex::new(key.map(Arc::new))), key_file: None }
+        let filed = key.as_ref().map(SigningKey::public);
+        let keys = Keys { current: key.map(Arc::new), former: None, filed, read_at: Instant::now() };
+        Self { fed, tenant, keys: Arc::new(Mutex::new(keys)), key_file: None }
     }
 
-    /// Names the file that the key came from. When a cloud refuses a signature, the client reads the file again, and repeats the
-    /// request if the key was replaced.
+    /// Names the file that the key came from. The signer follows that file, so a rotation needs no restart. When a cloud refuses a
+    /// signature, the client reads the file at once, and repeats the request if the key was replaced.
     #[must_use]
     pub fn with_key_file(self, path: PathBuf) -> Self {
         Self { key_file: Some(Arc::new(path)), ..self }
     }
 
+    /// Waiting for a refusal would be too late: one cloud could accept an event just before the others remove its key.
     fn key(&self) -> Option<Arc<SigningKey>> {
-        lock(&self.key).clone()
+        let mut keys = lock(&self.keys);
+        if self.key_file.is_some() && keys.current.is_some() && keys.read_at.elapsed() >= KEY_FILE_INTERVAL {
+            keys.read_at = Instant::now();
+            if let Some(key) = self.read_file().filter(|key| Some(key.public()) != keys.filed) {
+                keys.filed = Some(key.public());
+                keys.former = keys.current.replace(Arc::new(key));
+            }
+        }
+        keys.current.clone()
+    }
+
+    fn read_file(&self) -> Option<SigningKey> {
+        read_signing_key(self.key_file.as_ref()?).ok()
     }
 
     pub(crate) fn public(&self) -> Option<PublicKey> {
         self.key().map(|key| key.public())
     }
 
-    /// Whether to repeat a request that was signed with `used` and refused with `code`, because the key file holds another key now.
+    /// Whether to repeat a request that was signed with `used` and refused with `code`, because there is another key to try.
     pub(crate) fn reloads_after(&self, code: Option<&str>, used: Option<PublicKey>) -> bool {
         if code != Some("bad_signature") {
             return false;
         }
-        if let Some(key) = self.key_file.as_ref().and_then(|path| read_signing_key(path).ok()) {
-            *lock(&self.key) = Some(Arc::new(key));
+        let mut keys = lock(&self.keys);
+        if keys.current.as_ref().map(|key| key.public()) != used {
+            return true;
         }
-        self.public() != used
+        let filed = self.read_file().filter(|key| Some(key.public()) != used);
+        keys.filed = filed.as_ref().map(SigningKey::public).or(keys.filed);
+        let former = keys.former.take();
+        let Some(other) = filed.map(Arc::new).or(former) else { return false };
+        keys.current = Some(other);
+        true
     }
 
     pub fn tenant(&self) -> &TenantId {
@@ -85,6 +120,25 @@ mod tests {
 
     fn signer() -> Signer {
         Signer::new(FedId([3; 32]), TenantId::new("t").unwrap(), Some(SigningKey::from_seed(&[7; 32])))
+    }
+
+    #[test]
+    fn a_signer_follows_its_file_and_falls_back_while_the_new_key_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, new) = (folder.path().join("t.key"), Some(SigningKey::from_seed(&[8; 32]).public()));
+        let signer = signer().with_key_file(path.clone());
+        let later = || {
+            lock(&signer.keys).read_at -= KEY_FILE_INTERVAL;
+            signer.public()
+        };
+        let old = later();
+        crate::files::replace(&path, "08".repeat(32).as_bytes(), crate::files::Readers::Owner).unwrap();
+        assert_eq!(later(), new);
+        assert!(signer.reloads_after(Some("bad_signature"), new));
+        assert_eq!(later(), old);
+        assert!(signer.reloads_after(Some("bad_signature"), old));
+        assert_eq!(later(), new);
+        assert!(!signer.reloads_after(Some("bad_signature"), new), "both keys were refused");
     }
 
     #[test]

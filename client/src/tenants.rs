@@ -121,11 +121,27 @@ impl Client {
 
     /// Lets one cloud take events that this key signs, too, for a tenant that it knows. Nobody has to know the tenant's secret for it.
     pub async fn add_tenant_key(&self, cloud: &CloudId, tenant: &TenantId, key: PublicKey) -> Result<(), Error> {
-        let Known { confirm, mut keys, unsigned, max_pending, .. } = self.tenant(cloud, tenant).await?;
-        if keys.contains(&key) {
+        let add = |keys: &mut Vec<PublicKey>| {
+            if !keys.contains(&key) {
+                add_key(keys, key);
+            }
+        };
+        self.change_tenant_keys(cloud, tenant, add).await
+    }
+
+    /// Changes the keys of a tenant that is not declared, at one cloud.
+    pub async fn change_tenant_keys(
+        &self,
+        cloud: &CloudId,
+        tenant: &TenantId,
+        change: impl FnOnce(&mut Vec<PublicKey>),
+    ) -> Result<(), Error> {
+        let Known { confirm, keys: before, unsigned, max_pending, .. } = self.tenant(cloud, tenant).await?;
+        let mut keys = before.clone();
+        change(&mut keys);
+        if keys == before {
             return Ok(());
         }
-        add_key(&mut keys, key);
         let (id, secret) = (tenant.clone(), None);
         self.put_request(cloud, &TenantRequest { id, secret, confirm, keys, unsigned, max_pending }).await
     }

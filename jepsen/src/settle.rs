@@ -7,6 +7,8 @@ use crate::port::Port;
 use crate::world::{End, Workload, World, patiently};
 use std::sync::Arc;
 use std::time::Duration;
+use tercet::http::Call;
+use tercet_core::certificate::TrustBundle;
 use tokio::time::Instant;
 
 /// Waits, and writes down what comes of it.
@@ -22,11 +24,22 @@ pub async fn settle(world: &Arc<World>, workloads: &[Arc<dyn Workload>], limit: 
             end.begun = Instant::now();
         }
     }
-    convict(&*world.port, &world.clouds, &world.recorder, judge).await;
+    convict(&*world.port, &world.clouds, &world.recorder, judge, &latest_trust(world).await).await;
+}
+
+/// The operator's trust bundle with the signer sets that the honest clouds serve now, as JSON.
+pub async fn latest_trust(world: &World) -> Vec<u8> {
+    let mut trust: TrustBundle = serde_json::from_slice(&world.port.trust()).expect("a trust bundle");
+    for cloud in &world.clouds {
+        let served = patiently(|| world.port.call(cloud, Call::get(&["v1", "trust"]))).await;
+        let served = served.ok().and_then(|served| serde_json::from_value::<TrustBundle>(served).ok());
+        trust.merge(served.into_iter().flat_map(|served| served.openings));
+    }
+    serde_json::to_vec(&trust).expect("a trust bundle has string keys")
 }
 
 /// The evidence that each cloud holds.
-async fn convict(port: &dyn Port, clouds: &[String], recorder: &Recorder, judge: &Judge) {
+async fn convict(port: &dyn Port, clouds: &[String], recorder: &Recorder, judge: &Judge, trust: &[u8]) {
     let (mut held, mut files) = (Vec::new(), Vec::new());
     for by in clouds {
         match patiently(|| port.proofs(by)).await {
@@ -39,7 +52,7 @@ async fn convict(port: &dyn Port, clouds: &[String], recorder: &Recorder, judge:
             }
         }
     }
-    match judge.evidence(&files, &port.trust()) {
+    match judge.evidence(&files, trust) {
         Err(why) => recorder.write(What::Unjudged { of: "evidence".into(), why }),
         Ok(judged) => {
             for ((by, cloud, evidence), judged) in held.into_iter().zip(judged) {

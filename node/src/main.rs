@@ -53,6 +53,9 @@ enum Command {
     /// Manage the nodes' TLS certificates, which name each node's address and expire after ten years
     #[command(subcommand)]
     Certificates(Certificates),
+    /// Replace the TLS authorities or the cluster token while the cluster runs
+    #[command(after_help = ROTATE_HELP)]
+    Rotate(up::Rotate),
     /// Print a shell completion script
     Completions { shell: clap_complete::Shell },
     /// Write the manual pages to a directory
@@ -172,6 +175,16 @@ Examples:
 
 Run this when `tercet status` or a node's log warns that certificates expire soon, and after changing an address in cluster.toml. It needs the CA keys (ca/*.key) next to cluster.toml, and prints what to copy to nodes on other machines. The old certificates stay valid until they expire, so you can update the nodes at your own pace.";
 
+const ROTATE_HELP: &str = "\
+Examples:
+  tercetd rotate tls             show each node's state and the next step
+  tercetd rotate tls begin       then give ca/client.pem to all clients
+  tercetd rotate tls switch
+  tercetd rotate tls finish
+  tercetd rotate token begin --config federation/cluster.toml
+
+Run this where the cluster was created. Each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.";
+
 const CONTEXT_HELP: &str = "\
 Example:
   tercetd context --config federation/cluster.toml
@@ -221,6 +234,10 @@ fn main() -> ExitCode {
                 }
                 Command::Certificates(Certificates::Renew(args)) => {
                     up::say(&up::renew_certificates(&args.config)?);
+                    Ok(())
+                }
+                Command::Rotate(args) => {
+                    up::say(&up::rotate(&args, &tercetd::env::Os).await?);
                     Ok(())
                 }
                 Command::Completions { shell } => {

@@ -9,7 +9,7 @@ use crate::dns::Published;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
-use crate::keys::{self, Certificates, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
+use crate::keys::{self, AdminTokens, Certificates, Credentials, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
 use crate::local_alerts::LocalAlerts;
 use crate::members::{self, Members};
 use crate::peer::tls::TlsNetwork;
@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::alerts::Severity;
-use tercet_core::ids::NodeId;
+use tercet_core::ids::{Hash, NodeId};
 use tercet_core::signature::SigningKey;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -127,6 +127,13 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let (peer_listener, client_listener) =
         (listen(entry, &peer, "peer_addr").await?, listen(entry, &client, "client_addr").await?);
     let certificates = Certificates::new(&keys.peer, &keys.client)?;
+    let tokens = AdminTokens::new(Hash(keys.token_hash));
+    let credentials =
+        Arc::new(Credentials::new(config.root.clone(), config.data_dir.clone(), certificates.clone(), tokens));
+    // A rotation may be in progress, with a second authority or token.
+    if let Err(error) = credentials.reload() {
+        tracing::warn!("starting with one TLS authority or cluster token only: {error}");
+    }
     let api_tls = Arc::new(api_tls(certificates.client.clone())?);
     let directory = Arc::new(config.directory.clone());
     let (routers, serving) = watch::channel(http::starting());
@@ -144,9 +151,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let alerts = Arc::new(OnceLock::new());
     let addresses = follow_addresses(config.file.clone(), network.clone(), alerts.clone());
     let _addresses = AbortOnDropHandle::new(tokio::spawn(addresses));
-    let (root, data) = (config.root.clone(), config.data_dir.clone());
     let looked = Arc::new(Notify::new());
-    let renewal = keys::follow_with_alerts(root, data, certificates, Arc::new(Os), alerts.clone(), looked.clone());
+    let renewal = keys::follow_with_alerts(credentials.clone(), Arc::new(Os), alerts.clone(), looked.clone());
     let _renewal = AbortOnDropHandle::new(tokio::spawn(renewal));
     let env = Env { wall: Arc::new(Os), entropy: Arc::new(Os), network };
     // A thread of its own: whoever applies a long log again looks at nothing else, and tasks that it wakes would wait for a worker.
@@ -184,7 +190,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         env,
         token_hash: keys.token_hash,
     };
-    drop(routers.send_replace(http::router(api)));
+    drop(routers.send_replace(http::router_with(api, Some(credentials))));
     tracing::info!(node = %config.node, peer = %entry.peer_addr, client = %entry.client_addr, "serving");
     service::tell(service::READY);
     let outcome = tokio::select! {

@@ -205,7 +205,7 @@ planted! {
     RetiredSignersAccepted, Core, "state-machine/src/finality/mirrors/apply.rs", "a mirror takes new leaves under a signer set that its cloud has replaced";
     OldSignerSetsDropped, Simulation, "state-machine/src/finality/epochs/signers.rs", "the trust bundle has only the latest signer sets";
     SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
-    NextKeyNotStored, Simulation, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
+    NextKeyNotStored, Node, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
     NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
     // ---- erasure ----
     ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";

@@ -106,7 +106,7 @@ impl goldenscript::Runner for Script {
             "evidence" => {
                 let (cloud, state) = &clouds.clouds[&next("a cloud")?];
                 for proof in state.evidence(&cloud.records)? {
-                    proof.verify(&clouds.genesis, &clouds.openings)?;
+                    proof.verify(&clouds.genesis, &clouds.trust().openings)?;
                     let lie = format!("{:?}", proof.lie);
                     let kind = lie.split('(').next().unwrap_or_default();
                     writeln!(out, "{} lied: {kind}", proof.cloud)?;
@@ -130,6 +130,18 @@ impl goldenscript::Runner for Script {
             "forget" => clouds.forget(&next("a cloud")?),
             // rotate CLOUD: it opens a new epoch with fresh keys and loses nothing.
             "rotate" => clouds.rotate(&next("a cloud")?),
+            // rekey CLOUD, rekey-unchanged CLOUD: it commits its next signer set, with a fresh key or with its old one.
+            "rekey" | "rekey-unchanged" => match clouds.rekey(&next("a cloud")?, command.name == "rekey") {
+                Ok(_) => writeln!(out, "done")?,
+                Err(rejection) => writeln!(out, "{}", rejection.code().as_str())?,
+            },
+            // learn CLOUD: it learns every signer set there is.
+            "learn" => clouds.learn_signers(&next("a cloud")?),
+            // signers CLOUD OF: the serial of the set that signed the latest note which CLOUD holds of OF.
+            "signers" => {
+                let (cloud, of) = (next("a cloud")?, next("a log")?);
+                writeln!(out, "{:?}", clouds.clouds[&cloud].1.serial_in_use(&id(&of)))?;
+            }
             // reopen CLOUD: the lost cloud opens its new epoch.
             "reopen" => clouds.reopen(&next("a cloud")?),
             // introduce CLOUD: it learns every epoch there is.
@@ -189,4 +201,7 @@ scenarios!(
     a_renewed_cloud_answers_again,
     a_cloud_is_renewed_from_an_old_list_of_epochs,
     a_cloud_says_less_to_each_than_to_the_other,
+    a_cloud_replaces_its_keys,
+    retired_keys_extend_no_mirror,
+    a_fork_across_two_signer_sets_convicts,
 );

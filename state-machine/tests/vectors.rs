@@ -9,13 +9,13 @@ mod support;
 
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use support::{Federation, Log, Scene, cloud, content, envelope, secret, seeded, vote};
+use support::{Federation, Log, Scene, cloud, content, envelope, node, secret, seeded, vote};
 use tercet_core::agents::{AgentSecret, Owned, Report, Standing};
 use tercet_core::canonical::canonicalise;
-use tercet_core::certificate::Certificate;
+use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::content::{Content, Envelope, salted};
 use tercet_core::declared::ObjectId;
-use tercet_core::epochs::Closing;
+use tercet_core::epochs::{Closing, SignerSet};
 use tercet_core::evidence::{Evidence, Statement};
 use tercet_core::ids::{EpochId, EventKey, Hash, HolderId, LeaseId, RequestId, Tag, TenantId};
 use tercet_core::leases::{Claim, Grant, Release, Scope};
@@ -48,6 +48,7 @@ fn the_published_vectors_are_what_this_build_writes() {
     let vectors = [
         ("trust.json", trust()),
         ("epochs.json", epochs()),
+        ("signer-sets.json", signer_sets()),
         ("contents.json", contents()),
         ("tenant-signatures.json", tenant_signatures()),
         ("leaves.json", leaves()),
@@ -338,6 +339,45 @@ fn certificates() -> Value {
         })
     });
     json!({ "mediaType": tercet_core::certificate::MEDIA_TYPE, "certificates": cases })
+}
+
+/// aws has replaced its keys twice. The SEALED certificate and the first grant of the other vectors are signed again by its second set,
+/// and in `mixed` by one key of each set, which is invalid.
+fn signer_sets() -> Value {
+    let (federation, scene) = (Federation::new(), scene().all_audited());
+    let (fed, key) = (federation.fed(), |name: &str, serial: u32| seeded(&format!("{name} set {serial}")));
+    let set = |serial, root: &str| {
+        let keys = ["aws-1", "aws-2", "aws-3"].map(|name| (node(name), key(name, serial).public()));
+        SignerSet::unsigned(cloud("aws"), 0, serial, keys.into()).signed_by(&fed, &seeded(root))
+    };
+    let (sets, mut trust) = ([set(1, "root aws"), set(2, "root aws")], scene.trust());
+    assert!(!trust.merge([set(2, "root gcp").into()]) && trust.merge(sets.clone().map(Into::into)));
+    let grant = hex::decode(leases()["grants"][0]["bytes"].as_str().unwrap()).unwrap();
+    let signed_by = |serials: [u32; 2]| {
+        let (mut certificate, mut grant) = (scene.certificate().unwrap(), Grant::decode(&grant).unwrap());
+        let (note, vote) = (&mut certificate.notes[0], &mut grant.votes[0]);
+        for (at, (name, serial)) in ["aws-1", "aws-2"].into_iter().zip(serials).enumerate() {
+            note.signatures[at] = note.body.sign(&node(name), &key(name, serial));
+            vote.signatures[at].1 = vote.vote.sign(&fed, &key(name, serial));
+        }
+        (certificate.bytes(), grant)
+    };
+    let verifies = |(certificate, grant): &(Vec<u8>, Grant), trust: &TrustBundle| {
+        (Certificate::verify(certificate, trust).is_ok(), grant.verify(&trust.genesis, &trust.openings).is_ok())
+    };
+    let (valid, mixed) = (signed_by([2, 2]), signed_by([1, 2]));
+    assert_eq!(verifies(&valid, &trust), (true, true));
+    assert_eq!(verifies(&mixed, &trust), (false, false));
+    assert!(Certificate::verify(&valid.0, &scene.trust()).unwrap_err().0.ends_with("get a newer trust bundle"));
+    let forged = [federation.openings.clone(), vec![set(2, "root gcp").into()]].concat();
+    assert!(Certificate::decode(&valid.0).unwrap().notes[0].verify_among(&trust.genesis, &forged).is_err());
+    assert!(valid.1.verify(&trust.genesis, &forged).is_err());
+    assert_eq!(serde_json::from_value::<TrustBundle>(json!(trust)).unwrap(), trust);
+    json!({
+        "trust": trust, "bytes": sets.map(|set| to_hex(set.bytes(&fed))),
+        "certificate": to_hex(valid.0), "grant": to_hex(valid.1.bytes()),
+        "mixed": { "certificate": to_hex(mixed.0), "grant": to_hex(mixed.1.bytes()) },
+    })
 }
 
 fn leases() -> Value {

@@ -15,6 +15,7 @@ pub mod billing;
 pub mod changes;
 pub mod clouds;
 pub mod compliance;
+pub mod credentials;
 pub mod dashboard;
 pub mod deployments;
 pub mod device_status;

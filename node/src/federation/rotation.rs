@@ -29,6 +29,8 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 const KEY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The shortest interval at which a busy node looks for a new set. It also looks before each signature.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
+/// How long a node may lack its key without an alert: while it replays its log, it passes older sets.
+const REPLAY: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Why the signer set did not change.
@@ -167,11 +169,23 @@ pub(super) async fn follow(shared: &Shared) {
         });
         let has_failed = failure.is_some();
         alerts.set("node.signing-key", "not-replaced", Severity::High, failure);
+        let missing = lacks_key(shared).then(|| {
+            format!("this node lacks its key of the current signer set, so it cannot sign; run `tercet rotate node-keys --cloud {}`", shared.me)
+        });
+        alerts.after(REPLAY).set("node.signing-key", "missing", Severity::High, missing);
         if !has_failed && applied.changed().await.is_err() {
             return;
         }
         sleep(if has_failed { RETRY } else { FOLLOW_PAUSE }).await;
     }
+}
+
+/// Whether the current set has another key for this node, as after its directory was restored from an old copy.
+fn lacks_key(shared: &Shared) -> bool {
+    let wanted = shared.replica.read(|view| {
+        Ok(view.state.signing_keys().filter(|set| !set.is_epoch()).and_then(|set| set.key(&shared.node).copied()))
+    });
+    wanted.ok().flatten().is_some_and(|wanted| wanted != shared.keys.current().public())
 }
 
 /// Brings this node's keys in line with the set that it has applied.

@@ -4,6 +4,7 @@
 mod elsewhere;
 mod lost;
 mod removed_keys;
+mod rotation;
 mod serving;
 mod sim;
 mod verifying;

@@ -17,6 +17,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::rejection::Code;
+use tercet_core::wire::sha256;
 use tokio::time::timeout;
 
 /// How often an open request is checked for an expired token.
@@ -54,11 +55,13 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
     if let Some(guest) = parts.extensions.get::<Arc<Guest>>() {
         guest.is_known();
     }
-    // The cluster's own token cannot be revoked while the node runs.
-    let is_permanent = matches!(&caller, Caller::Administrator(hash) if admission.context.api.token_matches(hash));
+    // Only a rotation revokes the cluster's token. A write that began with it may finish; a read may be an endless stream.
+    let is_write = parts.method != Method::GET;
+    let is_final =
+        is_write && matches!(&caller, Caller::Administrator(hash) if admission.context.admin_tokens.accepts(hash));
     parts.extensions.insert(caller);
     let request = Request::from_parts(parts, body);
-    if is_permanent { next.run(request).await } else { admission.serve(request, next).await }
+    if is_final { next.run(request).await } else { admission.serve(request, next).await }
 }
 
 impl Admission {
@@ -73,10 +76,14 @@ impl Admission {
 
     /// Resolves with the refusal once the request is no longer authorized.
     async fn revoked(&self) -> Problem {
-        let mut agreed = self.context.api.replica.agreed();
+        let (mut agreed, hash) = (self.context.api.replica.agreed(), sha256(self.token.as_bytes()));
         loop {
-            // The context keeps the replica, and with it the sender, alive.
-            let _ = timeout(RECHECK, agreed.changed()).await;
+            if self.context.admin_tokens.accepts(&hash) {
+                self.context.admin_tokens.withdrawn(&hash).await;
+            } else {
+                // The context keeps the replica, and with it the sender, alive.
+                let _ = timeout(RECHECK, agreed.changed()).await;
+            }
             if let Err(problem) = self.check() {
                 return problem;
             }

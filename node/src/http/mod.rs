@@ -24,6 +24,7 @@ pub use serve::serve;
 use crate::config::Directory;
 use crate::env::Env;
 use crate::federation::Federation;
+use crate::keys::{AdminTokens, Credentials};
 use crate::raft::{ProposeError, Replica};
 use axum::body::{Body, Bytes};
 use axum::extract::FromRequestParts;
@@ -57,7 +58,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Whether this is the hash of the cluster's token.
+    /// Whether this is the hash of the cluster's token that the node started with.
     pub fn token_matches(&self, hash: &Hash) -> bool {
         use subtle::ConstantTimeEq;
         hash.0.ct_eq(&self.token_hash).into()
@@ -98,14 +99,21 @@ pub(crate) struct Context {
     committed: signal::Receiver<Arc<crate::traffic::Committed>>,
     freshness: freshness::Freshness,
     policy: rights::Policy,
+    admin_tokens: AdminTokens,
+    credentials: Option<Arc<Credentials>>,
     bodies_kib: Semaphore,
 }
 
 /// The whole API as a service, and its OpenAPI document at `/openapi.json`. To be called in a
 /// runtime: it starts the tasks that coalesce submissions and wake waiting requests.
 pub fn router(api: Api) -> axum::Router {
+    router_with(api, None)
+}
+
+/// The same for a node that reloads its credentials from files.
+pub(crate) fn router_with(api: Api, credentials: Option<Arc<Credentials>>) -> axum::Router {
     let domains = resources::routes();
-    let context = Context::start(api, &domains);
+    let context = Context::start(api, credentials, &domains);
     domains.into_router(context)
 }
 
@@ -119,11 +127,15 @@ pub fn starting() -> axum::Router {
 }
 
 impl Context {
-    fn start(api: Api, domains: &routes::Routes) -> Arc<Self> {
+    fn start(api: Api, credentials: Option<Arc<Credentials>>, domains: &routes::Routes) -> Arc<Self> {
         let cloud = api.directory.cloud_of(&api.node).map(|entry| entry.cloud.clone());
         let cloud = cloud.expect("a node starts only if its configuration names it");
         Arc::new(Self {
             fed: api.directory.genesis.fed_id(),
+            admin_tokens: credentials
+                .as_ref()
+                .map_or_else(|| AdminTokens::new(Hash(api.token_hash)), |it| it.tokens.clone()),
+            credentials,
             admission: admission::Admission::start(&api.replica, &cloud),
             cloud,
             submits: submits::Submits::start(api.replica.clone(), api.env.wall.clone()),

@@ -138,7 +138,7 @@ impl Caller {
     /// Whoever shows this token; `None` if it is nobody's, or its time is over.
     pub fn of(context: &Context, token: &str) -> Result<Option<Self>, Problem> {
         let (hash, now) = (sha256(token.as_bytes()), context.api.env.wall.now());
-        if context.api.token_matches(&hash) {
+        if context.admin_tokens.accepts(&hash) {
             return Ok(Some(Self::Administrator(hash)));
         }
         if let Some(pass) = Pass::read(token) {

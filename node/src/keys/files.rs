@@ -35,9 +35,8 @@ pub enum KeyError {
     #[error("a certificate cannot be used: {0}; run `tercetd certificates renew` to issue new ones")]
     Unusable(#[from] rustls::Error),
     #[error(
-        "the new certificate was not issued by the CA that this node started with, so nobody would trust it; issue \
-         it with `tercetd certificates renew` where the cluster was created (changing the CA requires restarting all \
-         nodes)"
+        "the new certificate was not issued by the CA that this node trusts, so nobody would accept it; issue \
+         it with `tercetd certificates renew` where the cluster was created (to change the CA, use `tercetd rotate tls`)"
     )]
     OtherAuthority,
 }
@@ -65,6 +64,12 @@ pub(crate) fn remove(path: &Path) -> Result<(), KeyError> {
         removed => removed.and_then(|()| File::open(folder_of(path))?.sync_all()),
     };
     removed.map_err(|error| KeyError::Write { path: path.into(), error })
+}
+
+/// Renames a file durably, within its folder.
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), KeyError> {
+    let renamed = fs::rename(from, to).and_then(|()| File::open(folder_of(to))?.sync_all());
+    renamed.map_err(|error| KeyError::Write { path: to.into(), error })
 }
 
 /// Runs `change`, which replaces or deletes the file, and then overwrites the old contents with zeros. A copy-on-write file system or

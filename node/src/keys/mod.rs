@@ -2,15 +2,19 @@
 //! refused, and the error gives the command that fixes it. Key material is never logged.
 
 pub mod certificates;
+mod credentials;
 pub mod files;
 mod renewal;
 mod shown;
 mod signing;
 
 pub use certificates::{Authority, Pair, Plane};
+pub(crate) use credentials::{AdminTokens, Credentials};
+pub use credentials::{NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN};
 pub use files::{KeyError, make_private_dir, read_private, write_private};
 pub use renewal::follow;
 pub(crate) use renewal::{follow_with_alerts, warning as expiry_warning};
+pub(crate) use shown::fingerprint;
 pub use shown::{CertificateEnd, Certificates, Shown};
 pub(crate) use signing::{KeyFolder, SigningKeys, fits as fits_signer_set, forget_signer_sets};
 pub use signing::{KeyStore, MemoryKeys, NEXT_SEED, SIGNER_SET};
@@ -116,6 +120,18 @@ fn load_identities(root: &Path, data: &Path) -> Result<[TlsIdentity; 2], KeyErro
     ])
 }
 
+/// The authorities in a file: one, or two during a rotation.
+pub(crate) fn load_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, KeyError> {
+    let bytes = files::read(path)?;
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+    let are_usable = |all: &Vec<CertificateDer<'_>>| {
+        !all.is_empty() && all.iter().all(|ca| webpki::anchor_from_trusted_cert(ca).is_ok())
+    };
+    read.ok()
+        .filter(are_usable)
+        .ok_or_else(|| KeyError::Malformed { path: path.into(), what: "a certificate in PEM form".into() })
+}
+
 fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyError> {
     let malformed = |path: &Path, what: &str| KeyError::Malformed { path: path.into(), what: what.into() };
     let certificate = |path: &Path| {
@@ -123,9 +139,11 @@ fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyE
         CertificateDer::from_pem_slice(&bytes).map_err(|_| malformed(path, "a certificate in PEM form"))
     };
     let key_bytes = read_private(key)?;
+    let (mut authorities, certificate) = (load_authorities(ca)?, certificate(cert)?);
+    let issuer = authorities.iter().position(|ca| shown::is_issuer(ca, &certificate)).unwrap_or(0);
     let identity = TlsIdentity {
-        ca: certificate(ca)?,
-        cert: certificate(cert)?,
+        ca: authorities.swap_remove(issuer),
+        cert: certificate,
         key: PrivateKeyDer::from_pem_slice(&key_bytes).map_err(|_| malformed(key, "a private key in PEM form"))?,
     };
     let provider = rustls::crypto::ring::default_provider();

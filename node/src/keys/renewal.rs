@@ -1,12 +1,13 @@
-//! Reloads certificates from the node's directory while it runs, and warns before they expire.
+//! Reloads certificates and cluster tokens from the node's directory while it runs, and warns before they expire.
 
-use super::{CertificateEnd, Certificates, KeyError, load_identities};
+use super::{AdminTokens, CertificateEnd, Certificates, Credentials};
 use crate::env::WallClock;
 use crate::local_alerts::LocalAlerts;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tercet_core::alerts::Severity;
+use tercet_core::ids::Hash;
 use tercet_core::time::WallMillis;
 use time::OffsetDateTime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,22 +19,24 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// From so many days before their end certificates are mentioned, and how often.
 pub const WARN_DAYS: i64 = 30;
 const WARN_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a rotation may stay unfinished before that raises an alert.
+const MAX_OVERLAP: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Follows the files of a node, whose folder is `data` and whose cluster's is `root`, for as long as it is polled.
 pub async fn follow(root: PathBuf, data: PathBuf, certificates: Certificates, wall: Arc<dyn WallClock>) {
-    follow_with_alerts(root, data, certificates, wall, Arc::default(), Arc::default()).await;
+    let credentials = Credentials::new(root, data, certificates, AdminTokens::new(Hash([0; 32])));
+    follow_with_alerts(Arc::new(credentials), wall, Arc::default(), Arc::default()).await;
 }
 
 /// The same, with a local alert while the files are unusable. `alerts` is set once the node has started. `looked` is notified
 /// of each look, so that other files are followed without a timer of their own.
 pub(crate) async fn follow_with_alerts(
-    root: PathBuf,
-    data: PathBuf,
-    certificates: Certificates,
+    credentials: Arc<Credentials>,
     wall: Arc<dyn WallClock>,
     alerts: Arc<OnceLock<LocalAlerts>>,
     looked: Arc<Notify>,
 ) {
+    let certificates = &credentials.certificates;
     let mut hangup = signal(SignalKind::hangup()).expect("the runtime has its signals enabled");
     let (mut warned, mut refused) = (None::<Instant>, None::<String>);
     loop {
@@ -49,8 +52,8 @@ pub(crate) async fn follow_with_alerts(
         };
         looked.notify_one();
         let read = tokio::task::spawn_blocking({
-            let (root, data, certificates) = (root.clone(), data.clone(), certificates.clone());
-            move || take_up(&root, &data, &certificates)
+            let credentials = credentials.clone();
+            move || credentials.reload()
         });
         match read.await.expect("reading files does not panic") {
             Ok(is_news) => {
@@ -71,17 +74,15 @@ pub(crate) async fn follow_with_alerts(
         }
         if let Some(alerts) = alerts.get() {
             let message = refused.as_ref().map(|why| {
-                format!("the certificate files cannot be loaded, so this node keeps its old certificates and would not restart: {why}")
+                format!("the certificate or token files cannot be loaded, so this node keeps its old certificates and would not restart: {why}")
             });
             alerts.set("node.certificates", "invalid", Severity::High, message);
+            let message = credentials.overlap().then_some(
+                "this node has accepted two TLS authorities or cluster tokens for a week; finish the rotation (see `tercetd rotate tls` and `tercetd rotate token`)",
+            );
+            alerts.after(MAX_OVERLAP).set("node.rotation", "unfinished", Severity::Low, message);
         }
     }
-}
-
-fn take_up(root: &Path, data: &Path, certificates: &Certificates) -> Result<bool, KeyError> {
-    let [peer, client] = load_identities(root, data)?;
-    let (peer, client) = (certificates.peer.replace(&peer)?, certificates.client.replace(&client)?);
-    Ok(peer || client)
 }
 
 fn described(ends: &[CertificateEnd]) -> String {
@@ -110,7 +111,8 @@ fn date(time: WallMillis) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Authority, PEER_CERT, PEER_KEY, Plane};
+    use super::super::credentials::reload_certificates;
+    use super::super::{Authority, KeyError, PEER_CERT, PEER_KEY, Plane, load_identities};
     use super::*;
     use crate::env::Os;
     use crate::up::create::{Template, create};
@@ -135,13 +137,16 @@ mod tests {
         let [peer, client] = load_identities(dir.path(), &data).unwrap();
         let certificates = Certificates::new(&peer, &client).unwrap();
         let before = certificates.ends();
-        assert!(!take_up(dir.path(), &data, &certificates).unwrap());
+        assert!(!reload_certificates(dir.path(), &data, &certificates).unwrap());
         let (fed, node) = (FedId([1; 32]), NodeId::new("aws-1").unwrap());
         let foreign = Authority::make(Plane::Peer, &fed).unwrap().certify_peer(&fed, &node).unwrap();
         std::fs::write(data.join(PEER_CERT), foreign.cert_pem).unwrap();
-        assert!(matches!(take_up(dir.path(), &data, &certificates), Err(KeyError::Malformed { .. })), "not its key");
+        assert!(
+            matches!(reload_certificates(dir.path(), &data, &certificates), Err(KeyError::Malformed { .. })),
+            "not its key"
+        );
         std::fs::write(data.join(PEER_KEY), foreign.key_pem).unwrap();
-        assert!(matches!(take_up(dir.path(), &data, &certificates), Err(KeyError::OtherAuthority)));
+        assert!(matches!(reload_certificates(dir.path(), &data, &certificates), Err(KeyError::OtherAuthority)));
         assert_eq!(certificates.ends(), before);
     }
 }

@@ -9,6 +9,7 @@ use rustls::{CertificateError, SignatureScheme};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tercet_core::time::{DAY_MS, WallMillis};
+use tercet_core::wire::sha256;
 
 /// When a certificate ends, or that of its authority if that is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,30 +47,63 @@ impl Certificates {
 #[derive(Debug)]
 pub struct Shown {
     plane: Plane,
-    /// The authority that everybody knew when this node started.
+    /// The authority of the certificate that this node started with.
     ca: CertificateDer<'static>,
+    /// The authorities that this node trusts now.
+    authorities: RwLock<Vec<CertificateDer<'static>>>,
     current: RwLock<Current>,
 }
 
 #[derive(Debug)]
 struct Current {
     certified: Arc<CertifiedKey>,
+    issuer: CertificateDer<'static>,
     ends: WallMillis,
 }
 
 impl Shown {
     pub fn new(plane: Plane, identity: &TlsIdentity) -> Result<Arc<Self>, KeyError> {
-        Ok(Arc::new(Self { plane, ca: identity.ca.clone(), current: RwLock::new(Current::of(identity)?) }))
+        let authorities = RwLock::new(vec![identity.ca.clone()]);
+        Ok(Arc::new(Self { plane, ca: identity.ca.clone(), authorities, current: RwLock::new(Current::of(identity)?) }))
     }
 
     pub fn authority(&self) -> &CertificateDer<'static> {
         &self.ca
     }
 
+    pub(crate) fn authorities(&self) -> Vec<CertificateDer<'static>> {
+        self.authorities.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The authority of the current certificate.
+    pub(crate) fn issuer(&self) -> CertificateDer<'static> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).issuer.clone()
+    }
+
+    /// Trusts these authorities and shows this certificate from now on, and says whether anything changed. The authorities must
+    /// include the certificate's issuer and one that is trusted already: otherwise the files are probably another cluster's.
+    pub(crate) fn reload(
+        &self,
+        identity: &TlsIdentity,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<bool, KeyError> {
+        let before = self.authorities();
+        let is_continued =
+            authorities.iter().any(|ca| before.iter().any(|known| fingerprint(known) == fingerprint(ca)));
+        if !is_continued || !authorities.iter().any(|ca| is_issuer(ca, &identity.cert)) {
+            return Err(KeyError::OtherAuthority);
+        }
+        let is_news = authorities != before;
+        *self.authorities.write().unwrap_or_else(PoisonError::into_inner) = authorities;
+        Ok(self.replace(identity)? | is_news)
+    }
+
     /// Shows this one from now on, and says whether it is another. One that nobody would believe is refused.
     pub fn replace(&self, identity: &TlsIdentity) -> Result<bool, KeyError> {
         let fresh = Current::of(identity)?;
-        check_issuer(&identity.cert, &self.ca, fresh.ends)?;
+        if !self.authorities().iter().any(|ca| is_issuer(ca, &identity.cert)) {
+            return Err(KeyError::OtherAuthority);
+        }
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let is_news = current.certified.cert != fresh.certified.cert || current.ends != fresh.ends;
         *current = fresh;
@@ -91,7 +125,7 @@ impl Current {
         let provider = rustls::crypto::ring::default_provider();
         let certified = CertifiedKey::from_der(vec![identity.cert.clone()], identity.key.clone_key(), &provider)?;
         let ends = end_of(&identity.cert)?.min(end_of(&identity.ca)?);
-        Ok(Self { certified: Arc::new(certified), ends })
+        Ok(Self { certified: Arc::new(certified), issuer: identity.ca.clone(), ends })
     }
 }
 
@@ -123,14 +157,20 @@ fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rustls::Error>
     }
 }
 
-fn check_issuer(certificate: &CertificateDer<'_>, ca: &CertificateDer<'_>, at: WallMillis) -> Result<(), KeyError> {
+/// Whether an authority signed a certificate, be that expired or not.
+pub(super) fn is_issuer(ca: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool {
     let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
-    let at = UnixTime::since_unix_epoch(Duration::from_millis(at.0));
-    let foreign = |_| KeyError::OtherAuthority;
-    let anchors = [webpki::anchor_from_trusted_cert(ca).map_err(foreign)?];
-    let parsed = webpki::EndEntityCert::try_from(certificate).map_err(foreign)?;
-    let verified = parsed.verify_for_usage(algorithms, &anchors, &[], at, webpki::KeyUsage::server_auth(), None, None);
-    verified.map(drop).map_err(foreign)
+    let parsed =
+        (webpki::anchor_from_trusted_cert(ca), webpki::EndEntityCert::try_from(certificate), end_of(certificate));
+    let (Ok(anchor), Ok(parsed), Ok(end)) = parsed else { return false };
+    let (anchors, at) = ([anchor], UnixTime::since_unix_epoch(Duration::from_millis(end.0)));
+    parsed.verify_for_usage(algorithms, &anchors, &[], at, webpki::KeyUsage::server_auth(), None, None).is_ok()
+}
+
+/// Names an authority by its public key, which a renewal of its certificate keeps.
+pub(crate) fn fingerprint(ca: &CertificateDer<'_>) -> String {
+    let hash = webpki::anchor_from_trusted_cert(ca).map(|anchor| sha256(&anchor.subject_public_key_info));
+    hex::encode(&hash.unwrap_or_else(|_| sha256(ca)).0[..8])
 }
 
 #[cfg(test)]
@@ -177,5 +217,21 @@ mod tests {
         let foreign = identity(&other, &other.certify_api(&NodeId::new("aws-1").unwrap(), &host()).unwrap());
         assert!(matches!(shown.replace(&foreign), Err(KeyError::OtherAuthority)));
         assert_eq!(shown.certified().cert, [third.cert]);
+    }
+
+    #[test]
+    fn an_authority_is_replaced_only_through_an_overlap() {
+        let [old, new] = [(); 2].map(|()| {
+            let ca = Authority::make(Plane::Client, &FedId([1; 32])).unwrap();
+            identity(&ca, &ca.certify_api(&NodeId::new("aws-1").unwrap(), &host()).unwrap())
+        });
+        let (shown, both) = (Shown::new(Plane::Client, &old).unwrap(), vec![old.ca.clone(), new.ca.clone()]);
+        assert!(shown.reload(&new, vec![new.ca.clone()]).is_err());
+        assert!(shown.reload(&old, both.clone()).unwrap());
+        assert!(shown.reload(&old, vec![new.ca.clone()]).is_err(), "it would not trust itself");
+        assert_eq!(shown.authorities(), both);
+        assert!(shown.reload(&new, both).unwrap() && shown.reload(&new, vec![new.ca.clone()]).unwrap());
+        assert_eq!(shown.issuer(), new.ca);
+        assert!(shown.replace(&old).is_err());
     }
 }

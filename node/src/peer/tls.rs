@@ -51,7 +51,6 @@ pub struct TlsNetwork {
     directory: Arc<Nodes>,
     names: Arc<Names>,
     certificates: Certificates,
-    connector: TlsConnector,
     accepted: tokio::sync::Mutex<mpsc::Receiver<Connection>>,
     _acceptor: AbortOnDropHandle<()>,
 }
@@ -87,15 +86,14 @@ impl TlsNetwork {
         listener: TcpListener,
     ) -> anyhow::Result<Self> {
         let directory = Arc::new(Nodes { configured, members });
-        let (client, server) = configs(&certificates.peer)?;
+        // An unusable authority fails the start, not each connection.
+        configs(&certificates.peer)?;
         let (queue, accepted) = mpsc::channel(ACCEPT_QUEUE);
-        let acceptor = TlsAcceptor::from(Arc::new(server));
-        let task = tokio::spawn(accept_all(listener, acceptor, directory.clone(), queue));
+        let task = tokio::spawn(accept_all(listener, certificates.peer.clone(), directory.clone(), queue));
         Ok(Self {
             directory,
             names: Arc::new(Names::of_system()),
             certificates,
-            connector: TlsConnector::from(Arc::new(client)),
             accepted: tokio::sync::Mutex::new(accepted),
             _acceptor: AbortOnDropHandle::new(task),
         })
@@ -120,7 +118,7 @@ impl PeerNetwork for TlsNetwork {
     }
 
     fn dial(&self, to: NodeId) -> BoxFuture<'static, io::Result<Connection>> {
-        let (connector, directory, names) = (self.connector.clone(), self.directory.clone(), self.names.clone());
+        let (shown, directory, names) = (self.certificates.peer.clone(), self.directory.clone(), self.names.clone());
         async move {
             let entry = directory
                 .node(&to)
@@ -129,6 +127,7 @@ impl PeerNetwork for TlsNetwork {
             let (stream, at) = names.connect(&address).await?;
             prepare(&stream)?;
             let name = ServerName::from(at.ip());
+            let connector = TlsConnector::from(Arc::new(configs(&shown).map_err(io::Error::other)?.0));
             let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await;
             let stream = handshake.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map_err(explained)?;
             let peer = identify(&directory, stream.get_ref().1.peer_certificates())?;
@@ -156,7 +155,7 @@ impl PeerNetwork for TlsNetwork {
 
 async fn accept_all(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    shown: Arc<Shown>,
     directory: Arc<Nodes>,
     queue: mpsc::Sender<Connection>,
 ) {
@@ -178,9 +177,9 @@ async fn accept_all(
             tracing::debug!(%from, "closed a peer connection: {MAX_HANDSHAKES_PER_ADDRESS} handshakes from this address are in progress");
             continue;
         };
-        let (acceptor, directory, queue) = (acceptor.clone(), directory.clone(), queue.clone());
+        let (shown, directory, queue) = (shown.clone(), directory.clone(), queue.clone());
         tasks.spawn(async move {
-            let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake(stream, &acceptor, &directory)).await;
+            let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake(stream, &shown, &directory)).await;
             drop((slot, place));
             match handshake {
                 // A closed queue means that this node stops.
@@ -192,8 +191,9 @@ async fn accept_all(
     }
 }
 
-async fn shake(stream: TcpStream, acceptor: &TlsAcceptor, directory: &Nodes) -> io::Result<Connection> {
+async fn shake(stream: TcpStream, shown: &Arc<Shown>, directory: &Nodes) -> io::Result<Connection> {
     prepare(&stream)?;
+    let acceptor = TlsAcceptor::from(Arc::new(configs(shown).map_err(io::Error::other)?.1));
     let stream = acceptor.accept(stream).await?;
     let peer = identify(directory, stream.get_ref().1.peer_certificates())?;
     Ok(connection(peer, stream))
@@ -280,10 +280,11 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> FrameSource for TlsSource<S> {
     }
 }
 
+/// Built for each connection, with the authorities that are trusted at that moment.
 fn configs(shown: &Arc<Shown>) -> anyhow::Result<(ClientConfig, ServerConfig)> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(shown.authority().clone())?;
+    shown.authorities().into_iter().try_for_each(|ca| roots.add(ca))?;
     let roots = Arc::new(roots);
     let verifier = Arc::new(NodeVerifier::new(roots.clone(), &provider));
     let client = ClientConfig::builder_with_provider(provider.clone())

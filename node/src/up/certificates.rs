@@ -5,7 +5,7 @@ use super::context;
 use super::create::write_pair;
 use super::machines::{copying_certificates, is_local};
 use crate::config::{ClusterFile, Host, IDENTITY_FILE, read_json};
-use crate::keys::{Authority, Plane, make_private_dir, read_private};
+use crate::keys::{Authority, CLIENT_CA, PEER_CA, Plane, load_authorities, make_private_dir, read_private};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
 use tercet_core::genesis::Genesis;
@@ -25,15 +25,8 @@ impl Authorities {
 
     /// Those whose keys are beside `cluster.toml`, with fresh certificates of their own.
     pub fn renew(root: &Path, fed: FedId) -> Result<Self> {
-        let authority = |plane: Plane| -> Result<Authority> {
-            let path = root.join("ca").join(format!("{}.key", plane.as_str()));
-            let key = read_private(&path).context(
-                "issuing certificates needs the CA key, which is kept where the cluster was created; run this \
-                 command there, or copy the key here",
-            )?;
-            let key = String::from_utf8(key).with_context(|| format!("{} is not text", path.display()))?;
-            Ok(Authority::renew(plane, &fed, &key)?)
-        };
+        let authority =
+            |plane: Plane| read_authority(&root.join("ca").join(format!("{}.key", plane.as_str())), plane, &fed);
         Ok(Self { fed, peer: authority(Plane::Peer)?, client: authority(Plane::Client)? })
     }
 
@@ -57,6 +50,16 @@ impl Authorities {
     }
 }
 
+/// The authority of a key file, with a fresh certificate of its own.
+pub(super) fn read_authority(path: &Path, plane: Plane, fed: &FedId) -> Result<Authority> {
+    let key = read_private(path).context(
+        "issuing certificates needs the CA key, which is kept where the cluster was created; run this \
+         command there, or copy the key here",
+    )?;
+    let key = String::from_utf8(key).with_context(|| format!("{} is not text", path.display()))?;
+    Ok(Authority::renew(plane, fed, &key)?)
+}
+
 /// Makes new certificates for all nodes whose folders are here, for the addresses that `cluster.toml` now has, and says how they get to
 /// the nodes.
 pub fn renew_certificates(config: &Path) -> Result<String> {
@@ -69,7 +72,11 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     if here.is_empty() {
         bail!("{}: no node directory was found; run this command where the cluster was created", root.display());
     }
-    authorities.write(root)?;
+    // During a rotation, the files list a second authority, which must stay.
+    if [PEER_CA, CLIENT_CA].iter().all(|file| !load_authorities(&root.join(file)).is_ok_and(|listed| listed.len() > 1))
+    {
+        authorities.write(root)?;
+    }
     for node in &here {
         authorities.certify(&file.data_dir(node), node.id.get_ref(), node.client_addr.get_ref().host())?;
     }

@@ -11,8 +11,6 @@ use crate::http::{REFUSING, SIGNING};
 use crate::keys;
 use anyhow::{Context, Result, bail};
 use reqwest::Client;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -295,20 +293,21 @@ struct Api {
     token: String,
 }
 
+/// A client that trusts the client authorities of the cluster in `dir`.
+pub(super) fn https_client(dir: &Path) -> Result<Client> {
+    let mut roots = rustls::RootCertStore::empty();
+    keys::load_authorities(&dir.join(keys::CLIENT_CA))?.into_iter().try_for_each(|ca| roots.add(ca))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?)
+}
+
 impl Api {
     fn open(dir: &Path) -> Result<Self> {
-        let ca = keys::files::read(&dir.join(keys::CLIENT_CA))?;
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(
-            CertificateDer::from_pem_slice(&ca).context("the client CA file does not contain a PEM certificate")?,
-        )?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let client = Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?;
-        Ok(Self { client, token: keys::load_token(&dir.join(keys::ADMIN_TOKEN))? })
+        Ok(Self { client: https_client(dir)?, token: keys::load_token(&dir.join(keys::ADMIN_TOKEN))? })
     }
 
     /// Whether the cloud has a leader that can take submissions. One that lost its state leads, and finds out when others show what

@@ -66,10 +66,16 @@ pub(super) fn copying(dir: &Path, node: &NodeSection, renewal: Option<&str>) -> 
 
 /// The same for new certificates, which a node that runs takes up by itself.
 pub(super) fn copying_certificates(dir: &Path, node: &NodeSection) -> String {
-    let (dir, id, host) = (word(dir), node.id.get_ref(), node.peer_addr.get_ref().host());
+    let id = node.id.get_ref();
     let files = [PEER_CERT, PEER_KEY, CLIENT_CERT, CLIENT_KEY].map(|file| format!("nodes/{id}/{file}")).join(" ");
+    copying_files(dir, node, &format!("cluster.toml {PEER_CA} {CLIENT_CA} {files}"), "")
+}
+
+/// The same for any files, which then belong to the node's user. `then` continues the command on the node's machine.
+pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &str) -> String {
+    let (dir, host) = (word(dir), node.peer_addr.get_ref().host());
     format!(
-        "  tar -C {dir} -c cluster.toml {PEER_CA} {CLIENT_CA} {files} | \\\n    ssh {host} 'cd /etc/tercet && tar --no-same-owner -xp'"
+        "  tar -C {dir} -c {files} | \\\n    ssh {host} 'cd /etc/tercet && tar --no-same-owner -xp && chown --reference=. {files}{then}'"
     )
 }
 

@@ -23,6 +23,7 @@ mod prepare;
 mod renew;
 mod renewed_members;
 mod restore;
+mod rotate;
 
 use anyhow::Result;
 pub use certificates::renew_certificates;
@@ -33,6 +34,7 @@ pub use join::{accept_join, approve_join, check_not_removed, join_locally, reque
 pub use machines::create_for_machines;
 pub use renew::{renew, renew_from_backup};
 pub use restore::Backup;
+pub use rotate::{Rotate, rotate};
 use std::path::{Path, PathBuf};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::word;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::command::{Command, Entry, Reply};
 use tercet_core::content::{Content, TenantSecret};
-use tercet_core::epochs::{self, Opening};
+use tercet_core::epochs::{self, Opening, SignerSet};
 use tercet_core::events::{self, Receipt, Submission};
 use tercet_core::evidence::{self, Evidence, Statement};
 use tercet_core::fact::Fact;
@@ -48,6 +48,7 @@ pub struct Clouds {
     pub roots: BTreeMap<CloudId, SigningKey>,
     pub tenant_key: SigningKey,
     pub openings: Vec<Opening>,
+    pub signer_sets: Vec<SignerSet>,
     /// How many openings were lost: another epoch of the same number has other keys.
     forgotten: u8,
     /// Milliseconds that passed beside one for each entry.
@@ -97,6 +98,7 @@ impl Clouds {
             roots,
             tenant_key: key(99),
             openings: Vec::new(),
+            signer_sets: Vec::new(),
             forgotten: 0,
             passed: 0,
             clouds: BTreeMap::new(),
@@ -229,6 +231,28 @@ impl Clouds {
         self.openings.push(renewed);
         self.clouds.get_mut(label).expect("a cloud").0.key = node;
         self.reopen(label);
+    }
+
+    /// The cloud commits a signer set with a fresh key, or with the one that it has. A twin keeps the old key.
+    pub fn rekey(&mut self, label: &str, is_fresh: bool) -> Result<Reply, Rejection> {
+        let (cloud, state) = &self.clouds[label];
+        let current = state.signer_set().expect("it has an epoch");
+        let node = if is_fresh { key(150 + self.signer_sets.len() as u8) } else { cloud.key.clone() };
+        let keys = vec![(current.keys[0].0.clone(), node.public())];
+        let set = SignerSet::unsigned(id(label), current.epoch, current.serial + 1, keys);
+        let set = set.signed_by(&self.fed, &self.roots[&id(label)]);
+        let reply = self.apply(label, Command::Epochs(epochs::Command::CommitSigners(set.clone()))).0?;
+        self.clouds.get_mut(label).expect("a cloud").0.key = node;
+        self.signer_sets.push(set);
+        Ok(reply)
+    }
+
+    /// The cloud learns every signer set that it may.
+    pub fn learn_signers(&mut self, label: &str) {
+        for set in self.signer_sets.clone() {
+            let may_learn = self.clouds[label].1.may_learn(&set) || self.clouds[label].1.signer_sets().contains(&set);
+            assert_eq!(self.apply(label, Command::Epochs(epochs::Command::LearnSigners(set))).0.is_ok(), may_learn);
+        }
     }
 
     pub fn introduce_all(&mut self, label: &str) {
@@ -419,7 +443,8 @@ impl Clouds {
     }
 
     pub fn trust(&self) -> TrustBundle {
-        TrustBundle { version: 1, genesis: self.genesis.clone(), openings: self.openings.clone() }
+        let sets = self.signer_sets.iter().cloned().map(Opening::from);
+        TrustBundle::new(self.genesis.clone(), self.openings.iter().cloned().chain(sets).collect())
     }
 
     /// Level, marks and votes of an event as one cloud sees it.

@@ -1,1 +1,179 @@
 //! Rotation of every kind of key, while programs that started before it keep running.
+
+use serde_json::json;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+use tercet::client::{Client, Patience, Route};
+use tercet::context::Context;
+use tercet::events::{Draft, Payload, Wait};
+use tercet::leases::Candidate;
+use tercet::sign::Signer;
+use tercet_core::events::Level;
+use tercet_core::ids::{EventKey, HolderId, LeaseId, TenantId};
+use tercet_tests::wait::check;
+use tercet_tests::{Api, CLOUDS, Cli, Cluster, eventually, programs};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[test]
+fn every_key_is_rotated_under_load_without_a_failed_request() {
+    let mut cluster = Cluster::with_nodes([3, 1, 1]);
+    let cli = cluster.cli();
+    cli.run(&["role", "create", "primary", "--lease", "6s"]).ok();
+    // The programs keep the trust bundle from before the rotation.
+    let context = Context::read(&cluster.data_dir().join("context.toml")).unwrap();
+    let (trust, tenant) = (context.trust_bundle().unwrap(), TenantId::new("default").unwrap());
+    let signer = Signer::new(trust.genesis.fed_id(), tenant.clone(), context.signing_key(&tenant).unwrap());
+    let signer = signer.with_key_file(context.tenant_files(&tenant).0);
+    let client = Arc::new(Client::new(&context, None, Patience::interactive(LIMIT)).unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (role, holder) = (LeaseId::new("primary").unwrap(), HolderId::new("holder").unwrap());
+    let candidate = runtime.block_on(Candidate::new(client.clone(), trust, tenant, role, holder)).unwrap();
+    let held = runtime.block_on(candidate.acquire(Some(LIMIT))).unwrap();
+    let (token, sealed) = (held.check().unwrap().claim.token, Arc::new(AtomicU64::new(0)));
+    let load = runtime.spawn(submit_until_failure(client, signer, sealed.clone()));
+
+    rotate_every_key(&cluster);
+
+    let (count, renewal) = (sealed.load(SeqCst), held.check().expect("the role is still held").claim.renewal);
+    eventually("events and renewals go on", LIMIT, || {
+        let grant = held.check().expect("the role is still held");
+        check(load.is_finished() || (sealed.load(SeqCst) > count + 3 && grant.claim.renewal > renewal), || {
+            "not yet".into()
+        })
+    });
+    assert!(!load.is_finished(), "a request failed: {:?}", runtime.block_on(load));
+    load.abort();
+    let grant = held.check().unwrap();
+    assert_eq!(grant.claim.token, token);
+    cli.run(&["lease", "verify", &grant.to_text()]).ok();
+    drop(held);
+
+    // All nodes start from the new files, and connect with the new certificates.
+    cluster.stop();
+    cluster.start();
+    cli.run(&["event", "submit", "--id", "restarted", "--payload", "{}", "--wait", "sealed"]).ok();
+}
+
+async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<AtomicU64>) -> String {
+    loop {
+        let number = sealed.load(SeqCst);
+        let key = EventKey::new("", format!("load-{number}")).unwrap();
+        let draft =
+            Draft { key, content_type: "text/plain".into(), payload: Payload::Bytes(vec![b'x']), supersedes: None };
+        let route = Route::Only(CLOUDS[number as usize % CLOUDS.len()].parse().unwrap());
+        match client.submit_and_wait(&route, &signer, &draft, (Wait::Sealed, LIMIT / 2)).await {
+            Ok(receipt) if receipt.level == Level::Sealed => sealed.fetch_add(1, SeqCst),
+            other => return format!("load-{number}: {other:?}"),
+        };
+    }
+}
+
+/// Replaces the node keys, the TLS authorities, the cluster token and the default tenant's key, and checks that the old ones are gone.
+pub fn rotate_every_key(cluster: &Cluster) {
+    rotate_node_keys(cluster);
+    rotate_tls(cluster);
+    rotate_token(cluster);
+    rotate_tenant_key(cluster);
+    for cloud in CLOUDS {
+        let listed = cluster.cli().json(&["evidence", "list", "--cloud", cloud]);
+        assert_eq!(listed["evidence"], json!([]), "{cloud} has convicted a cloud");
+    }
+}
+
+fn rotate_node_keys(cluster: &Cluster) {
+    let (cli, data) = (cluster.cli(), cluster.data_dir());
+    let file = |name: &str| cluster.scratch().join(name).to_string_lossy().into_owned();
+    let certify = |id: &str| {
+        cli.run(&["event", "submit", "--id", id, "--payload", "{}", "--wait", "sealed"]).ok();
+        cli.run(&["event", "certificate", id, "--out", &file(id)]).ok();
+    };
+    certify("before-rotation");
+    std::fs::copy(data.join("trust.json"), file("old-trust.json")).unwrap();
+    let plan = cli.json(&["rotate", "node-keys", "--plan"]);
+    let nodes = plan["clouds"].as_array().unwrap().iter().flat_map(|cloud| cloud["nodes"].as_array().unwrap());
+    let folders: Vec<_> = nodes.map(|node| data.join("nodes").join(node.as_str().unwrap())).collect();
+    let keys = || folders.iter().map(|folder| std::fs::read(folder.join("signing.key")).unwrap()).collect::<Vec<_>>();
+    let (old_keys, other_root) = (keys(), data.join("roots/gcp.key").to_string_lossy().into_owned());
+    cli.run(&["rotate", "node-keys", "--cloud", "aws", "--root-key", &other_root]).expect(2);
+    cli.run(&["rotate", "node-keys", "--prepare"]).ok();
+    std::fs::copy(data.join("trust.json"), file("prepared-trust.json")).unwrap();
+    assert_eq!(keys(), old_keys);
+
+    let rotated = cli.json(&["rotate", "node-keys"]);
+    assert!(rotated["clouds"].as_array().unwrap().iter().all(|cloud| cloud["state"] == "in use"), "{rotated}");
+    eventually("every node has destroyed its old key", LIMIT, || {
+        let has_seed = folders.iter().any(|folder| folder.join("signing.next").exists());
+        check(!has_seed && keys().iter().all(|key| !old_keys.contains(key)), || "one has not".into())
+    });
+    certify("after-rotation");
+    let verify = |id: &str, trust: &str| Cli::offline().run(&["verify", &file(id), "--trust", &file(trust)]);
+    verify("before-rotation", "prepared-trust.json").ok();
+    verify("after-rotation", "prepared-trust.json").ok();
+    assert!(verify("after-rotation", "old-trust.json").expect(3).stderr.contains("get a newer trust bundle"));
+    std::fs::copy(file("old-trust.json"), data.join("trust.json")).unwrap();
+    assert_eq!(cli.json(&["rotate", "trust"])["changed"], true);
+    for id in ["before-rotation", "after-rotation"] {
+        cli.run(&["verify", &file(id)]).ok();
+    }
+}
+
+fn rotate_tls(cluster: &Cluster) {
+    let (data, url) = (cluster.data_dir(), format!("{}/livez", any_url(cluster)));
+    // It has no connection yet.
+    let old_client = Api::new(&data);
+    assert!(step(cluster, "tls", "switch").unwrap_err().contains("is not the next step"));
+    for name in ["begin", "begin", "switch", "finish"] {
+        let told = step(cluster, "tls", name).unwrap();
+        assert!(told.lines().filter(|line| line.starts_with("  a")).all(|line| line.ends_with("up to date")), "{told}");
+    }
+    assert_eq!(std::fs::read_to_string(data.join("ca/peer.pem")).unwrap().matches("BEGIN").count(), 1);
+    assert!(old_client.get(&url).try_send().unwrap_err().contains("Certificate"));
+    Api::new(&data).get(&url).send();
+}
+
+fn rotate_token(cluster: &Cluster) {
+    let (old_client, url) = (Api::new(&cluster.data_dir()), format!("{}/v1/status", any_url(cluster)));
+    for name in ["begin", "switch"] {
+        step(cluster, "token", name).unwrap();
+    }
+    assert!(step(cluster, "token", "finish").unwrap_err().contains("account admin has the old token too"));
+    cluster.cli().run(&["token", "revoke", "first", "--account", "admin"]).ok();
+    old_client.get(&url).send().ok();
+    eventually("every node has seen the revocation", LIMIT, || step(cluster, "token", "finish"));
+    old_client.get(&url).send().problem(401, "unauthenticated");
+}
+
+fn rotate_tenant_key(cluster: &Cluster) {
+    let (cli, old_key) = (cluster.cli(), cluster.scratch().join("old-tenant.key"));
+    std::fs::copy(cluster.data_dir().join("tenants/default.key"), &old_key).unwrap();
+    let old_key = old_key.to_string_lossy();
+    let submit_with_old = |id| cli.run(&["event", "submit", "--id", id, "--payload", "{}", "--tenant-key", &old_key]);
+    cli.run(&["rotate", "tenant-key", "--finish"]).expect(3);
+    cli.run(&["rotate", "tenant-key"]).ok();
+    cli.run(&["rotate", "tenant-key"]).expect(3);
+    submit_with_old("during-overlap").ok();
+    cli.run(&["rotate", "tenant-key", "--finish"]).ok();
+    assert!(submit_with_old("after-overlap").expect(3).stderr.contains("bad_signature"));
+}
+
+/// The address of a node that is a member now.
+fn any_url(cluster: &Cluster) -> String {
+    let context = Context::read(&cluster.data_dir().join("context.toml")).unwrap();
+    let client = Client::new(&context, None, Patience::interactive(LIMIT)).unwrap();
+    client.clouds()[0].nodes[0].url.as_str().trim_end_matches('/').to_owned()
+}
+
+/// The output of `tercetd rotate`, or its error.
+fn step(cluster: &Cluster, subject: &str, step: &str) -> Result<String, String> {
+    let mut command = Command::new(programs::tercetd());
+    let done = command
+        .args(["rotate", subject, step, "--config"])
+        .arg(cluster.data_dir().join("cluster.toml"))
+        .output()
+        .unwrap();
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
+}

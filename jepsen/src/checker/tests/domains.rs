@@ -148,3 +148,14 @@ fn a_request_that_passes_a_cloud_twice_is_found() {
     assert_eq!(verdict(via(&["gcp", "aws"]), "no request"), "holds");
     broken(via(&["aws", "gcp", "aws"]), "a request went");
 }
+
+#[test]
+fn a_certificate_that_the_latest_trust_bundle_refuses_is_found() {
+    let verified = |refusal: Option<&str>| {
+        let rotated = json!({ "rotated": { "cloud": "aws", "epoch": 0, "serial": 1 } });
+        let verified = json!({ "verified": { "by": "aws", "id": "c1", "refusal": refusal } });
+        with(&[], [rotated, verified].map(|note| noted("rotation", note)))
+    };
+    assert_eq!(verdict(verified(None), "every certificate ever"), "holds");
+    broken(verified(Some("unknown keys")), "the latest trust bundle refuses it");
+}

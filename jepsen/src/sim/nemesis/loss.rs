@@ -183,10 +183,13 @@ impl Nemesis {
 
     async fn end_epochs(&self, clouds: &[&str], fault: Fault, restored: bool, storm: Duration) {
         let seats: Vec<Seat> = clouds.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
-        let mut backups = Vec::new();
+        let (mut backups, mut keys) = (Vec::new(), Vec::new());
         for cloud in clouds {
             let of = |seat: &Seat| self.cluster.with(seat, |place| place.disk.backup());
             backups.extend(self.cluster.seats_of(cloud).iter().map(of));
+            keys.extend(
+                self.cluster.seats_of(cloud).iter().map(|seat| self.cluster.with(seat, |place| place.keys.copy())),
+            );
             if restored {
                 // Let them move on, so that each copy is old, and older than the next.
                 tokio::time::sleep(storm / clouds.len() as u32).await;
@@ -207,8 +210,11 @@ impl Nemesis {
                 |(seat, backup): (&Seat, &Backup)| self.cluster.with(seat, |place| backup.is_behind(&place.disk));
             let behind = seats.iter().zip(&backups).map(behind).min().unwrap_or_default();
             if restored {
-                for (seat, backup) in seats.iter().zip(&backups) {
-                    self.cluster.with(seat, |place| place.disk.restore(backup));
+                for ((seat, backup), keys) in seats.iter().zip(&backups).zip(keys) {
+                    self.cluster.with(seat, |place| {
+                        place.disk.restore(backup);
+                        place.keys = keys;
+                    });
                     self.restart(seat).await;
                 }
                 // They must say nothing that they did not say before: convictions would show it.

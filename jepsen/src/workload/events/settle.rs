@@ -114,7 +114,7 @@ fn least(event: Option<&Event>, nobody_lies: bool) -> Option<fn(&Seen) -> bool> 
 
 /// Certificates of the last events and of a few others, from every cloud that says they are FINAL.
 async fn certify(events: &Events, world: &World, told: &BTreeMap<String, Told>, last: &[Event], judge: &Judge) {
-    let trust = world.port.trust();
+    let trust = crate::settle::latest_trust(world).await;
     let mut chosen = last.to_vec();
     {
         let acknowledged = events.acknowledged.lock().expect("no thread panics while it adds an event");

@@ -325,7 +325,7 @@ impl Candidate {
         true
     }
 
-    /// Takes over the epochs that a cloud knows.
+    /// Takes over the epochs and signer sets that a cloud knows.
     async fn learn(&self, cloud: &str) {
         let Ok(Ok(trust)) = tokio::time::timeout(LOOK, self.world.port.call(cloud, Call::get(&["v1", "trust"]))).await
         else {
@@ -333,11 +333,10 @@ impl Candidate {
         };
         let Ok(trust) = serde_json::from_value::<TrustBundle>(trust) else { return };
         let mut known = lock(&self.stand.trust);
-        if trust.genesis == known.genesis && trust.check().is_ok() && trust.openings.len() > known.openings.len() {
-            lock(&self.campaign).learn(trust.openings.clone());
-            lock(&self.stand.resource).learn(trust.clone());
-            *known = trust;
+        if known.merge(trust.openings) {
+            lock(&self.stand.resource).learn(known.clone());
         }
+        lock(&self.campaign).learn(known.openings.clone());
     }
 
     /// Tells every cloud who holds the lease, in the background.

@@ -50,7 +50,7 @@ fn node_key(node: &NodeId, epoch: u32) -> SigningKey {
     SigningKey::from_seed(&sha256(format!("{node} in epoch {epoch}").as_bytes()).0)
 }
 
-fn root_key(name: &str) -> SigningKey {
+pub fn root_key(name: &str) -> SigningKey {
     SigningKey::from_seed(&sha256(format!("root {name}").as_bytes()).0)
 }
 

@@ -12,6 +12,7 @@ pub mod changes;
 pub mod clouds;
 pub mod compliance;
 pub mod contents;
+pub mod credentials;
 pub mod dashboard;
 pub mod decisions;
 pub mod deployments;
@@ -66,6 +67,7 @@ pub fn routes() -> Routes {
         .and(compliance::routes())
         .and(contents::routes())
         .and(dashboard::routes())
+        .and(credentials::routes())
         .and(decisions::routes())
         .and(deployments::routes())
         .and(device_status::routes())

@@ -260,6 +260,33 @@ async fn only_administrators_see_and_change_members_and_only_with_the_root_key()
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_administrators_see_and_rotate_keys() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    let unsigned = clouds.post("gcp-1", "/v1/signers/keys", &json!({})).await.expect(200).json();
+    let set = serde_json::from_value::<tercet_core::epochs::SignerSet>(unsigned.clone()).unwrap();
+    let set = json!(set.signed_by(&clouds.directory.genesis.fed_id(), &super::fixture::key_of("root gcp")));
+    for (method, path, body, status) in [
+        ("GET", "/v1/signers", json!({}), 200),
+        ("POST", "/v1/signers/keys", json!({ "nodes": [] }), 422),
+        ("PUT", "/v1/signers", unsigned, 422),
+        ("PUT", "/v1/signers", set.clone(), 200),
+        ("PUT", "/v1/signers", set, 200),
+        // This node runs without files.
+        ("POST", "/v1/credentials/reload", json!({}), 404),
+    ] {
+        for account in ["a-1-0", "a-3-3"] {
+            let mut call = json_request(method, path, &body);
+            call.headers_mut().insert("authorization", format!("Bearer {account}").parse().unwrap());
+            clouds.call("gcp-1", call).await.expect(403);
+        }
+        clouds.call("gcp-1", json_request(method, path, &body)).await.expect(status);
+    }
+    let trust = clouds.get("gcp-1", "/v1/trust").await.expect(200).json();
+    assert_eq!((&trust["version"], &trust["signer_sets"][0]["serial"]), (&json!(2), &json!(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn lists_show_each_account_its_own() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;

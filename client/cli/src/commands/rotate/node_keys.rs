@@ -173,7 +173,7 @@ fn show(globals: &Globals, rotations: &[Rotation], advice: &str) -> Result<(), F
         let set = format!("{} -> {}", it.serial - 1, it.serial);
         vec![it.cloud.to_string(), set, nodes.join(", "), it.state.into(), seen_by.join(", ")]
     });
-    output::print(&output::table(&["CLOUD", "SIGNER SET", "NODES", "STATE", "SEEN BY"], rows))?;
+    output::print(&output::table(&["cloud", "signer set", "nodes", "state", "seen by"], rows))?;
     tercet::tell!("{advice}");
     Ok(())
 }

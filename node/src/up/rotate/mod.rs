@@ -1,0 +1,240 @@
+//! `tercetd rotate`: replaces the TLS authorities or the cluster token in three steps, so that old and new overlap.
+//!
+//! Each step changes files next to `cluster.toml`. Before it does, every node must show that it has loaded the step before. The files
+//! alone say how far a rotation is, so an interrupted step can be repeated.
+
+mod tls;
+mod token;
+
+use super::hello::https_client;
+use super::machines::is_local;
+use crate::config::{ClusterFile, NodeSection};
+use crate::env::Entropy;
+use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, load_token};
+use anyhow::{Result, bail};
+use futures::future::join_all;
+use reqwest::{Client, StatusCode};
+use std::path::{Path, PathBuf};
+use tercet_api::credentials::LoadedCredentials;
+use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::quote::{escape, word};
+
+/// What is rotated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Subject {
+    /// Both certificate authorities, and the certificates of all nodes
+    Tls,
+    /// The cluster token, admin.token
+    Token,
+}
+
+/// The steps of a rotation, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Step {
+    /// Create the new credential; nodes accept it beside the old one
+    Begin,
+    /// Use the new credential; the old one is still accepted
+    Switch,
+    /// Stop accepting the old credential
+    Finish,
+}
+
+impl Step {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Begin => "begin",
+            Self::Switch => "switch",
+            Self::Finish => "finish",
+        }
+    }
+
+    fn next(self) -> Self {
+        match self {
+            Self::Begin => Self::Switch,
+            Self::Switch => Self::Finish,
+            Self::Finish => Self::Begin,
+        }
+    }
+}
+
+/// The arguments of `tercetd rotate`.
+#[derive(Debug, clap::Args)]
+pub struct Rotate {
+    /// What to replace
+    subject: Subject,
+    /// The step to take; without one, shows the state of each node and the next step, and changes no file
+    step: Option<Step>,
+    /// The cluster configuration file
+    #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
+    config: PathBuf,
+    /// Go on without this node, which is down (repeatable); it needs the new files before it starts again
+    #[arg(long, value_name = "NODE")]
+    skip: Vec<NodeId>,
+    /// For a token: it is this cloud's alone, because each cloud has its own
+    #[arg(long, value_name = "NAME")]
+    cloud: Option<CloudId>,
+    /// An administrator's token, for nodes that do not accept the admin.token next to cluster.toml
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
+/// The files of one kind of credential.
+trait Rotation {
+    /// The last step that the files show; `Finish` if no rotation is in progress.
+    fn done(&self) -> Result<Step>;
+
+    /// Takes a step, or completes it.
+    fn take(&self, step: Step, entropy: &dyn Entropy) -> Result<()>;
+
+    /// Why a node has not loaded the files of that step, if it has not.
+    fn lacks(&self, step: Step, node: &Answer) -> Result<Option<String>>;
+
+    /// The command that brings the files of that step to a node on another machine.
+    fn copying(&self, step: Step, node: &NodeSection) -> String;
+
+    /// What the step does, and what the operator must do after it.
+    fn describe(&self, step: Step) -> (&'static str, &'static str);
+}
+
+/// What a node answered.
+struct Answer {
+    loaded: LoadedCredentials,
+    /// The token files next to `cluster.toml` whose token it accepts.
+    accepts: Vec<&'static str>,
+    /// The account that also has the token in `admin.token.previous`.
+    previous_account: Option<String>,
+}
+
+/// Takes one step, or shows the state, and returns what to tell the operator.
+pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+    let file = ClusterFile::read_current(&args.config)?;
+    let nodes = args.nodes(&file)?;
+    let rotation: Box<dyn Rotation> = match args.subject {
+        Subject::Tls => Box::new(tls::Tls::open(&file)?),
+        Subject::Token => Box::new(token::Token(file.root())),
+    };
+    let (rotation, done) = (&*rotation, rotation.done()?);
+    let Some(step) = args.step else {
+        let state = match done {
+            Step::Finish => "No rotation is in progress.".to_owned(),
+            _ => format!("A rotation is in progress; its last step was `{}`.", done.name()),
+        };
+        let (report, _) = args.check(file.root(), &nodes, rotation, done).await?;
+        return Ok(format!("{state}\n\n{report}\n{}", args.next(rotation, done.next())));
+    };
+    if step != done {
+        if step != done.next() {
+            bail!(
+                "`{}` is not the next step, so nothing was changed. {}",
+                step.name(),
+                args.next(rotation, done.next())
+            );
+        }
+        let (report, is_loaded) = args.check(file.root(), &nodes, rotation, done).await?;
+        if !is_loaded {
+            bail!(
+                "not every node is ready for `{}`, so nothing was changed. Correct these nodes, or pass --skip NODE for one \
+                 that is down:\n\n{}",
+                step.name(),
+                report.trim_end()
+            );
+        }
+    }
+    rotation.take(step, entropy)?;
+    let (report, _) = args.check(file.root(), &nodes, rotation, step).await?;
+    let next = if step == Step::Finish { String::new() } else { format!("\n{}", args.next(rotation, step.next())) };
+    Ok(format!("Wrote the files of `{}`.\n\n{report}\n{}{next}", step.name(), rotation.describe(step).1))
+}
+
+impl Rotate {
+    fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<&'a NodeSection>> {
+        if self.cloud.is_some() && self.subject == Subject::Tls {
+            bail!("all clouds share the certificate authorities; leave out --cloud");
+        }
+        let clouds = file.clouds.iter().filter(|cloud| self.cloud.as_ref().is_none_or(|only| *only == cloud.name));
+        let nodes: Vec<_> = clouds.flat_map(|cloud| &cloud.nodes).collect();
+        if let Some(cloud) = self.cloud.as_ref().filter(|_| nodes.is_empty()) {
+            bail!("{}: there is no cloud named {cloud}; check --cloud", self.config.display());
+        }
+        if let Some(unknown) = self.skip.iter().find(|id| nodes.iter().all(|node| node.id.get_ref() != *id)) {
+            bail!("{}: there is no node named {unknown}; check --skip", self.config.display());
+        }
+        Ok(nodes)
+    }
+
+    fn next(&self, rotation: &dyn Rotation, step: Step) -> String {
+        let subject = if self.subject == Subject::Tls { "tls" } else { "token" };
+        let mut command =
+            format!("{} rotate {subject} {} --config {}", super::program("tercetd"), step.name(), word(&self.config));
+        command.extend(self.cloud.iter().map(|cloud| format!(" --cloud {cloud}")));
+        command.extend(self.token_file.iter().map(|file| format!(" --token-file {}", word(file))));
+        format!("The next step {}:\n\n  {command}", rotation.describe(step).0)
+    }
+
+    /// Makes each node reload its files. Returns a line for each, and whether all that are not skipped have loaded those of `step`.
+    async fn check(
+        &self,
+        root: &Path,
+        nodes: &[&NodeSection],
+        rotation: &dyn Rotation,
+        step: Step,
+    ) -> Result<(String, bool)> {
+        let client = https_client(root)?;
+        let mut tokens = Vec::new();
+        if let Some(file) = &self.token_file {
+            tokens.push(("", load_token(file)?));
+        }
+        // The oldest first: its request makes the node load the others.
+        for file in [PREVIOUS_ADMIN_TOKEN, ADMIN_TOKEN, NEXT_ADMIN_TOKEN] {
+            if root.join(file).exists() {
+                tokens.push((file, load_token(&root.join(file))?));
+            }
+        }
+        let answers = join_all(nodes.iter().map(|node| ask(&client, node, &tokens))).await;
+        let width = nodes.iter().map(|node| node.id.get_ref().as_str().len()).max().unwrap_or(0);
+        let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
+        for (node, answer) in nodes.iter().zip(answers) {
+            let lacks = match answer {
+                Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
+                Ok(answer) => rotation.lacks(step, &answer)?,
+                Err(why) => Some(why),
+            };
+            let id = node.id.get_ref();
+            is_loaded &= lacks.is_none() || self.skip.contains(id);
+            if lacks.is_some() && !is_local(node) {
+                copies += &format!("{}\n", rotation.copying(step, node));
+            }
+            report += &format!("  {:width$}  {}\n", id.as_str(), escape(lacks.as_deref().unwrap_or("up to date")));
+        }
+        if !copies.is_empty() {
+            report += &format!("\nCopy the files to the nodes on other machines:\n\n{copies}");
+        }
+        Ok((report, is_loaded))
+    }
+}
+
+/// Asks a node to reload, once with each token.
+async fn ask(client: &Client, node: &NodeSection, tokens: &[(&'static str, String)]) -> Result<Answer, String> {
+    let url = format!("https://{}/v1/credentials/reload", node.client_addr.get_ref());
+    let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
+    for (file, token) in tokens {
+        let answer = client.post(&url).bearer_auth(token).send().await;
+        let answer = answer.map_err(|error| format!("does not answer: {}", anyhow::Error::new(error).root_cause()))?;
+        match answer.status() {
+            StatusCode::OK => {
+                loaded = Some(answer.json().await.map_err(|error| format!("its answer cannot be read: {error}"))?);
+                accepts.push(*file);
+                if *file == PREVIOUS_ADMIN_TOKEN {
+                    previous_account = loaded.as_ref().and_then(|loaded| loaded.account.clone());
+                }
+            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {}
+            StatusCode::NOT_FOUND => return Err("runs a version before 0.2.3; upgrade it first".into()),
+            status => return Err(format!("answers {status}; it may still be starting")),
+        }
+    }
+    let refused = "accepts none of the tokens here; pass an administrator's with --token-file";
+    Ok(Answer { loaded: loaded.ok_or(refused)?, accepts, previous_account })
+}
