@@ -159,14 +159,9 @@ impl Cluster {
 
     /// Adds the node keys that a cloud has gained since the trust bundle was written. They count only if its root key signed them.
     async fn learn_keys(&self, cloud: &CloudId) {
-        let (route, call) = (Route::Only(cloud.clone()), Call::get(&["v1", "trust"]));
-        let answer = self.client.send_for(&route, &call, Patience::once(TURN)).await;
-        let Ok(offered) = answer.and_then(|answer| answer.json::<TrustBundle>()) else { return };
-        let mut trust = lock(&self.trust);
-        let mut merged = TrustBundle::clone(&trust);
-        merged.openings.extend(offered.openings.into_iter().filter(|it| !trust.openings.contains(it)));
-        if merged.check().is_ok() {
-            *trust = Arc::new(merged);
+        let mut learned = TrustBundle::clone(&self.trust());
+        if self.client.refresh_trust(&Route::Only(cloud.clone()), &mut learned).await.is_ok() {
+            Arc::make_mut(&mut lock(&self.trust)).merge(learned.openings);
         }
     }
 

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
@@ -105,6 +106,7 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     only_callers_with_the_token_and_no_page_get_through(&cluster, &proxy);
     a_viewer_of_another_tenant_gains_nothing(&cluster);
     an_answer_that_the_trusted_keys_do_not_prove_is_no_success(&cluster);
+    a_lying_cloud_gets_nothing_past_the_proxy(&cluster);
 
     cluster.kill_cloud("aws");
     assert_eq!(proxy.post(EVENTS, json!({ "id": "without-aws" })).ok("certificate")["level"], "FINAL");
@@ -330,4 +332,34 @@ fn an_answer_that_the_trusted_keys_do_not_prove_is_no_success(cluster: &Cluster)
     });
     proxy.post("tenants/open/events?timeoutMs=1000", &event).refused("outcome_unknown", "certificate");
     proxy.get("tenants/open/events/unproven").refused("bad_signature", "certificate");
+}
+
+fn a_lying_cloud_gets_nothing_past_the_proxy(cluster: &Cluster) {
+    if Command::new("python3").arg("--version").output().is_err() {
+        return eprintln!("skipped: python3 is not installed");
+    }
+    let (data, real) = (cluster.data_dir(), cluster.url("aws-1"));
+    let mut python = Command::new("python3");
+    python.args(["-c", include_str!("lying_cloud.py")]).arg(&data).args(["aws-1", &real]);
+    let liar = Process::start(python);
+    let url = eventually("the stand-in listens", LIMIT, || {
+        liar.output().lines().find_map(|line| Some(line.strip_prefix("listening on ")?.to_owned())).ok_or(liar.output())
+    });
+    let context = std::fs::read_to_string(data.join("context.toml")).unwrap().replace(&real, &url);
+    std::fs::write(data.join("lying.toml"), context).unwrap();
+    let cli = Cli::with_context(data.join("lying.toml"));
+    let proxy = Sidecar::on(&cli, &cluster.scratch().join("deceived.sock"), &["--cloud", "aws"]);
+
+    let path = "objects/queue/default/jobs";
+    assert_eq!(proxy.get(&format!("{path}?verify=false")).ok("no")["spec"]["maxDeliveries"], 1, "it does lie");
+    assert_eq!(proxy.get(path).ok("quorum")["spec"]["maxDeliveries"], 20);
+    let changed = proxy.call("PUT", path, json!({ "lease": "40s" })).ok("quorum");
+    assert_eq!(changed["changes"][0]["after"]["maxDeliveries"], 20, "the user does not sign its field");
+
+    proxy.post("queues/default/pay/messages", json!({ "id": "m-2", "payload": "pay 5" })).ok("certificate");
+    let received = proxy.post("queues/default/pay/messages:receive", json!({ "waitMs": 20_000 })).ok("certificate");
+    assert_eq!((&received["messages"], &received["withheld"]["m-2"]["code"]), (&json!([]), &json!("bad_signature")));
+
+    assert_ne!(proxy.post(EVENTS, json!({ "id": "dropped" })).ok("certificate")["originCloud"], "aws");
+    cluster.wait_level("gcp", "dropped", "SEALED", LIMIT);
 }

@@ -5,6 +5,7 @@ use crate::exit::{Failure, NO_QUORUM, OTHER, REFUSED};
 use crate::output::{self, Colour, paint};
 use crate::session::Globals;
 use clap::Args;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tercet::client::Patience;
 use tercet::files::{self, Readers};
@@ -57,7 +58,7 @@ pub async fn run(globals: &Globals, command: &Doctor) -> Result<(), Failure> {
 }
 
 fn text(report: &Report) -> String {
-    let mut out = String::new();
+    let (mut out, mut shown) = (String::new(), BTreeSet::new());
     for Finding { check, status, summary, fix } in &report.findings {
         let (colour, word) = match status {
             Status::Ok => (Colour::Green, "ok"),
@@ -66,7 +67,10 @@ fn text(report: &Report) -> String {
             Status::Problem => (Colour::Red, "PROBLEM"),
         };
         out += &format!("{}  {check:<12}  {}\n", paint(colour, &format!("{word:<7}")), escape(summary));
-        if let Some(fix) = fix {
+        // One node that is down leaves most checks unmade, and all for the same reason.
+        if let Some(fix) =
+            fix.as_ref().filter(|fix| shown.insert((&fix.how, &fix.command)) || *status != Status::Unknown)
+        {
             out += &format!("{:23}{}: {}\n", "", escape(&fix.how), escape(&fix.command));
         }
     }

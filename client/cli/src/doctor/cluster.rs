@@ -1,6 +1,6 @@
 //! The checks of the cluster's own duties: backups, DNS, anchors, and whatever else has raised an alert.
 
-use super::nodes::answered;
+use super::nodes::{answered, bring_back};
 use super::{Check, Finding, Fix, Observed, Status, count, named, span};
 use std::collections::BTreeSet;
 use tercet_api::alerts::Alert;
@@ -157,5 +157,6 @@ fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
     };
     let status = if alert.severity >= Severity::High { Status::Problem } else { Status::Warning };
     let at = alert.node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
-    check.add(status, format!("{}{at}: {}", alert.name, alert.says), Fix::new(how, seen.tercet(&words)));
+    let fix = if what == "away" { bring_back(seen) } else { Fix::new(how, seen.tercet(&words)) };
+    check.add(status, format!("{}{at}: {}", alert.name, alert.says), fix);
 }

@@ -1,5 +1,6 @@
 //! What is lost if one more node or cloud fails, beside those that are down already.
 
+use super::nodes::bring_back;
 use super::observe::{Missing, Workloads, silence};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named};
 use crate::output::grouped;
@@ -156,7 +157,7 @@ pub(super) fn redundancy(seen: &Observed) -> Vec<Finding> {
     let needed: Vec<_> =
         working.iter().filter(|cloud| !Scope::Global.is_met(genesis, &without(&working, cloud))).collect();
     let fix = match working.len() < seen.status.clouds.len() {
-        true => Fix::new("bring the missing clouds back as shown above, then", seen.tercet("doctor")),
+        true => bring_back(seen),
         false => Fix::new(
             "weights cannot be changed; for equal ones, create a new cluster",
             "tercetd create --config my.toml",
@@ -201,7 +202,7 @@ pub(super) fn redundancy(seen: &Observed) -> Vec<Finding> {
         Err(why) => check.unknown(seen, [("services".to_owned(), why.clone())]),
     }
     if check.findings.is_empty() && seen.nodes().any(|node| !node.ready) {
-        let fix = Fix::new("bring the missing nodes back as shown above, then", seen.tercet("doctor"));
+        let fix = bring_back(seen);
         check.add(Status::Warning, "some nodes are not ready, so fewer further ones may fail", fix);
     }
     check.or_passed("events become FINAL without any one node or cloud")

@@ -60,7 +60,7 @@ fn start(seen: &Observed, node: &NodeLine) -> Fix {
 }
 
 fn restart(seen: &Observed, node: &NodeLine) -> Fix {
-    let first = "remove the cause that its log names";
+    let first = "check its network and its log";
     match is_local(seen, node) {
         true => Fix::new(format!("{first}, stop it, and run"), start(seen, node).command),
         false => {
@@ -71,6 +71,25 @@ fn restart(seen: &Observed, node: &NodeLine) -> Fix {
 
 fn renew_certificates(seen: &Observed) -> Fix {
     Fix::new("in the cluster folder", seen.tercetd("certificates renew"))
+}
+
+/// The state of a node that is not ready, and its remedy.
+fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
+    let why = node.why.as_deref().unwrap_or_default();
+    match (node.listens, node.reachable) {
+        _ if why.contains(tercet::certificates::SUBJECT) => ("cannot be trusted", renew_certificates(seen)),
+        // A node that hangs does not finish the TLS handshake either.
+        (false, _) if !why.contains("timed out") => ("is down", start(seen, node)),
+        (_, false) => ("does not answer", restart(seen, node)),
+        (_, true) => ("is not ready", restart(seen, node)),
+    }
+}
+
+/// The remedy for whatever waits for a missing node: that of the first one.
+pub(super) fn bring_back(seen: &Observed) -> Fix {
+    let missing = seen.nodes().filter(|node| !node.ready || node.role.is_none()).min_by_key(|node| node.reachable);
+    missing
+        .map_or_else(|| Fix::new("fix the other findings, then", seen.tercet("doctor")), |node| diagnose(seen, node).1)
 }
 
 pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
@@ -91,12 +110,7 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
         let before = check.findings.len();
         for node in failing.filter(|node| has_majority || !node.reachable) {
             let why = node.why.as_deref().unwrap_or("no reason given");
-            let (state, fix) = match (node.listens, node.reachable) {
-                _ if why.contains(tercet::certificates::SUBJECT) => ("cannot be trusted", renew_certificates(seen)),
-                (false, _) => ("is down", start(seen, node)),
-                (true, false) => ("does not answer", restart(seen, node)),
-                (true, true) => ("is not ready", restart(seen, node)),
-            };
+            let (state, fix) = diagnose(seen, node);
             let effect = if cloud.ready { String::new() } else { format!(", and cloud {name} does not work") };
             check.add(status, format!("{} {state}{effect}: {why}", node.id), fix);
         }

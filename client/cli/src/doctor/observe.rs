@@ -14,6 +14,7 @@ use tercet::status::{CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
 use tercet::{Client, Context, Error};
 use tercet_api::alerts::Alert;
 use tercet_api::anchors::Anchors;
+use tercet_api::backups::Backups;
 use tercet_api::diagnostics::Diagnostics;
 use tercet_api::queues::QueueStats;
 use tercet_api::services::Service;
@@ -57,13 +58,6 @@ pub struct Observed {
     /// The cluster's configuration, if it is on this machine.
     #[serde(skip)]
     pub config: Option<PathBuf>,
-}
-
-/// A cloud's latest backup.
-#[derive(Debug, Serialize, serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Backups {
-    pub age_ms: Option<u64>,
 }
 
 /// What runs on the cluster.
@@ -226,7 +220,7 @@ impl fmt::Display for Missing {
 impl Missing {
     pub fn fix(&self, seen: &Observed) -> Fix {
         match self {
-            Self::NoAnswer => Fix::new("once the nodes answer", seen.tercet("doctor")),
+            Self::NoAnswer => super::nodes::bring_back(seen),
             Self::Forbidden => Fix::new("with an administrator's context", "tercet doctor --context ADMIN_CONTEXT"),
             Self::TooOld => upgrade("each such machine"),
             Self::Other(_) => Fix::new("after you have corrected that", seen.tercet("doctor")),

@@ -105,6 +105,11 @@ fn kill(seen: &mut Observed, cloud: usize, nodes: std::ops::Range<usize>) {
     }
 }
 
+fn hang(seen: &mut Observed) {
+    kill(seen, 0, 1..2);
+    second(seen).why = Some("operation timed out".into());
+}
+
 fn raise(seen: &mut Observed, name: &str) {
     let alert = from(json!({ "name": name, "severity": "high", "says": "run `rm -r`", "version": 1, "since": 1 }));
     seen.alerts.insert(cloud("gcp"), Ok(vec![alert]));
@@ -122,6 +127,7 @@ const FAULTS: &[Fault] = &[
     (|seen| kill(seen, 0, 1..2), "nodes", Status::Warning, "systemctl start tercetd@aws-2"),
     (|seen| kill(seen, 0, 1..3), "nodes", Status::Problem, "cloud aws does not work"),
     (|seen| kill(seen, 0, 0..3), "redundancy", Status::Warning, "fails: azure, gcp"),
+    (hang, "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
     (
         |seen| second(seen).clock = Some(Clock { ahead_ms: -90_000, error_ms: 5 }),

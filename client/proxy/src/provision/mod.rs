@@ -99,10 +99,11 @@ impl Draft {
         let stored = cluster.objects(&ids).await?;
         let placement = ObjectId::new(PLACEMENT, &service.name);
         let (stored_service, stored_placement) = (cluster.object(&service).await?, cluster.object(&placement).await?);
+        let stored_tier = cluster.object(&cluster.object_id(TIER, &tier)?).await?;
 
         let mut draft = Self { fleet: fleet(cluster).await?, steps: Vec::new(), notes: Vec::new() };
         // One cloud's list may lag behind the quorum.
-        for object in stored.iter().chain([&stored_service, &stored_placement]).flatten() {
+        for object in stored.iter().chain([&stored_tier, &stored_service, &stored_placement]).flatten() {
             draft.learn(&ObjectId::new(&object.kind, &object.name), object.spec.as_ref())?;
         }
         let mut clouds = cluster.clouds();
