@@ -108,6 +108,8 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     an_answer_that_the_trusted_keys_do_not_prove_is_no_success(&cluster);
     a_lying_cloud_gets_nothing_past_the_proxy(&cluster);
 
+    // From here on, everything is signed with node keys that the proxy did not know when it started.
+    cluster.cli().run(&["rotate", "node-keys"]).ok();
     cluster.kill_cloud("aws");
     assert_eq!(proxy.post(EVENTS, json!({ "id": "without-aws" })).ok("certificate")["level"], "FINAL");
     proxy.call("PUT", "objects/role/default/later", json!({ "lease": "3s" })).ok("quorum");
