@@ -92,7 +92,10 @@ impl<T> Reads<T> {
             let errors = self.preferred().filter_map(|it| it.error.clone());
             match errors.min_by_key(|error| !is_refusal(error)) {
                 Some(error) if is_refusal(&error) => error.into(),
-                Some(error) => Failure::unavailable(format!("No cloud answers. The last error: {error}")),
+                Some(Error::NoQuorum(_) | Error::OutcomeUnknown(_)) => {
+                    Failure::unavailable("No cloud answers. The Overview shows the state of each node.")
+                }
+                Some(error) => Failure::unavailable(error),
                 None => Failure::unavailable("No cloud has answered yet."),
             }
         })

@@ -146,6 +146,7 @@ async fn one(view: &View, name: &str) -> Result<Page, Failure> {
     };
     let body = html! {
         (card("Current state", state))
+        @if let Some(advice) = super::guide::advice(name) { (card("What it means", advice)) }
         @if !history.is_empty() { (card("History", table("History", &["State", "Severity", "Description", "Time"], transitions))) }
         @if !acknowledgements.is_empty() { (card("Acknowledgements", table("Acknowledgements", &["Time", "By", "Reason"], answers))) }
     };

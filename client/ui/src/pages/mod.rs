@@ -5,6 +5,7 @@ mod audit;
 mod billing;
 mod changes;
 mod events;
+mod guide;
 mod leaders;
 mod overview;
 mod queues;
