@@ -146,7 +146,8 @@ impl Health {
             );
         }
         match nodes().filter(|node| !node.ready).count() as u64 {
-            0 => Self::new(Tone::Ok, "All three clouds are healthy.", WORKS),
+            0 if alerts.is_empty() => Self::new(Tone::Ok, "All three clouds are healthy.", WORKS),
+            0 => Self::new(Tone::Info, "All clouds are up, and every active alert is acknowledged or silenced.", WORKS),
             1 => Self::new(Tone::Warn, "All clouds are up, but one node is not ready.", WORKS),
             count => Self::new(Tone::Warn, format!("All clouds are up, but {count} nodes are not ready."), WORKS),
         }

@@ -70,6 +70,11 @@ impl<T> Reads<T> {
         self.best().is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
     }
 
+    /// Whether every current answer arrived after this time.
+    pub fn are_newer_than(&self, time: Instant) -> bool {
+        self.answers.iter().filter(|it| it.is_current).all(|it| it.at > Some(time))
+    }
+
     /// The code with which a cloud refuses now.
     pub fn refusal_of(&self, cloud: &CloudId) -> Option<&str> {
         self.answers.iter().find(|it| it.cloud == *cloud && it.is_current)?.error.as_ref()?.code()

@@ -23,6 +23,7 @@ pub fn respond(view: &View, page: Result<Page, Failure>, alerts: Option<&Cluster
         return ([(header::CONTENT_TYPE, content_type), (header::CONTENT_DISPOSITION, &disposition)], bytes)
             .into_response();
     }
+    page.is_still |= view.has_bypassed_cache();
     let open = alerts.map_or(0, |all| all.alerts.iter().filter(|alert| is_unanswered(alert)).count());
     (status, Html(render(view, &page, open).0)).into_response()
 }
@@ -32,8 +33,8 @@ fn failure_page(view: &View, failure: &Failure) -> Page {
     let page = Page::new(failure.heading(), notice(tone, prose(&failure.message)));
     match section_of(view) {
         // It keeps trying, because the cloud may come back or the object may appear.
-        Some(section) if view.path() != "download" => page.parent(section.label, section.path),
-        _ => page.parent("Overview", "").still(),
+        Some(section) => page.parent(section.label, section.path),
+        None => page.parent("Overview", "").still(),
     }
 }
 

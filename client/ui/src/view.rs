@@ -12,6 +12,7 @@ use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::objects::Author;
@@ -28,8 +29,8 @@ pub const ROWS: usize = 50;
 pub const EVERY: Duration = Duration::from_secs(1);
 /// The longest that a page waits for sources that no cloud has answered yet.
 const PAGE_WAIT: Duration = Duration::from_secs(5);
-/// Clouds differ briefly after every change. A difference is shown once it has lasted this long.
-const DISAGREEMENT: Duration = Duration::from_secs(3);
+/// Clouds differ briefly after every change. A difference is shown once answers that are this much newer still have it.
+const DISAGREEMENT: Duration = Duration::from_secs(2);
 /// A difference that no page has seen for this long is forgotten.
 const DIFFERENCE_KEPT: Duration = Duration::from_secs(60);
 const MAX_DIFFERENCES: usize = 1_024;
@@ -45,6 +46,7 @@ pub struct View {
     /// For each cloud, the state of the oldest data that this page read.
     freshness: Mutex<Vec<Option<Freshness>>>,
     disagreements: Mutex<Vec<Disagreement>>,
+    bypassed_cache: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -64,7 +66,8 @@ impl View {
     pub fn new(app: Arc<App>, here: Href) -> Self {
         let observed = app.observed.borrow().clone();
         let freshness = Mutex::new(vec![None; app.clouds.len()]);
-        Self { app, observed, here, deadline: Instant::now() + PAGE_WAIT, freshness, disagreements: Mutex::default() }
+        let (deadline, (disagreements, bypassed_cache)) = (Instant::now() + PAGE_WAIT, Default::default());
+        Self { app, observed, here, deadline, freshness, disagreements, bypassed_cache }
     }
 
     /// This page with its parameters, without the result of the last action.
@@ -128,7 +131,13 @@ impl View {
 
     /// The client for actions and downloads. It retries, and nothing that it reads is cached.
     pub fn client(&self) -> &Client {
+        self.bypassed_cache.store(true, Ordering::Relaxed);
         &self.app.actor
+    }
+
+    /// Whether this request used [`client`](Self::client). Such a page must not update itself, or every tab would add load.
+    pub fn has_bypassed_cache(&self) -> bool {
+        self.bypassed_cache.load(Ordering::Relaxed)
     }
 
     /// Where an action or a download starts: at a healthy cloud, so that one that hangs does not delay it.
@@ -216,7 +225,7 @@ impl View {
         }
         let (first, last) = differences.entry(about.to_owned()).or_insert((now, now));
         *last = now;
-        if now - *first >= DISAGREEMENT {
+        if reads.are_newer_than(*first + DISAGREEMENT) {
             lock(&self.disagreements).push(Disagreement { about: about.to_owned(), answers });
         }
     }

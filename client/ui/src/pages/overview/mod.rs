@@ -32,6 +32,8 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
                         div.row {
                             (severity(alert.severity))
                             b { (link(Href::to("alerts").with("name", &alert.name), &alert.name)) }
+                            @if alert.acknowledged_by.is_some() { (badge(Tone::Muted, "acknowledged")) }
+                            @else if alert.silenced_until.is_some() { (badge(Tone::Muted, "silenced")) }
                             span.muted.small.end { (view.ago(alert.since)) }
                         }
                         p.muted { (prose(&alert.says)) }
