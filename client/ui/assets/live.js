@@ -65,7 +65,7 @@ function show(page) {
   if (document.activeElement !== focused[0]) focused.find((node) => node.isConnected)?.focus({ preventScroll: true });
 }
 
-const isPaused = () => pause.getAttribute("aria-pressed") === "true";
+const isPaused = () => pause.classList.contains("paused");
 
 async function refresh() {
   if (!document.hidden && !isPaused()) {
@@ -84,7 +84,7 @@ async function refresh() {
 
 pause.hidden = false;
 pause.addEventListener("click", () => {
-  pause.setAttribute("aria-pressed", String(!isPaused()));
+  pause.textContent = pause.classList.toggle("paused") ? "Resume updates" : "Pause";
   document.body.classList.toggle("stale", isPaused());
 });
 setTimeout(refresh, EVERY_MS);

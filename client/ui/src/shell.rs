@@ -54,7 +54,7 @@ fn render(view: &View, page: &Page, open_alerts: usize) -> Markup {
                     ul.ages aria-label="Age of the data from each cloud" {
                         @for (cloud, freshness) in view.freshness() { (age(view, &cloud, freshness)) }
                     }
-                    @if !page.is_still { button #pause .button.small data-keep hidden aria-pressed="false" { "Pause" } }
+                    @if !page.is_still { button #pause .button.small data-keep hidden { "Pause" } }
                 }
                 div #offline .notice.bad role="alert" data-keep hidden {
                     b { "This page is no longer updated." } " The dashboard does not answer; start " code { "tercet ui" } " again."

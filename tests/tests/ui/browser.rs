@@ -150,7 +150,8 @@ impl Browser {
     /// What is wrong with the open page, wide and light as well as narrow and dark: violations of axe-core's rules or of the content
     /// policy, and anything that sticks out of the window or its card.
     pub fn faults(&self) -> Vec<String> {
-        self.run(&format!("document.querySelector('#pause[aria-pressed=false]')?.click(); {}", self.axe), &[]);
+        // The page must hold still while it is examined.
+        self.run(&format!("window.fetch = () => new Promise(() => null); {}", self.axe), &[]);
         let mut faults = Vec::new();
         for (width, scheme) in [(360, "dark"), (1600, "light")] {
             self.emulate(width, scheme);

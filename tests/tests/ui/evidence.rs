@@ -25,7 +25,7 @@ fn the_evidence_against_a_liar_is_found_from_the_overview() {
     browser.open(&ui.second_link());
     browser.sees("#health", "gcp is convicted of lying", LIMIT);
     browser.activate("See the evidence");
-    browser.sees("tbody", "It signed", LIMIT);
+    browser.sees("tbody .badge", "gcp", LIMIT);
     browser.expect_no_faults();
 
     let link = browser.run("return document.querySelector('tbody a').getAttribute('href')", &[]);

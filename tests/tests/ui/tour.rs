@@ -64,6 +64,7 @@ fn a_role_is_handed_over(ui: &Dashboard, browser: &Browser, cli: &Cli) {
     let holder = || cli.json(&["role", "show", "scheduler", "--tenant", "shop"])["holderIdentity"].clone();
     browser.open(&format!("{}leaders", ui.home));
     browser.activate("shop/scheduler");
+    browser.sees("h1", "shop/scheduler", LIMIT);
     browser.sees("#page", "Hand over", LIMIT);
     let before = holder();
     browser.activate("Hand over");
