@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// With [`EVERY`] and a page's own refresh, a cloud that hangs shows within 5 s.
-const NODE_TIMEOUT: Duration = Duration::from_millis(2500);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// About ten minutes.
 const MAX_SAMPLES: usize = 600;
 /// A rate is the mean over this many samples.

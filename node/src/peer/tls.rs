@@ -153,12 +153,7 @@ impl PeerNetwork for TlsNetwork {
     }
 }
 
-async fn accept_all(
-    listener: TcpListener,
-    shown: Arc<Shown>,
-    directory: Arc<Nodes>,
-    queue: mpsc::Sender<Connection>,
-) {
+async fn accept_all(listener: TcpListener, shown: Arc<Shown>, directory: Arc<Nodes>, queue: mpsc::Sender<Connection>) {
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut shares = Shares::new(MAX_HANDSHAKES_PER_ADDRESS);
     let mut tasks = tokio::task::JoinSet::new();

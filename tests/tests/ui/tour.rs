@@ -25,13 +25,31 @@ fn with_demo(visit: impl FnOnce(&Dashboard, &Browser, &Cli)) {
     ui.process.stop();
 }
 
+/// Parameters that select other data for the same kind of page, or its first tab.
+const SAME_KIND: [&str; 14] = [
+    "",
+    "after",
+    "before",
+    "cloud",
+    "device",
+    "level",
+    "month",
+    "page",
+    "q",
+    "source",
+    "tenant",
+    "window",
+    "tab=margins",
+    "tab=replicas",
+];
+
 /// Links that differ only in the object that they name lead to the same kind of page.
 fn kind_of(link: &str) -> String {
     let (path, query) = link.split_once('?').unwrap_or((link, ""));
     let selects_page = |pair: &str| pair.starts_with("tab=") || pair.starts_with("action=");
     let names =
         query.split('&').map(|pair| if selects_page(pair) { pair } else { pair.split('=').next().unwrap_or(pair) });
-    let names = names.filter(|name| !["tenant", "after", "before", "cloud", "page", ""].contains(name));
+    let names = names.filter(|name| !SAME_KIND.contains(name));
     format!("{path} {:?}", names.collect::<BTreeSet<_>>())
 }
 
@@ -86,7 +104,7 @@ fn screenshots() {
             let file = folder.join(format!("{name}.png"));
             browser.emulate(1360, scheme);
             browser.open(&format!("{}{page}", ui.home));
-            browser.screenshot(&file, 1100);
+            browser.screenshot(&file, 1400);
             let shrunk =
                 Command::new("pngquant").args(["--force", "--strip", "--nofs", "--ext", ".png"]).arg(&file).status();
             assert!(shrunk.expect("pngquant is installed").success());
