@@ -196,6 +196,10 @@ async fn change_route(
 ) -> Result<Plan, Failure> {
     let id = ObjectId::new(ROUTE, &host.host);
     let before = view.client().object(&view.route(), &id).await?;
+    // Anybody may ask for a host's answers, but its route is hidden from other tenants.
+    if before.is_none() && is_overridden(host) {
+        return Err(Failure::forbidden(format!("only a cluster administrator or its tenant may change {id}")));
+    }
     let stored = before.as_ref().and_then(|it| it.spec.as_ref()?.as_object().cloned()).unwrap_or_default();
     let mut spec = stored.clone();
     edit(&mut spec);

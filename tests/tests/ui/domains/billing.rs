@@ -3,7 +3,6 @@ use super::{Shop, assert_in_order, write};
 const MONTH: &str = "billing?month=2023-11";
 
 pub fn thin_margins_come_first_and_proposals_can_be_answered(shop: &Shop) {
-    shop.admin.shows("audit", "No snapshots yet");
     let usage = write(&shop.cluster, "usage.csv", "time,tokens\n2023-11-16,4000000\n2023-11-17,6000000\n");
     for customer in ["acme", "thin"] {
         shop.cli

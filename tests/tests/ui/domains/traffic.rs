@@ -23,6 +23,7 @@ pub fn shares_have_reasons_and_can_be_shifted(shop: &Shop) {
 
     let release = "plan?action=release&host=www.shop.example";
     shop.only_the_administrator_may(release);
+    assert_eq!(shop.outsider.get(release).status, 403);
     shop.admin.confirm(release, "");
     assert!(!shop.admin.shows("traffic", "shares the visitors by weight").contains("shifted to"));
 }

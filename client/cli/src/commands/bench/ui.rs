@@ -129,7 +129,7 @@ pub async fn run(globals: &Globals, command: &Ui) -> Result<(), Failure> {
 
 /// Returns how many services there are once all are placed.
 async fn fill_services(cluster: &Cluster<'_>, command: &Ui, tenant: &str) -> Result<u64, Failure> {
-    let existing = cluster.client.dashboard(&Route::Any).await?.services.total;
+    let existing = cluster.client.dashboard(&Route::Any).await?.diversity_metrics.placed_services;
     let (missing, run, clouds) =
         (command.services.saturating_sub(existing), super::run_name()?, cluster.client.clouds());
     let devices = (0..missing.div_ceil(SERVICES_PER_DEVICE) as usize).map(|at| {
