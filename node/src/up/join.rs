@@ -124,6 +124,16 @@ pub fn check_not_removed(config: &Path, node: &NodeId) -> Result<()> {
     Ok(())
 }
 
+/// Records new TLS keys in the directory of a node that joined from another machine, so that it can still repeat its request.
+pub(super) fn record_new_keys(dir: &Path) -> Result<()> {
+    let path = dir.join(REQUEST_FILE);
+    if !path.exists() {
+        return Ok(());
+    }
+    let [peer_key, client_key] = public_keys(dir)?;
+    write_json(&path, &Request { peer_key, client_key, ..read_json(&path, "a request")? })
+}
+
 fn request(
     root: &Path,
     node: &NodeId,

@@ -142,6 +142,7 @@ impl Load {
         let (context, tenant) = (Context::read(context).unwrap(), TenantId::new("default").unwrap());
         let fed = context.trust_bundle().unwrap().genesis.fed_id();
         let signer = Signer::new(fed, tenant.clone(), context.signing_key(&tenant).unwrap());
+        let signer = signer.with_key_file(context.tenant_files(&tenant).0);
         let (is_over, confirmed) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let shared = (is_over.clone(), confirmed.clone());
         let run = async move {
@@ -188,7 +189,7 @@ impl Load {
 }
 
 #[test]
-fn all_nine_nodes_are_replaced_under_load_while_a_role_is_held() {
+fn all_nine_nodes_are_replaced_and_every_key_is_rotated_under_load_while_a_role_is_held() {
     let mut cluster = Cluster::large();
     let (cli, mut joined) = (cluster.cli(), Joined::new(&cluster));
     let certificate = cluster.scratch().join("before.cert");
@@ -234,6 +235,9 @@ fn all_nine_nodes_are_replaced_under_load_while_a_role_is_held() {
         eventually(&format!("{old} stops"), LIMIT, || check(!process::is_alive(pid), String::new));
         load.expect_progress();
     }
+    let elsewhere = ["ada", "bob", "user", "gcp-4", "gcp-5", "gcp-6"].map(|name| cluster.scratch().join(name));
+    super::rotation::rotate_every_key(&cluster, &elsewhere);
+    load.expect_progress();
     eprintln!("{} events became FINAL meanwhile", load.stop());
 
     // This context still names only the first nine nodes.

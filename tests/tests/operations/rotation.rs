@@ -1,6 +1,7 @@
 //! Rotation of every kind of key, while programs that started before it keep running.
 
 use serde_json::json;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -8,6 +9,7 @@ use std::time::Duration;
 use tercet::client::{Client, Patience, Route};
 use tercet::context::Context;
 use tercet::events::{Draft, Payload, Wait};
+use tercet::files::{self, Readers};
 use tercet::leases::Candidate;
 use tercet::sign::Signer;
 use tercet_core::events::Level;
@@ -19,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_key_is_rotated_under_load_without_a_failed_request() {
-    let mut cluster = Cluster::with_nodes([3, 1, 1]);
+    let mut cluster = Cluster::small();
     let cli = cluster.cli();
     cli.run(&["role", "create", "primary", "--lease", "6s"]).ok();
     // The programs keep the trust bundle from before the rotation.
@@ -35,7 +37,7 @@ fn every_key_is_rotated_under_load_without_a_failed_request() {
     let (token, sealed) = (held.check().unwrap().claim.token, Arc::new(AtomicU64::new(0)));
     let load = runtime.spawn(submit_until_failure(client, signer, sealed.clone()));
 
-    rotate_every_key(&cluster);
+    rotate_every_key(&cluster, &[]);
 
     let (count, renewal) = (sealed.load(SeqCst), held.check().expect("the role is still held").claim.renewal);
     eventually("events and renewals go on", LIMIT, || {
@@ -72,18 +74,19 @@ async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<A
 }
 
 /// Replaces the node keys, the TLS authorities, the cluster token and the default tenant's key, and checks that the old ones are gone.
-pub fn rotate_every_key(cluster: &Cluster) {
-    rotate_node_keys(cluster);
-    rotate_tls(cluster);
-    rotate_token(cluster);
-    rotate_tenant_key(cluster);
+/// `elsewhere` are directories that stand for the machines of nodes and clients.
+pub fn rotate_every_key(cluster: &Cluster, elsewhere: &[PathBuf]) {
+    rotate_node_keys(cluster, elsewhere);
+    rotate_tls(cluster, elsewhere);
+    rotate_token(cluster, elsewhere);
+    rotate_tenant_key(cluster, elsewhere);
     for cloud in CLOUDS {
         let listed = cluster.cli().json(&["evidence", "list", "--cloud", cloud]);
         assert_eq!(listed["evidence"], json!([]), "{cloud} has convicted a cloud");
     }
 }
 
-fn rotate_node_keys(cluster: &Cluster) {
+fn rotate_node_keys(cluster: &Cluster, elsewhere: &[PathBuf]) {
     let (cli, data) = (cluster.cli(), cluster.data_dir());
     let file = |name: &str| cluster.scratch().join(name).to_string_lossy().into_owned();
     let certify = |id: &str| {
@@ -94,7 +97,11 @@ fn rotate_node_keys(cluster: &Cluster) {
     std::fs::copy(data.join("trust.json"), file("old-trust.json")).unwrap();
     let plan = cli.json(&["rotate", "node-keys", "--plan"]);
     let nodes = plan["clouds"].as_array().unwrap().iter().flat_map(|cloud| cloud["nodes"].as_array().unwrap());
-    let folders: Vec<_> = nodes.map(|node| data.join("nodes").join(node.as_str().unwrap())).collect();
+    let folder = |node: &str| {
+        let mut candidates = elsewhere.iter().chain([&data]).map(|root| root.join("nodes").join(node));
+        candidates.find(|folder| folder.exists()).unwrap()
+    };
+    let folders: Vec<_> = nodes.map(|node| folder(node.as_str().unwrap())).collect();
     let keys = || folders.iter().map(|folder| std::fs::read(folder.join("signing.key")).unwrap()).collect::<Vec<_>>();
     let (old_keys, other_root) = (keys(), data.join("roots/gcp.key").to_string_lossy().into_owned());
     cli.run(&["rotate", "node-keys", "--cloud", "aws", "--root-key", &other_root]).expect(2);
@@ -120,43 +127,81 @@ fn rotate_node_keys(cluster: &Cluster) {
     }
 }
 
-fn rotate_tls(cluster: &Cluster) {
+fn rotate_tls(cluster: &Cluster, elsewhere: &[PathBuf]) {
     let (data, url) = (cluster.data_dir(), format!("{}/livez", any_url(cluster)));
     // It has no connection yet.
     let old_client = Api::new(&data);
     assert!(step(cluster, "tls", "switch").unwrap_err().contains("is not the next step"));
-    for name in ["begin", "begin", "switch", "finish"] {
-        let told = step(cluster, "tls", name).unwrap();
-        assert!(told.lines().filter(|line| line.starts_with("  a")).all(|line| line.ends_with("up to date")), "{told}");
+    for (name, next) in [("begin", Some("switch")), ("switch", Some("finish")), ("finish", None)] {
+        step(cluster, "tls", name).unwrap();
+        if let Some(next) = next.filter(|_| !elsewhere.is_empty()) {
+            assert!(step(cluster, "tls", next).unwrap_err().contains("not every node is ready"));
+        }
+        distribute(cluster, elsewhere);
+        if name != "switch" {
+            let told = step(cluster, "tls", name).unwrap();
+            assert!(
+                told.lines().filter(|line| line.starts_with("  gcp")).all(|line| line.ends_with("up to date")),
+                "{told}"
+            );
+        }
     }
     assert_eq!(std::fs::read_to_string(data.join("ca/peer.pem")).unwrap().matches("BEGIN").count(), 1);
     assert!(old_client.get(&url).try_send().unwrap_err().contains("Certificate"));
     Api::new(&data).get(&url).send();
 }
 
-fn rotate_token(cluster: &Cluster) {
+fn rotate_token(cluster: &Cluster, elsewhere: &[PathBuf]) {
     let (old_client, url) = (Api::new(&cluster.data_dir()), format!("{}/v1/status", any_url(cluster)));
     for name in ["begin", "switch"] {
         step(cluster, "token", name).unwrap();
+        distribute(cluster, elsewhere);
     }
     assert!(step(cluster, "token", "finish").unwrap_err().contains("account admin has the old token too"));
     cluster.cli().run(&["token", "revoke", "first", "--account", "admin"]).ok();
     old_client.get(&url).send().ok();
     eventually("every node has seen the revocation", LIMIT, || step(cluster, "token", "finish"));
+    distribute(cluster, elsewhere);
+    assert!(!step(cluster, "token", "finish").unwrap().contains("still accepts"));
     old_client.get(&url).send().problem(401, "unauthenticated");
 }
 
-fn rotate_tenant_key(cluster: &Cluster) {
+fn rotate_tenant_key(cluster: &Cluster, elsewhere: &[PathBuf]) {
     let (cli, old_key) = (cluster.cli(), cluster.scratch().join("old-tenant.key"));
     std::fs::copy(cluster.data_dir().join("tenants/default.key"), &old_key).unwrap();
     let old_key = old_key.to_string_lossy();
     let submit_with_old = |id| cli.run(&["event", "submit", "--id", id, "--payload", "{}", "--tenant-key", &old_key]);
     cli.run(&["rotate", "tenant-key", "--finish"]).expect(3);
     cli.run(&["rotate", "tenant-key"]).ok();
+    distribute(cluster, elsewhere);
     cli.run(&["rotate", "tenant-key"]).expect(3);
     submit_with_old("during-overlap").ok();
     cli.run(&["rotate", "tenant-key", "--finish"]).ok();
     assert!(submit_with_old("after-overlap").expect(3).stderr.contains("bad_signature"));
+}
+
+/// Gives each machine the files that it needs, as an operator does after a step. Nobody gets a new trust bundle.
+fn distribute(cluster: &Cluster, machines: &[PathBuf]) {
+    for machine in machines {
+        let node = PathBuf::from("nodes").join(machine.file_name().unwrap());
+        let shared = [
+            "ca/peer.pem",
+            "ca/client.pem",
+            "tenants/default.key",
+            "admin.token.previous",
+            "admin.token",
+            "admin.token.next",
+        ];
+        let own = ["peer.pem", "peer.key", "client.pem", "client.key"].map(|file| node.join(file));
+        for file in shared.map(PathBuf::from).into_iter().chain(own) {
+            let (from, to) = (cluster.data_dir().join(&file), machine.join(&file));
+            match std::fs::read(from) {
+                Ok(bytes) if to.parent().unwrap().exists() => files::replace(&to, &bytes, Readers::Owner).unwrap(),
+                Err(_) if file.to_string_lossy().starts_with("admin.token") => drop(std::fs::remove_file(to)),
+                _ => {}
+            }
+        }
+    }
 }
 
 /// The address of a node that is a member now.

@@ -7,6 +7,7 @@ use crate::env::Entropy;
 use crate::keys::{Authority, CLIENT_CA, PEER_CA, Plane, files, fingerprint, load_authorities};
 use crate::keys::{make_private_dir, read_private, write_private};
 use crate::up::certificates::{Authorities, read_authority};
+use crate::up::join::record_new_keys;
 use crate::up::machines::{copying_certificates, copying_files};
 use anyhow::{Context, Result, bail};
 use rustls::pki_types::CertificateDer;
@@ -78,6 +79,7 @@ impl<'a> Tls<'a> {
             let folder = self.file.data_dir(node);
             make_private_dir(&folder)?;
             authorities.certify(&folder, node.id.get_ref(), node.client_addr.get_ref().host())?;
+            record_new_keys(&folder)?;
         }
         Ok(())
     }
