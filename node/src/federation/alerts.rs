@@ -1,4 +1,4 @@
-//! The local alerts of a whole cloud. Any node collects them from the other members when a client or the notifier asks, so a follower shows its leader's
+//! The local alerts of a whole cloud. Any node collects them from the other members on request, so a follower shows its leader's
 //! and nothing outlives the node that observed it. Conditions that no task reports are checked at that moment too.
 
 use super::Shared;

@@ -125,17 +125,10 @@ impl Delivery<'_> {
         let is_news = |it: &&Active| told.get(&it.notice.key).is_none_or(|old| old.severity != it.notice.severity);
         let news = view.active.values().filter(|active| self.wants(active)).filter(is_news);
         let mut notices: Vec<Notice> = news.map(|active| active.notice.clone()).collect();
-        notices.sort_by_key(|notice| Reverse(notice.severity));
-        let (mut room, mut overflows) = (MAX_FIRING.saturating_sub(told.len()), false);
-        notices.retain(|notice| {
-            // The alerts of tenants cannot displace those of the cluster, which are few.
-            let fits = room > 0 || told.contains_key(&notice.key) || !notice.key.name.contains('/');
-            (room, overflows) = (room.saturating_sub(1), overflows || !fits);
-            fits
-        });
+        let overflows = prioritise(&mut notices, told.len(), |key| told.contains_key(key));
         let overflow = overflows.then(|| {
             format!(
-                "more than {MAX_FIRING} alerts are firing, so some of tenants are not sent; see `tercet alert list`"
+                "more than {MAX_FIRING} alerts are firing, so further alerts of tenants wait; see `tercet alert list`"
             )
         });
         self.shared.replica.local_alerts().while_leading().set(&self.subject, OVERFLOW, Severity::High, overflow);
@@ -170,10 +163,44 @@ impl Delivery<'_> {
     }
 }
 
+/// Puts the most severe alerts first, and drops those of tenants that would make more than `MAX_FIRING`. The alerts of the cluster are
+/// few, and always pass. Returns whether any was dropped.
+fn prioritise(notices: &mut Vec<Notice>, firing: usize, is_firing: impl Fn(&Key) -> bool) -> bool {
+    notices.sort_by_key(|notice| Reverse(notice.severity));
+    let (all, mut room) = (notices.len(), 0..MAX_FIRING.saturating_sub(firing));
+    notices.retain(|notice| is_firing(&notice.key) || room.next().is_some() || !notice.key.name.contains('/'));
+    notices.len() < all
+}
+
 /// The receiver may have been removed or corrected.
 impl Drop for Delivery<'_> {
     fn drop(&mut self) {
         let alerts = self.shared.replica.local_alerts();
         [FAILING, OVERFLOW].into_iter().for_each(|what| alerts.clear(&self.subject, what));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tercet_core::time::WallMillis;
+
+    #[test]
+    fn a_flood_of_tenants_alerts_keeps_back_none_of_the_cluster() {
+        let notice = |(name, severity): (&str, Severity)| {
+            let key = Key { name: name.into(), cloud: None };
+            Notice { key, severity, since: WallMillis(0), is_firing: true, message: String::new() }
+        };
+        let all = [
+            ("albany.silent", Severity::Medium),
+            ("shop/a.replicas", Severity::High),
+            ("shop/b.replicas", Severity::Critical),
+            ("shop/told.replicas", Severity::High),
+        ];
+        let mut notices = all.map(notice).to_vec();
+        assert!(!prioritise(&mut notices, 0, |_| false));
+        assert!(prioritise(&mut notices, MAX_FIRING - 1, |key| key.name.contains("told")));
+        let names: Vec<&str> = notices.iter().map(|notice| notice.key.name.as_str()).collect();
+        assert_eq!(names, ["shop/b.replicas", "shop/told.replicas", "albany.silent"]);
     }
 }

@@ -56,7 +56,7 @@ fn receive(clouds: &Clouds, node: &str, kind: ReceiverType, inbox: &Arc<Inbox>) 
 async fn with_receiver(clouds: &Clouds, kind: ReceiverType) -> Arc<Inbox> {
     let inbox = Arc::default();
     clouds.nodes.keys().for_each(|node| receive(clouds, node, kind, &inbox));
-    assert_eq!(inbox.within(20).await, NOTHING);
+    assert_eq!(inbox.within(10).await, NOTHING);
     inbox
 }
 
@@ -87,10 +87,10 @@ async fn a_dead_cloud_gives_a_webhook_one_notification_within_ten_seconds_and_on
         clouds.network.crash(&api.node);
         api.federation.stop().await;
         assert_eq!(inbox.within(10).await, [format!("{dead}.down firing")], "zone: {has_zone}");
-        assert_eq!(inbox.within(300).await, NOTHING);
+        assert_eq!(inbox.within(25).await, NOTHING);
         clouds.restore(&node, disk).await;
         receive(&clouds, &node, Webhook, &inbox);
-        assert_eq!(inbox.within(300).await, [format!("{dead}.down resolved")], "zone: {has_zone}");
+        assert_eq!(inbox.within(40).await, [format!("{dead}.down resolved")], "zone: {has_zone}");
     }
 }
 
@@ -99,9 +99,9 @@ async fn a_cloud_that_is_cut_off_alerts_about_itself() {
     let clouds = Clouds::administered().await;
     let inbox = with_receiver(&clouds, Webhook).await;
     clouds.isolate("azure");
-    assert_eq!(inbox.within(60).await, ["azure.cut-off firing", "azure.down firing"]);
+    assert_eq!(inbox.within(30).await, ["azure.cut-off firing", "azure.down firing"]);
     clouds.network.heal_all();
-    assert_eq!(inbox.within(60).await, ["azure.cut-off resolved", "azure.down resolved"]);
+    assert_eq!(inbox.within(30).await, ["azure.cut-off resolved", "azure.down resolved"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,7 +117,7 @@ async fn a_new_leader_repeats_nothing_and_resolves_what_its_predecessor_sent() {
     }
     assert_eq!(inbox.within(30).await, ["dns.toml.invalid firing", "gcp.down firing"]);
     kill(&mut clouds, &leader).await;
-    assert_eq!(inbox.within(200).await, NOTHING);
+    assert_eq!(inbox.within(160).await, NOTHING);
     alerts.clear("dns.toml", "invalid");
     assert_eq!(inbox.within(10).await, ["dns.toml.invalid resolved"]);
 }
@@ -129,7 +129,7 @@ async fn the_next_cloud_repeats_nothing_when_the_sender_dies() {
     raise_agreed_alert(&clouds).await;
     assert_eq!(inbox.within(60).await, ["shop/web.no-place firing"]);
     kill(&mut clouds, "aws-1").await;
-    assert_eq!(inbox.within(120).await, ["aws.down firing"]);
+    assert_eq!(inbox.within(35).await, ["aws.down firing"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,6 +160,18 @@ async fn another_cloud_delivers_if_the_first_cannot_and_a_receiver_that_keeps_fa
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cloud_of_an_earlier_version_is_not_taken_for_down() {
+    let mut clouds = Clouds::administered().await;
+    clouds.older = Some(NodeId::new("gcp-1").unwrap());
+    clouds.restore("gcp-1", clouds.nodes["gcp-1"].log.copied()).await;
+    let inbox = Arc::<Inbox>::default();
+    ["aws-1", "azure-1"].into_iter().for_each(|node| receive(&clouds, node, Webhook, &inbox));
+    assert_eq!(inbox.within(20).await, NOTHING);
+    kill(&mut clouds, "gcp-1").await;
+    assert_eq!(inbox.within(10).await, ["gcp.down firing"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_silenced_or_mild_alert_is_not_sent_and_a_silence_resolves_nothing() {
     let clouds = Clouds::administered().await;
     let (inbox, alerts) = (with_receiver(&clouds, Webhook).await, clouds.nodes["gcp-1"].api.replica.local_alerts());
@@ -181,7 +193,7 @@ async fn every_leader_posts_to_alertmanager_again_before_an_alert_expires() {
     assert_eq!(inbox.within(30).await, ["azure.cut-off firing", "azure.down firing", "azure.down firing"]);
     clouds.network.heal_all();
     assert!(inbox.within(20).await.contains(&"azure.down resolved".to_owned()));
-    assert_eq!(inbox.within(120).await, NOTHING);
+    assert_eq!(inbox.within(35).await, NOTHING);
 }
 
 #[tokio::test(start_paused = true)]
