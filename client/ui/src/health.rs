@@ -101,7 +101,7 @@ impl Health {
                 Self::new(Tone::Warn, sentence, "The token may be revoked or expired; see `tercet status`.")
             }
             [(_, State::Convicted)] => {
-                Self::new(Tone::Bad, sentence, "It signed conflicting statements, so its votes no longer count.")
+                Self::new(Tone::Bad, sentence, "It signed conflicting statements, so its new votes do not count.")
             }
             [(cloud, _)] if cloud.lives_without != Some(false) => {
                 let consequence =

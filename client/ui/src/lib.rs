@@ -6,6 +6,7 @@
 mod actions;
 mod charts;
 mod components;
+mod convictions;
 mod format;
 mod health;
 mod href;

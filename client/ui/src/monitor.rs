@@ -1,10 +1,11 @@
 //! Polls the status of every node for as long as the server runs, and keeps the recent event counts from which rates are drawn.
 
+use crate::convictions::Convictions;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet::Client;
 use tercet::status::ClusterStatus;
+use tercet::{Client, Context};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -71,9 +72,11 @@ impl Observed {
     }
 }
 
-pub async fn run(client: &Client, observed: &watch::Sender<Observed>) {
+pub async fn run(client: &Client, context: &Context, observed: &watch::Sender<Observed>) {
+    let mut convictions = Convictions::default();
     loop {
-        let status = client.cluster_status_within(NODE_TIMEOUT).await;
+        let mut status = client.cluster_status_within(NODE_TIMEOUT).await;
+        convictions.review(client, context, &mut status).await;
         observed.send_modify(|observed| observed.add(status));
         sleep(EVERY).await;
     }

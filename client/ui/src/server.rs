@@ -148,7 +148,7 @@ impl Server {
         let router = Router::new().fallback(handle).with_state(self.app.clone());
         tokio::select! {
             _ = axum::serve(listener, router).into_future() => {}
-            () = monitor::run(&self.app.reader, &self.app.observed) => {}
+            () = monitor::run(&self.app.reader, &self.app.context, &self.app.observed) => {}
         }
     }
 }
