@@ -42,6 +42,13 @@ pub struct PriceChange {
     pub from: Day,
 }
 
+impl std::fmt::Display for PriceChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { price, before, after, change_ppm, from } = self;
+        write!(f, "Raise {price} from {} to {} (+{}) on {from}.", before.fixed(2), after.fixed(2), percent(*change_ppm))
+    }
+}
+
 impl Changes {
     /// Everything but the prices.
     pub fn sentences(&self) -> Vec<String> {

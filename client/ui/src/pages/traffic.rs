@@ -42,7 +42,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     Ok(page(html! {
         (stats([
             stat("Hosts", number(all.routes.hosts.len() as u64), "with DNS failover"),
-            stat("Hosts unreachable", number(unreachable as u64), "no eligible endpoint is up"),
+            stat("Hosts unreachable", number(unreachable as u64), "without an endpoint that is up"),
             stat("Endpoints down", format!("{down} of {}", number(shares.len() as u64)), "as two clouds see them"),
             stat("Manual overrides", number(overridden as u64), "shifted, pinned or frozen"),
         ]))

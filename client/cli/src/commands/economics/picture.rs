@@ -114,16 +114,7 @@ fn range(range: &Range) -> String {
 }
 
 fn changes(analysis: &Analysis) -> String {
-    let prices = analysis.changes.prices.iter().map(|it| {
-        format!(
-            "Raise {} from {} to {} (+{}) on {}.",
-            it.price,
-            it.before.fixed(2),
-            it.after.fixed(2),
-            percent(it.change_ppm),
-            it.from
-        )
-    });
+    let prices = analysis.changes.prices.iter().map(ToString::to_string);
     format!("What to change ahead of time:{}", list(&prices.chain(analysis.changes.sentences()).collect::<Vec<_>>()))
 }
 

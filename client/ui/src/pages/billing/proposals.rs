@@ -23,7 +23,7 @@ pub async fn section(view: &View) -> Result<Markup, Failure> {
         @for (customer, proposal) in shown {
             tr {
                 td { (name(customer)) }
-                td { strong { (text(&proposal.change)) } div.muted.small { (text(&proposal.reason)) } }
+                td.prose { strong { (text(&proposal.change)) } div.muted.small { (text(&proposal.reason)) } }
                 td.num { (margins(proposal)) }
                 td.num { (profits(proposal)) }
                 td { .row.nowrap { (view.action("approve", &[("id", &proposal.id)], "Approve")) (view.action("reject", &[("id", &proposal.id)], "Reject")) } }

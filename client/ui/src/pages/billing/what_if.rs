@@ -99,16 +99,7 @@ fn outcome(analysis: &Analysis) -> Markup {
             Tone::Info,
         )
     });
-    let prices = analysis.changes.prices.iter().map(|it| {
-        format!(
-            "Raise {} from {} to {} (+{}) on {}.",
-            it.price,
-            it.before.fixed(2),
-            it.after.fixed(2),
-            figures::percent(it.change_ppm),
-            it.from
-        )
-    });
+    let prices = analysis.changes.prices.iter().map(ToString::to_string);
     let tone = analysis.total.scenario.margin_ppm().map_or(Tone::Info, margin_tone);
     html! {
         (notice(tone, html! { strong { (text(&analysis.question)) } " " (text(&analysis.answer)) }))

@@ -105,7 +105,7 @@ fn history(view: &View, record: &Record) -> Markup {
             tr {
                 td.nowrap { (view.ago(*time)) }
                 td { (badge(tone, event)) }
-                td { (text(&details)) @if let Some(why) = why { div.muted { (text(why)) } } }
+                td.prose { (text(&details)) @if let Some(why) = why { div.muted { (text(why)) } } }
                 td { (name(by.as_deref().unwrap_or("–"))) }
             }
         }

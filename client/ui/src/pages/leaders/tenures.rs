@@ -14,7 +14,7 @@ const MAX_CHANGES: u64 = 200;
 const MAX_GAPS: usize = 5;
 /// The label of a gap begins with this, and ends with its cause.
 const GAP: &str = "no holder: ";
-const EXPIRED: &str = "the holder stopped renewing its lease";
+const EXPIRED: &str = "the holder was silent for a whole lease";
 const RELEASED: &str = "the holder released the role";
 const HOUR_MS: u64 = 3_600_000;
 /// The value of `?window=`, its label and its length.
@@ -99,7 +99,7 @@ fn gaps(view: &View, lanes: &[Lane], now: u64) -> Markup {
                     td { (name(role)) }
                     td { (view.ago(WallMillis(gap.from))) }
                     td.num.bad[gap.to == now] { (span(gap.to - gap.from)) @if gap.to == now { " so far" } }
-                    td { (cause) }
+                    td.prose { (cause) }
                 }
             }
         },
@@ -179,7 +179,7 @@ mod tests {
         let past = [
             "1000-16500 ann, token 1",
             "16500-19500 holder silent",
-            "19500-20000 no holder: the holder stopped renewing its lease",
+            "19500-20000 no holder: the holder was silent for a whole lease",
             "20000-30000 bob, token 2",
             "30000-30200 no holder: the holder released the role",
         ];
@@ -187,7 +187,7 @@ mod tests {
         let died = [
             "30200-37000 ann, token 3",
             "37000-40000 holder silent",
-            "40000-50000 no holder: the holder stopped renewing its lease",
+            "40000-50000 no holder: the holder was silent for a whole lease",
         ];
         assert_eq!(shown(40_000), [&past[..], &died].concat());
     }

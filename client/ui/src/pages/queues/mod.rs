@@ -39,14 +39,16 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     if best.is_empty() {
         return Ok(page(empty("No queues yet. Declare a [[queue]] in a file.", "tercet apply -f queue.toml")));
     }
-    let mut queues = all_queues(&reads, &best);
+    let answers = |queue: &QueueStats| Vec::from_iter(lists.iter().filter_map(|listed| listed.get(&queue.name)));
+    let mut queues = Vec::from_iter(best.values().map(|queue| telling(queue, answers(queue).into_iter())));
+    let dead = queues.iter().map(|queue| count(most_dead(queue, &answers(queue)), Stage::Dead)).sum();
     let sum = |stage| number(queues.iter().map(|queue| count(queue, stage)).sum());
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
     let totals = stats([
         stat("Queues", number(queues.len() as u64), format!("{} stuck", number(stuck))),
         stat("Ready", sum(Stage::Ready), "waiting for a consumer"),
         stat("In flight", sum(Stage::InFlight), "held by consumers"),
-        stat("Dead letters", sum(Stage::Dead), "failed too often"),
+        stat("Dead letters", number(dead), "failed too often"),
     ]);
     queues.retain(|queue| view.matches(&queue.name));
     queues.sort_by_cached_key(|queue| {
@@ -59,7 +61,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         @if stuck > 0 { (notice(Tone::Bad, format!("No consumer takes the messages of {}.", plural(stuck, "queue")))) }
         (totals)
         (card_with("Queues", view.filter("Filter by queue"), html! {
-            (table("Queues", &header, html! { @for queue in shown { (row(view, queue)) } }))
+            (table("Queues", &header, html! { @for queue in shown { (row(view, queue, most_dead(queue, &answers(queue)))) } }))
             (pager)
         }))
     }))
@@ -94,6 +96,12 @@ async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {
 /// The answer to show for a queue: its home's, or for a broadcast that of the target in the worst state.
 fn telling<'a>(known: &'a QueueStats, answers: impl Iterator<Item = &'a QueueStats>) -> &'a QueueStats {
     answers.filter(|answer| delivers(answer)).min_by_key(|answer| state(answer)).unwrap_or(known)
+}
+
+/// The answer with the most dead letters. Each target of a broadcast has its own, and another target may be in a worse state.
+fn most_dead<'a>(shown: &'a QueueStats, answers: &[&'a QueueStats]) -> &'a QueueStats {
+    let delivering = answers.iter().copied().filter(|answer| delivers(answer));
+    delivering.max_by_key(|answer| count(answer, Stage::Dead)).unwrap_or(shown)
 }
 
 /// Whether the counts are from a cloud that delivers this queue. Any other cloud counts messages in flight as ready.
@@ -137,8 +145,8 @@ fn redrive_button(view: &View, queue: &QueueStats) -> Markup {
     }
 }
 
-fn row(view: &View, queue: &QueueStats) -> Markup {
-    let dead = count(queue, Stage::Dead);
+fn row(view: &View, queue: &QueueStats, failed: &QueueStats) -> Markup {
+    let dead = count(failed, Stage::Dead);
     html! {
         tr {
             td { (link(Href::to("queues").with("name", &queue.name), &queue.name)) div.muted.small.nowrap { (queue.guarantee.as_str()) } }
@@ -149,7 +157,7 @@ fn row(view: &View, queue: &QueueStats) -> Markup {
             td.num.warn[dead > 0] { (number(dead)) }
             td.num { (number(count(queue, Stage::Acknowledged))) }
             td { (text(queue.home.as_str())) @if queue.home != queue.declared_home { span.muted { " for " (text(queue.declared_home.as_str())) } } }
-            td { (redrive_button(view, queue)) }
+            td { (redrive_button(view, failed)) }
         }
     }
 }
@@ -173,5 +181,16 @@ mod tests {
         let (copy, home) = (counted("gcp", 0, 60_000), counted("aws", 1, 10));
         assert_eq!(state(telling(&copy, [&copy, &home].into_iter())), State::Active);
         assert_eq!(state(telling(&copy, [&copy].into_iter())), State::HomeDown);
+    }
+
+    #[test]
+    fn a_stuck_target_of_a_broadcast_does_not_hide_the_dead_letters_of_another() {
+        let (mut stuck, mut failing) = (counted("aws", 0, 60_000), counted("gcp", 0, 10));
+        failing.messages.insert(Stage::Dead, 2);
+        stuck.behind = [(stuck.counted_at.clone(), 5), (failing.counted_at.clone(), 5)].into();
+        failing.behind.clone_from(&stuck.behind);
+        let answers = [&failing, &stuck];
+        let shown = telling(&failing, answers.into_iter());
+        assert_eq!((state(shown), count(most_dead(shown, &answers), Stage::Dead)), (State::Stuck, 2));
     }
 }

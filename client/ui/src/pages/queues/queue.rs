@@ -1,6 +1,6 @@
 //! One queue with its dead letters, and the redrive.
 
-use super::{State, count, delivers, redrive_button, state, state_badge, telling};
+use super::{State, count, delivers, most_dead, redrive_button, state, state_badge, telling};
 use crate::pages::rights::expect_right;
 use crate::prelude::*;
 use std::time::Duration;
@@ -32,8 +32,12 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     view.compare(&format!("the home of {id}"), &reads, |queue| queue.home.to_string());
     let (best, answers) = (reads.best()?, Vec::from_iter(reads.credible()));
     let queue = telling(&best, answers.iter().copied());
-    let letters =
-        if count(queue, Stage::Dead) > 0 { dead_letters(view, &named, queue).await } else { none("No dead letters.") };
+    let failed = most_dead(queue, &answers);
+    let letters = if count(failed, Stage::Dead) > 0 {
+        dead_letters(view, &named, failed).await
+    } else {
+        none("No dead letters.")
+    };
     let stages = Stage::HELD
         .into_iter()
         .filter(|stage| count(queue, *stage) > 0 || matches!(stage, Stage::Ready | Stage::InFlight | Stage::Dead));
@@ -45,6 +49,9 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
         @if state(queue) == State::Stuck {
             (notice(Tone::Bad, html! { "No consumer holds a message, and the oldest one has waited for " (span(queue.oldest_ms.unwrap_or(0))) ". Check that a consumer runs." }))
         }
+        @if !queue.behind.is_empty() && delivers(queue) {
+            p.muted { "Each target cloud delivers its own copies. These figures are from " (text(&queue.counted_at)) "." }
+        }
         @if !delivers(queue) {
             (notice(Tone::Warn, text(format!("The home {} does not answer. These counts are from the copies at {}.", queue.home, queue.counted_at))))
         }
@@ -54,7 +61,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
         (stats([
             stat("Ready", number(count(queue, Stage::Ready)), "waiting for a consumer"),
             stat("Oldest ready", queue.oldest_ms.map_or("–".into(), span), "age of the next message"),
-            stat("Dead letters", number(count(queue, Stage::Dead)), "failed too often"),
+            stat("Dead letters", number(count(failed, Stage::Dead)), "failed too often"),
             stat("Acknowledged", number(count(queue, Stage::Acknowledged)), format!("{} expired", number(count(queue, Stage::Expired)))),
         ]))
         .grid {
@@ -68,7 +75,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
             ])))
         }
         @if !queue.behind.is_empty() { (card("Target clouds", targets(view, queue, &answers))) }
-        (card_with("Dead letters", redrive_button(view, queue), letters))
+        (card_with("Dead letters", redrive_button(view, failed), letters))
     };
     Ok(Page::new(id, body).parent("Queues", "queues").actions(state_badge(queue)))
 }
@@ -110,7 +117,7 @@ async fn dead_letters(view: &View, named: &QueueName, queue: &QueueStats) -> Mar
     html! {
         (table("Dead letters", &["Id", ">Deliveries", "Payload"], html! {
             @for letter in letters.iter() {
-                tr { td { (name(&letter.id)) } td.num { (number(letter.deliveries)) } td.mono.small { (text(&letter.preview)) } }
+                tr { td { (name(&letter.id)) } td.num { (number(letter.deliveries)) } td.mono.small.prose { (text(&letter.preview)) } }
             }
         }))
         @if more > 0 && letters.len() == MAX_LETTERS { (none(prose(&format!("{} more are listed by `tercet queue peek`.", number(more))))) }

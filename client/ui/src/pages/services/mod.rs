@@ -122,7 +122,7 @@ fn service_table(rows: &[ServiceRow]) -> Markup {
                             (score_meter(permille, if row.unmet.is_empty() { Tone::Ok } else { Tone::Warn }))
                         }
                     }
-                    td { (prose(&problem(row))) }
+                    td.prose { (prose(&problem(row))) }
                 }
             }
         },

@@ -82,7 +82,7 @@ fn replicas(details: &ServiceDetails, rollout: &Rollout) -> Markup {
                 td { (text(replica.facts.cloud.as_str())) }
                 td.num { (status.map(|it| it.version).or(planned.map(|it| it.version)).map_or("–".into(), number)) }
                 td.num { (status.map_or("–".into(), |it| number(it.restarts.into()))) }
-                td {
+                td.prose {
                     @if let Some(planned) = planned.filter(|it| it.is_outdated || it.stage != Stage::Serving) { div { (text(planned.activity())) } }
                     @if let Some(error) = status.and_then(|it| it.error.as_deref()).or(replica.state.strip_prefix("does not run: ")) { div { (text(error)) } }
                     @if status.is_some_and(|it| it.oom_killed) { div { "It ran out of memory." } }

@@ -21,7 +21,7 @@ pub async fn section(view: &View, id: &str, rollout: &Rollout) -> Result<Markup,
                 td { (name(version.spec.as_ref().map_or("deleted", |spec| spec["image"].as_str().unwrap_or("no image")))) }
                 td.nowrap { (view.ago(version.time)) }
                 td { (name(version.by.as_ref().map_or("root keys", |by| by.as_str()))) }
-                td { (text(version.why.as_deref().unwrap_or_default())) }
+                td.prose { (text(version.why.as_deref().unwrap_or_default())) }
                 td {
                     @if !is_declared && version.spec.is_some() {
                         (view.action("rollback", &[("name", id), ("to", &version.version.to_string())], "Roll back"))
