@@ -17,8 +17,6 @@ use std::sync::Arc;
 
 /// The most changes that one command executes. The rest follows with the next ones.
 const PAGE: usize = 4_096;
-/// From these rules on, a cloud takes from each link in force how far the list is sealed.
-pub(super) const SEALED_BY_LINKS_SINCE: u32 = 8;
 /// So many links are remembered, to compare results with what others had.
 const MAX_RECENT: usize = 64;
 
@@ -66,7 +64,7 @@ impl Register {
             self.go_to(tx, best, kinds, facts, changed)?;
         }
         if let Some(seen) = seen.and_then(|seen| self.recent.iter().find(|head| head.place == seen)).copied() {
-            self.seal(tx, seen.results.height);
+            self.seal(tx, seen)?;
         }
         let first = self.first();
         if self.head() != before.0 {
@@ -207,10 +205,6 @@ impl Register {
             self.recent.pop_front();
         }
         self.recent.push_back(Head { place, results: Results { hash: results.hash(), height: link.height } });
-        // An honest cloud voted for this claim. A renewed cloud cannot check it, because it lacks the audits of its lost log.
-        if link.rules >= SEALED_BY_LINKS_SINCE {
-            self.seal(tx, link.sealed.min(before.results.height));
-        }
         Ok(())
     }
 
@@ -240,11 +234,12 @@ impl Register {
     }
 
     /// Every cloud has seen the list up to here, and none passed this link over: nothing before it is ever taken back.
-    fn seal(&mut self, tx: &mut Tx<'_>, seen: u64) {
-        for height in self.sealed + 1..=seen {
+    fn seal(&mut self, tx: &mut Tx<'_>, seen: Head) -> Result<(), Broken> {
+        for height in self.sealed + 1..=seen.results.height {
             UNDO.remove(tx.records, &height.to_be_bytes());
         }
-        self.sealed = self.sealed.max(seen);
+        self.sealed = self.sealed.max(seen.results.height);
+        Ok(())
     }
 }
 

@@ -2,7 +2,6 @@
 //! staggered delays, so two rarely write at the same time. This affects only latency, with one exception: a
 //! renewed cloud writes nothing until it has its history back.
 
-use super::advance::SEALED_BY_LINKS_SINCE;
 use super::apply::{Register, Waiting, has_secrets};
 use super::link::{Link, Place};
 use super::objects::{LINKS, key_of_link};
@@ -22,6 +21,9 @@ const MAX_IN_A_ROW: u32 = 4;
 const MAX_DOUBLINGS: u32 = 3;
 /// The rules from which a renewed cloud leaves writing to the others until it has its history back.
 const RESTORED_SINCE: u32 = 8;
+
+/// From these rules on, a renewed cloud that is still catching up writes after the others.
+const RENEWED_LAST_SINCE: u32 = 8;
 
 /// The next link that this cloud would write.
 pub(super) struct Turn {
@@ -88,12 +90,12 @@ impl Register {
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
     }
 
-    /// Whether this cloud was renewed, and does not know yet that every cloud has seen who the administrators are. In its link
-    /// they would count as new, so the other clouds go first.
+    /// Whether this cloud was renewed, and does not know yet that every cloud has seen who the administrators are. It learns
+    /// that only once it has executed all links. In a link of its own they would count as new, so the other clouds go first.
     fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
         let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
         Ok(is_renewed
-            && rules::learnt(tx.records)? >= SEALED_BY_LINKS_SINCE
+            && rules::learnt(tx.records)? >= RENEWED_LAST_SINCE
             && self.sealed < accounts::administrators(tx.records)?.height.max(1))
     }
 

@@ -13,7 +13,7 @@ use tercet_core::events::{self, Receipt, Submission};
 use tercet_core::evidence::{self, Evidence, Statement};
 use tercet_core::fact::Fact;
 use tercet_core::genesis::{Genesis, Voter};
-use tercet_core::ids::{CloudId, EventKey, FedId, NodeId, TenantId};
+use tercet_core::ids::{CloudId, EventKey, FedId, NodeId, Tag, TenantId};
 use tercet_core::mirrors::{self, ChunkOutcome};
 use tercet_core::records::MemoryRecords;
 use tercet_core::rejection::Rejection;
@@ -53,6 +53,8 @@ pub struct Clouds {
     forgotten: u8,
     /// Milliseconds that passed beside one for each entry.
     pub passed: u64,
+    /// An event whose body no cloud gets from another.
+    pub withheld: Option<Tag>,
     /// By label: the cloud's name, or the name of a twin.
     pub clouds: BTreeMap<String, (Cloud, State)>,
 }
@@ -101,6 +103,7 @@ impl Clouds {
             signer_sets: Vec::new(),
             forgotten: 0,
             passed: 0,
+            withheld: None,
             clouds: BTreeMap::new(),
             genesis,
         };
@@ -322,7 +325,8 @@ impl Clouds {
     pub fn send_rest(&mut self, via: &str, to: &str) -> bool {
         let missing = self.clouds[to].1.missing_bodies(1000);
         let (from, state) = &self.clouds[via];
-        let bodies = state.bodies(&from.records, &missing).unwrap();
+        let sent = Vec::from_iter(missing.iter().copied().filter(|tag| Some(*tag) != self.withheld));
+        let bodies = state.bodies(&from.records, &sent).unwrap();
         let proofs = state.evidence(&from.records).unwrap();
         self.must(to, Command::Mirrors(mirrors::Command::Ingest { chunks: Vec::new(), bodies }));
         let mut news = self.clouds[to].1.missing_bodies(1000) != missing;

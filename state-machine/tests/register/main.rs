@@ -428,24 +428,29 @@ fn a_new_administrator_counts_once_every_cloud_has_seen_it_and_a_removed_one_at_
 }
 
 #[test]
-fn an_administrators_first_change_at_a_renewed_cloud_is_accepted() {
-    // In the second case the last link names bob, so no link says that every cloud has seen it.
-    for (later_links, peers) in [(1, &["aws", "azure"][..]), (0, &NAMES), (1, &NAMES)] {
-        let mut register = audit::upgraded(Clouds::default());
-        let mut puts = vec![("administrators", "cluster", json!({"accounts": ["ann", "bob"]}))];
-        puts.extend((0..later_links).map(|_| ("account", "carl", json!({}))));
-        for (kind, name, spec) in puts {
-            // gcp does not vote for a link that has a quorum already, so each of these needs the vote that aws will lose.
-            register.put("aws", "ann", kind, name, spec);
-            register.settle(&["aws", "azure"]);
-            register.clouds.send("azure", "gcp");
+fn from_rules_8_a_renewed_cloud_that_is_behind_does_not_get_an_administrator_refused() {
+    for (rules, expected) in [(7, Some(Code::Forbidden)), (8, None)] {
+        let mut register = Register::default();
+        NAMES.iter().for_each(|label| cluster::learn(&mut register, label, rules));
+        let last = register.put("aws", "ann", "account", "carl", json!({}));
+        register.settle(&NAMES);
+        // aws wrote the last link, so it has the first turn. Without that link's change, it cannot execute it.
+        let (system, key) =
+            (TenantId::new(register::SYSTEM).unwrap(), EventKey::new("/changes", last.to_string()).unwrap());
+        register.clouds.withheld = register.clouds.clouds["aws"].1.tag(&system, &key);
+        register.clouds.lose("aws");
+        register.clouds.reopen("aws");
+        cluster::learn(&mut register, "aws", rules);
+        NAMES.iter().for_each(|label| register.clouds.introduce_all(label));
+        register.clouds.exchange(&NAMES);
+        assert_eq!(register.clouds.clouds["aws"].1.register().sealed(), 0);
+
+        let change = register.put("aws", "ann", "account", "dora", json!({}));
+        for _ in 0..10 {
             register.clouds.exchange(&NAMES);
+            NAMES.iter().for_each(|label| register.pass(label, 100));
         }
-        erasure::renew(&mut register, "aws");
-        cluster::learn(&mut register, "aws", register::RULES);
-        let change = register.put("aws", "bob", "account", "dora", json!({}));
-        register.settle(peers);
-        assert_eq!(register.refusal("azure", &change), None, "{later_links} later links, with {peers:?}");
+        assert_eq!(register.refusal("azure", &change).map(|refusal| refusal.code()), expected, "rules {rules}");
     }
 }
 

@@ -249,7 +249,7 @@ proptest! {
     #[test]
     fn exactly_the_ordered_events_go_and_none_returns_to_a_cloud_that_erased_it(steps in prop::collection::vec(step(), 1..40)) {
         let (mut cluster, events) = (Cluster::upgraded(), ["e0", "e1", "e2"]);
-        // A link under the newest rules, from which a renewed cloud learns that ann is no new administrator.
+        // A link under the newest rules, so that a renewed cloud learns them.
         cluster.must("ann", &[("account", "carl", json!({}))]);
         let tags = events.map(|event| sealed(&mut cluster, "shop", event));
         let (mut ordered, mut gone) = ([false; 3], [[false; 3]; 3]);
