@@ -158,7 +158,9 @@ pub(crate) async fn declare(world: &World, at: &str, with_retention: bool) -> bo
         let tenant = json!({ "confirm": "auto", "keys": [], "maxPending": 1_000, "unsigned": true, "secret": secret });
         listed.make(vec![listed.put("tenant", TENANT, &tenant)], &[SECRET]).await;
     } else if with_retention && listed.spec(RETENTION, &retention()).is_none() {
-        listed.make(vec![listed.put(RETENTION, &retention(), &json!({ "keepMs": KEEP_MS }))], &[]).await;
+        listed
+            .make(vec![listed.put(RETENTION, &retention(), &json!({ "keepMs": KEEP_MS, "allowShort": true }))], &[])
+            .await;
     } else {
         return true;
     }

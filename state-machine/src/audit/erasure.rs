@@ -121,6 +121,9 @@ impl Declared for ErasureSpec {
 #[non_exhaustive]
 pub struct RetentionSpec {
     pub keep_ms: u64,
+    /// Needed for less than a day. Otherwise `90` for days, or `6m` for months, would erase nearly everything.
+    #[serde(default)]
+    pub allow_short: bool,
 }
 
 pub fn retention_id(tenant: &TenantId) -> ObjectId {
@@ -138,6 +141,10 @@ impl Declared for RetentionSpec {
         }
         if !(MIN_KEEP_MS..=MAX_KEEP_MS).contains(&self.keep_ms) {
             return Err("keepMs must be between 1 second and 100 years".into());
+        }
+        if self.keep_ms < DAY_MS && !self.allow_short {
+            let fix = "write days as in `90d` (`m` means minutes), or set `allow_short = true`";
+            return Err(format!("events would be erased after only {} s; {fix}", self.keep_ms / 1_000));
         }
         let objects = vec![ObjectId::new("tenant", tenant.as_str())];
         Ok(Needs { tenant: Some(tenant), objects, ..Needs::default() })

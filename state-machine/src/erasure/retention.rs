@@ -22,7 +22,7 @@ pub fn due_expiry(
     (now, logged): (WallMillis, Millis),
 ) -> Result<Option<ExpirySpec>, Broken> {
     let declared = register::object(records, &retention_id(tenant))?.and_then(|object| object.spec);
-    let Some(RetentionSpec { keep_ms }) = read_spec(declared.as_deref()).map_err(Broken)? else { return Ok(None) };
+    let Some(RetentionSpec { keep_ms, .. }) = read_spec(declared.as_deref()).map_err(Broken)? else { return Ok(None) };
     let step_ms = (keep_ms / STEPS).clamp(1, DAY_MS);
     let before = WallMillis(now.0.saturating_sub(keep_ms) / step_ms * step_ms);
     let last_old = match audit::first_cut_where(records, |cut| cut.time > before)? {

@@ -22,9 +22,6 @@ const MAX_DOUBLINGS: u32 = 3;
 /// The rules from which a renewed cloud leaves writing to the others until it has its history back.
 const RESTORED_SINCE: u32 = 8;
 
-/// From these rules on, a renewed cloud that is still catching up writes after the others.
-const RENEWED_LAST_SINCE: u32 = 8;
-
 /// The next link that this cloud would write.
 pub(super) struct Turn {
     /// When.
@@ -95,7 +92,7 @@ impl Register {
     fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
         let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
         Ok(is_renewed
-            && rules::learnt(tx.records)? >= RENEWED_LAST_SINCE
+            && rules::learnt(tx.records)? >= RESTORED_SINCE
             && self.sealed < accounts::administrators(tx.records)?.height.max(1))
     }
 

@@ -1,6 +1,6 @@
 //! Erasure and retention.
 
-use super::Type::{Duration, Integer};
+use super::Type::{Bool, Duration, Integer};
 use super::{Field, Kind, Scope, Transition};
 use tercet_core::erasure::{self, ErasureSpec, ExpirySpec, RetentionSpec};
 use tercet_core::queues::forget::{self, QueueRetentionSpec};
@@ -12,9 +12,10 @@ const RETENTION: Kind = Kind::of::<RetentionSpec>(
     Scope::Tenant,
     "How long a tenant's events keep their payloads. Its name is TENANT/events.",
 )
-.fields(&[Field::new("keep", Duration, "Counted from the time when the audit log lists an event.")
-    .required()
-    .example("90d")])
+.fields(&[
+    Field::new("keep", Duration, "Counted from the time when the audit log lists an event.").required().example("90d"),
+    Field::new("allow_short", Bool, "Confirms that a period of less than a day is meant.").default("false"),
+])
 .on_create("auditing starts if it has not yet, and cannot be turned off again")
 .on_delete("no further events expire; those that have expired stay erased")
 .on_change(retention_effects);

@@ -6,6 +6,7 @@ use crate::cluster::{Value, account};
 use tercet_core::audit::{self, rehash::Row};
 use tercet_core::erasure::{Cause, Obstacle, Progress};
 use tercet_core::mirrors;
+use tercet_core::time::DAY_MS;
 
 const EVENT: &str = "order-of-jane-doe";
 
@@ -119,7 +120,7 @@ fn only_an_administrator_of_the_tenant_orders_it_and_nobody_withdraws_it() {
     ];
     cluster.must("ann", &rights.map(|(name, rights)| ("account", name, account(&[name], &[], &rights))));
     let name = format!("shop/{}", sealed(&mut cluster, "shop", EVENT));
-    for put in [("erasure", &name[..], json!({})), ("retention", "shop/events", json!({ "keepMs": 60_000 }))] {
+    for put in [("erasure", &name[..], json!({})), ("retention", "shop/events", json!({ "keepMs": DAY_MS }))] {
         let put = [put];
         ["vic", "otto", "banker"].iter().for_each(|by| cluster.refuses(by, &put, Code::Forbidden, "tenant-admin"));
         cluster.must("tina", &put);
@@ -153,7 +154,7 @@ fn the_new_kinds_are_refused_until_every_cloud_is_upgraded() {
     NAMES.iter().for_each(|at| crate::cluster::learn(&mut cluster.0, at, erasure::SINCE - 1));
     let name = format!("shop/{}", sealed(&mut cluster, "shop", EVENT));
     assert!(cluster.apply("ann", &[("erasure", &name, json!({}))]).is_err());
-    assert!(cluster.apply("ann", &[("retention", "shop/events", json!({ "keepMs": 60_000 }))]).is_err());
+    assert!(cluster.apply("ann", &[("retention", "shop/events", json!({ "keepMs": DAY_MS }))]).is_err());
     assert!(!at(&cluster.0, "aws").0.erasure().is_used());
 }
 

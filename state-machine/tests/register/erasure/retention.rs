@@ -5,6 +5,7 @@ use crate::audit::{cut, list};
 use tercet_core::canonical::canonicalise;
 use tercet_core::erasure::{Cause, ExpirySpec};
 use tercet_core::register::motion::{self, Wish};
+use tercet_core::time::DAY_MS;
 
 const KEEP_MS: u64 = 240_000;
 
@@ -15,7 +16,7 @@ fn retained() -> Cluster {
 }
 
 fn keep(cluster: &mut Cluster, ms: u64) {
-    cluster.must("ann", &[("retention", "shop/events", json!({ "keepMs": ms }))]);
+    cluster.must("ann", &[("retention", "shop/events", json!({ "keepMs": ms, "allowShort": true }))]);
 }
 
 fn pass(cluster: &mut Cluster, ms: u64) {
@@ -99,7 +100,8 @@ fn a_retention_has_one_name_and_a_bounded_period() {
     for (name, keep_ms, why) in [
         ("shop/orders", KEEP_MS, "name it shop/events"),
         ("shop/events", 0, "between 1 second and 100 years"),
-        ("nobody/events", KEEP_MS, "nobody"),
+        ("shop/events", 360_000, "`m` means minutes"),
+        ("nobody/events", DAY_MS, "nobody"),
     ] {
         let refusal = cluster.apply("ann", &[("retention", name, json!({ "keepMs": keep_ms }))]).unwrap_err();
         assert!(refusal.to_string().contains(why), "{refusal}");

@@ -170,7 +170,12 @@ fn expired_events_and_the_values_of_deleted_secrets_are_in_no_file() {
     assert!(traces().iter().all(|hits| is_on_every_node(&cluster, hits)), "{:?}", traces());
 
     cli.run(&["secret", "delete", "default/db"]).ok();
-    cli.run(&["apply", "-f", &write("keep.toml", "[[retention]]\nname = \"default/events\"\nkeep = \"1s\"\n")]).ok();
+    cli.run(&[
+        "apply",
+        "-f",
+        &write("keep.toml", "[[retention]]\nname = \"default/events\"\nkeep = \"1s\"\nallow_short = true\n"),
+    ])
+    .ok();
     cli.run(&["audit", "log", "--cut"]).ok();
     eventually("the event has expired", LIMIT, || {
         let refusal = cluster.event("gcp", "old").err().unwrap_or_default();

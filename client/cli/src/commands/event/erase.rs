@@ -39,7 +39,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
         return Err(Failure::new(REFUSED, format!("cannot erase {key} yet: {obstacle}")));
     }
     if !is_ordered && !globals.is_json() {
-        output::print(&format!("{}\n", effects(&tenant, &key, &event)))?;
+        output::part(&format!("{}\n\n", effects(&tenant, &key, &event)))?;
     }
     let id = erasure_id(&tenant, &event.tag);
     let plan = if is_ordered { Plan::default() } else { cluster.plan([(id.clone(), json!({}))]).await? };
@@ -49,7 +49,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     }
     if !plan.steps.is_empty() {
         if !globals.is_json() {
-            output::print(&format!("{}\n", plan.steps.iter().map(Step::text).collect::<String>()))?;
+            output::part(&format!("{}\n\n", plan.steps.iter().map(Step::text).collect::<String>()))?;
         }
         let author = command.change.account.author(&cluster.context)?;
         match send_one(&cluster, &author, &why, plan.after, plan.steps).await {
