@@ -68,6 +68,8 @@ struct Shared {
     unaware: Mutex<BTreeSet<CloudId>>,
     /// Has a receiver for each that is being shown it.
     showing: watch::Sender<()>,
+    /// Why a cloud last refused a vote for lack of a right. A viewer may look at a lease, so nothing else reveals that.
+    forbidden: Mutex<Option<String>>,
     /// What was given back last.
     released: Mutex<Option<Arc<Release>>>,
     renewed: watch::Sender<()>,
@@ -115,6 +117,7 @@ impl Candidate {
             duration,
             unaware: Mutex::default(),
             showing: watch::Sender::new(()),
+            forbidden: Mutex::default(),
             released: Mutex::default(),
             renewed: watch::Sender::new(()),
         };
@@ -166,6 +169,9 @@ impl Candidate {
             let pause = match plan {
                 Plan::Ask if self.shared.round().await => return,
                 Plan::Ask => {
+                    if let Some(why) = lock(&self.shared.forbidden).take() {
+                        self.wait_for(Waiting::Clouds(why));
+                    }
                     self.shared.give_back(None).await;
                     random(SPLIT_PAUSE.max(self.shared.duration / 2))
                 }
@@ -305,6 +311,8 @@ impl Shared {
                         tracing::debug!(%cloud, %error, "no vote");
                         if error.code() == Some("stale_token") {
                             lock(&shared.unaware).insert(cloud);
+                        } else if error.code() == Some("forbidden") {
+                            *lock(&shared.forbidden) = Some(error.to_string());
                         }
                     }
                 }

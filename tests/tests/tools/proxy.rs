@@ -305,7 +305,11 @@ fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
     let hash = tercet_core::wire::sha256(token.as_bytes());
     let file = cluster.scratch().join("viewer.toml");
     let account = format!("[[account]]\nname = 'vic'\nrights.open = 'viewer'\ntokens.t.hash = '{hash}'\n");
-    std::fs::write(&file, format!("[[tenant]]\nname = 'open'\nunsigned = true\n{account}")).unwrap();
+    std::fs::write(
+        &file,
+        format!("[[tenant]]\nname = 'open'\nunsigned = true\n[[role]]\nname = 'open/lead'\nlease = '1s'\n{account}"),
+    )
+    .unwrap();
     cli.run(&["apply", "-f", file.to_str().unwrap()]).ok();
     let key = cluster.data_dir().join("accounts/vic.key");
     let options = ["--account-key", key.to_str().unwrap()];
@@ -320,6 +324,10 @@ fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
     ] {
         refused.refused("forbidden", "");
     }
+    eventually("a viewer learns why it never gets a free role", LIMIT, || {
+        let reply = proxy.post("tenants/open/roles/lead/acquire", json!({ "candidate": "vic", "waitMs": 1000 }));
+        check(reply.status == 403 && reply.body.contains("operator right"), || reply.body.clone())
+    });
 }
 
 /// The clouds answer FINAL, as one that lies would, but the proxy trusts other keys.
