@@ -7,6 +7,8 @@
 
 x-image: &image
   image: ${TERCET_IMAGE:-tercet}
+  # No image is published, so a registry could only offer somebody else's.
+  pull_policy: never
 
 x-node: &node
   <<: *image
