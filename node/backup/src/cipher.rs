@@ -33,11 +33,13 @@ impl Passphrase {
         if text.contains(['\n', '\r']) {
             return Err("the passphrase must be one line".into());
         }
+        // Keyboards differ in whether an accent is a character of its own.
+        let text = icu_normalizer::ComposingNormalizerBorrowed::new_nfc().normalize(text);
         if text.chars().count() < MIN_PASSPHRASE_CHARS {
             let advice = "`openssl rand -hex 32` prints a good one";
             return Err(format!("the passphrase must have at least {MIN_PASSPHRASE_CHARS} characters; {advice}"));
         }
-        Ok(Self(text.to_owned()))
+        Ok(Self(text.into_owned()))
     }
 }
 

@@ -182,7 +182,7 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     assert!(declared.iter().all(|objects| objects.as_array().is_some_and(|it| it.len() == 1)), "{declared:?}");
 
     let [plain, encrypted] = ["plain", "encrypted"].map(|name| write(&cluster, name, ""));
-    let passphrase = write(&cluster, "passphrase", "correct horse battery staple\n");
+    let passphrase = write(&cluster, "passphrase", "correct horse b\u{e4}ttery staple\n");
     assert!(cli.run(&["status"]).text().contains("last backup  none"));
     assert!(cli.run(&["backup", "create", &passphrase]).expect(2).stderr.contains("is not a backup"));
     create(&cluster, &[&plain]);
@@ -191,7 +191,7 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     assert_eq!(std::fs::metadata(&encrypted).unwrap().permissions().mode() & 0o777, 0o600);
     let has_tenant = |file: &str| std::fs::read(file).unwrap().windows(7).any(|bytes| bytes == b"default");
     assert!(has_tenant(&plain) && !has_tenant(&encrypted));
-    let retyped = write(&cluster, "retyped", "\u{feff}correct horse battery staple\r\n");
+    let retyped = write(&cluster, "retyped", "\u{feff}correct horse ba\u{308}ttery staple\r\n");
     let verified = Cli::offline().json(&["backup", "verify", &encrypted, "--passphrase-file", &retyped]);
     assert!(verified["events"].as_u64() > Some(covered.len() as u64), "{verified}");
 
