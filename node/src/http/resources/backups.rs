@@ -54,7 +54,7 @@ fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
     matches!(caller, Caller::Administrator(_)).then_some(()).ok_or_else(|| Problem::new(Code::Forbidden, detail))
 }
 
-/// No token alone may read secrets. A cluster without administrators has only its token, and cannot have been given secrets by one.
+/// No token alone may read secrets. The exception is a cluster without administrators, where nobody could sign.
 fn expect_signed(context: &Context, headers: &HeaderMap) -> Result<(), Problem> {
     let (replica, refuse) = (&context.api.replica, |detail: &str| Err(Problem::new(Code::Forbidden, detail)));
     let administrators = replica.read(|view| accounts::administrators(view.records))?;
