@@ -39,8 +39,9 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     if best.is_empty() {
         return Ok(page(empty("No queues yet. Declare a [[queue]] in a file.", "tercet apply -f queue.toml")));
     }
+    let lists = Vec::from_iter(reads.credible());
     let answers = |queue: &QueueStats| Vec::from_iter(lists.iter().filter_map(|listed| listed.get(&queue.name)));
-    let mut queues = Vec::from_iter(best.values().map(|queue| telling(queue, answers(queue).into_iter())));
+    let mut queues = all_queues(&reads, &best);
     let dead = queues.iter().map(|queue| count(most_dead(queue, &answers(queue)), Stage::Dead)).sum();
     let sum = |stage| number(queues.iter().map(|queue| count(queue, stage)).sum());
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;
