@@ -101,9 +101,8 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
                 tracing::debug!(%peer, "connection broke: {e}");
             }
         }
-        Some(Service::Cloud) => {
-            tracing::warn!(%peer, "refused: a node that is not a member of this cloud asked for its internal service")
-        }
+        // Usually a node that waits to be added, or one that has yet to learn of its removal.
+        Some(Service::Cloud) => tracing::debug!(%peer, "refused: this node is not a member of this cloud"),
         Some(Service::Federation) => (routes.federation)(connection).await,
         None => tracing::warn!(%peer, "refused: the peer asked for an unknown service; it may run a different version"),
     }

@@ -262,6 +262,16 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     let mut cluster = Cluster::small();
     let (cli, mut joined) = (cluster.cli(), Joined::new(&cluster));
     let (config, nodes) = (joined.config(), cluster.data_dir().join("nodes"));
+    // An erasure purges the Raft log, so new nodes need a snapshot, and a node that is alone needs a checkpoint.
+    seal(&cli, "aws", "erased");
+    cli.run(&["event", "erase", "erased"]).ok();
+    let expect_checkpoint = |node: &str, exists: bool| {
+        let file = nodes.join(node).join("raft/checkpoint");
+        eventually("only a cloud of one node has a checkpoint", LIMIT, || {
+            check(file.exists() == exists, || node.into())
+        });
+    };
+    expect_checkpoint("aws-1", true);
     cluster.kill("gcp-1");
     for node in ["aws-2", "aws-3"] {
         joined.join_locally(node);
@@ -285,6 +295,8 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     assert_eq!(cli.json(&["member", "transfer-leader", "aws-3"])["leader"], "aws-3");
     assert_eq!(members(&cli, "aws").into_values().collect::<Vec<_>>(), ["follower", "follower", "leader"]);
 
+    expect_checkpoint("aws-1", false);
+
     // One of the two is down, and learns of its removal when it returns.
     cluster.kill("aws-1");
     cli.run(&["member", "remove", "aws-1", "aws-3"]).ok();
@@ -303,6 +315,7 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     cli.json(&["event", "submit", "--id", "away", "--payload", "{}", "--wait", "final", "--cloud", "gcp"]);
 
     // The last node of aws rebuilds its state alone, and `up` starts the current members.
+    expect_checkpoint("aws-2", true);
     joined.running.get_mut("aws-2").unwrap().stop();
     cluster.stop();
     std::fs::remove_dir_all(nodes.join("aws-2/state")).unwrap();
