@@ -432,24 +432,26 @@ fn from_rules_8_a_renewed_cloud_that_is_behind_does_not_get_an_administrator_ref
     for (rules, expected) in [(7, Some(Code::Forbidden)), (8, None)] {
         let mut register = Register::default();
         NAMES.iter().for_each(|label| cluster::learn(&mut register, label, rules));
-        let last = register.put("aws", "ann", "account", "carl", json!({}));
-        register.settle(&NAMES);
-        // aws wrote the last link, so it has the first turn. Without that link's change, it cannot execute it.
+        // Without the first change, the renewed cloud cannot execute any link.
+        let first = register.object("aws", "administrators", "cluster").unwrap().change;
         let (system, key) =
-            (TenantId::new(register::SYSTEM).unwrap(), EventKey::new("/changes", last.to_string()).unwrap());
-        register.clouds.withheld = register.clouds.clouds["aws"].1.tag(&system, &key);
+            (TenantId::new(register::SYSTEM).unwrap(), EventKey::new(register::CHANGES, first.to_string()).unwrap());
+        register.clouds.withheld = Some(register.clouds.clouds["aws"].1.tag(&system, &key).unwrap());
         register.clouds.lose("aws");
         register.clouds.reopen("aws");
         cluster::learn(&mut register, "aws", rules);
         NAMES.iter().for_each(|label| register.clouds.introduce_all(label));
         register.clouds.exchange(&NAMES);
-        assert_eq!(register.clouds.clouds["aws"].1.register().sealed(), 0);
+        let behind = register.clouds.clouds["aws"].1.register();
+        assert_eq!((behind.head().results.height, behind.sealed()), (0, 0));
 
-        let change = register.put("aws", "ann", "account", "dora", json!({}));
-        for _ in 0..10 {
+        let change = register.put("azure", "ann", "account", "dora", json!({}));
+        // Within 1.1 s every cloud has its usual turn, and aws notices first.
+        for (label, ms) in [("aws", 1_100), ("azure", 0)] {
             register.clouds.exchange(&NAMES);
-            NAMES.iter().for_each(|label| register.pass(label, 100));
+            register.pass(label, ms);
         }
+        register.clouds.exchange(&NAMES);
         assert_eq!(register.refusal("azure", &change).map(|refusal| refusal.code()), expected, "rules {rules}");
     }
 }
