@@ -313,7 +313,9 @@ impl Clouds {
         self.ingest(to, chunk)
     }
 
-    pub fn ingest(&mut self, to: &str, chunk: mirrors::LogChunk) -> Option<ChunkOutcome> {
+    pub fn ingest(&mut self, to: &str, mut chunk: mirrors::LogChunk) -> Option<ChunkOutcome> {
+        // The other bodies then come when they are asked for.
+        chunk.bodies.retain(|_| self.withheld.is_none());
         let ingest = mirrors::Command::Ingest { chunks: vec![chunk], bodies: Vec::new() };
         match self.apply(to, Command::Mirrors(ingest)).0 {
             Ok(Reply::Ingested(mut outcomes)) => outcomes.pop(),

@@ -443,9 +443,7 @@ fn from_rules_8_a_renewed_cloud_that_is_behind_does_not_get_an_administrator_ref
         NAMES.iter().for_each(|label| register.clouds.introduce_all(label));
         register.clouds.exchange(&NAMES);
         let behind = register.clouds.clouds["aws"].1.register();
-        let known =
-            NAMES.map(|label| (register.progress(label, &first), register.clouds.clouds[label].1.missing_bodies(9)));
-        assert_eq!((behind.head().results.height, behind.sealed()), (0, 0), "rules {rules}: {known:?}");
+        assert_eq!((behind.head().results.height, behind.sealed()), (0, 0));
 
         let change = register.put("azure", "ann", "account", "dora", json!({}));
         // Within 1.1 s every cloud has its usual turn, and aws notices first.
