@@ -136,6 +136,7 @@ pub fn a_page_of_another_origin_can_neither_read_nor_act(cluster: &Cluster, ui: 
     // Even if it knew the secret path and the token of a plan.
     let read = "return fetch(arguments[0], { credentials: 'include' }).then((it) => it.text(), () => 'refused')";
     assert_eq!(browser.run(read, &[&ui.home]), "refused");
+    assert!(browser.take_errors().concat().contains("blocked by CORS policy"));
     let history = || cluster.cli().json(&["history", "tenant", "odd"]);
     let (before, plan) = (history(), ui.get("plan?action=roll-back&kind=tenant&name=odd&to=2"));
     let submit = "document.body.innerHTML = `<form method=post action=${arguments[0]}confirm><input name=plan value=${arguments[1]}>`;

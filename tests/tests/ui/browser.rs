@@ -158,12 +158,17 @@ impl Browser {
             let found: Vec<String> = serde_json::from_value(self.run(include_str!("faults.js"), &[])).unwrap();
             faults.extend(found.into_iter().map(|fault| format!("{width} px, {scheme}: {fault}")));
         }
+        faults.extend(self.take_errors());
+        let url = self.run("return location.pathname.split('/').pop() + location.search", &[]);
+        faults.into_iter().map(|fault| format!("{url}: {fault}")).collect()
+    }
+
+    /// The errors on the console since the last call, apart from failed requests.
+    pub fn take_errors(&self) -> Vec<String> {
         let log = self.call("se/log", &json!({ "type": "browser" }));
         let errors =
             log.as_array().unwrap().iter().filter(|entry| entry["level"] == "SEVERE" && entry["source"] != "network");
-        faults.extend(errors.map(|entry| entry["message"].to_string()));
-        let url = self.run("return location.pathname.split('/').pop() + location.search", &[]);
-        faults.into_iter().map(|fault| format!("{url}: {fault}")).collect()
+        errors.map(|entry| entry["message"].to_string()).collect()
     }
 
     pub fn expect_no_faults(&self) {
