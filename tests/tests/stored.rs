@@ -69,6 +69,13 @@ fn opens_whole(example: &Path) {
             }
             assert_eq!(cli.json(&["queue", "consume", "shop/jobs", "--count", "1"])["payload"], 7);
         }
+        if dir.join("example.backup").exists() {
+            cli.run(&["backup", "verify", &dir.join("example.backup").display().to_string()]).ok();
+            for cloud in CLOUDS {
+                let again = cli.run(&["--cloud", cloud, "event", "submit", "--id", "erased", "--payload", "1"]);
+                assert!(again.expect(3).stderr.contains("was erased"), "{cloud}");
+            }
+        }
         // The account's key is the same one, and its history goes on.
         cli.run(&["account", "create", "ben"]).ok();
     }
