@@ -144,6 +144,9 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
     }
     rotation.take(step, entropy)?;
     let (report, _) = args.check(file.root(), &nodes, rotation, step).await?;
+    if (step, done) == (Step::Finish, Step::Finish) {
+        return Ok(format!("No rotation is in progress.\n\n{}", report.trim_end()));
+    }
     let next = if step == Step::Finish { String::new() } else { format!("\n{}", args.next(rotation, step.next())) };
     Ok(format!("Wrote the files of `{}`.\n\n{report}\n{}{next}", step.name(), rotation.describe(step).1))
 }
