@@ -46,6 +46,8 @@ fn an_operator_works_through_an_outage_by_keyboard() {
     cluster.kill_cloud("azure");
     cluster.kill_cloud("gcp");
     assert!(ui.shows("events", "No cloud is ready").contains("filler-"), "the last data stays");
+    browser.open(&ui.home);
+    browser.sees("#health", "No cloud is ready", LIMIT);
     assert!(ui.process.stop().success());
     browser.sees("#offline:not([hidden])", "no longer updated", LIMIT);
 }
