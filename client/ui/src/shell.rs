@@ -113,7 +113,7 @@ fn navigation(view: &View, open_alerts: usize) -> Markup {
 
 fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Markup {
     let old = freshness.answered.map(|at| span((at.elapsed().as_millis() as u64).max(1_000)));
-    let doubt = view.state_of(cloud).filter(|state| state.trust() != Trust::Healthy).map(|state| state.label());
+    let doubt = view.state_of(cloud).filter(|state| state.trust() != Trust::Healthy).map(crate::health::State::label);
     let (tone, said) = match (old, doubt) {
         (None, None) => (Tone::Muted, "no data".to_owned()),
         (None, Some((tone, state))) => (tone, format!("{state}, no data")),

@@ -135,6 +135,14 @@ pub enum Demand {
 }
 
 impl Caller {
+    /// Refuses every account but an administrator. `what` completes "only a cluster administrator may".
+    pub fn expect_administrator(&self, what: &str) -> Result<(), Problem> {
+        match self {
+            Self::Administrator(_) => Ok(()),
+            Self::Account(_) => Err(Problem::new(Code::Forbidden, format!("only a cluster administrator may {what}"))),
+        }
+    }
+
     /// Whoever shows this token; `None` if it is nobody's, or its time is over.
     pub fn of(context: &Context, token: &str) -> Result<Option<Self>, Problem> {
         let (hash, now) = (sha256(token.as_bytes()), context.api.env.wall.now());

@@ -142,7 +142,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
             let (entry, scrub) = (pin!(applied.changed()), pin!(scrubs.changed()));
             match ages.next_check() {
                 Some(at) => drop(timeout_at(at, select(entry, scrub)).await),
-                None => drop(select(entry, scrub).await),
+                None => _ = select(entry, scrub).await,
             }
         }
     }

@@ -10,11 +10,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tercet_backup::{Passphrase, Reader, Summary};
 use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::quote::word;
+use tokio::time::Instant;
 
 /// In a node's folder while its state is being restored.
 const DRAFT_DIR: &str = "restoring";

@@ -82,7 +82,7 @@ fn href(kind: &str, name: &str) -> Href {
 }
 
 fn author(object: &Object) -> &str {
-    match object.by.as_ref().map(|by| by.as_str()) {
+    match object.by.as_ref().map(tercet_core::accounts::AccountId::as_str) {
         None => "root keys",
         Some(motion::BY) => "the clouds",
         Some(account) => account,

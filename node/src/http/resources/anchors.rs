@@ -19,6 +19,9 @@ use tercet_core::command::Command;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
 
+/// What only administrators may do here.
+const ADMINISTRATION: &str = "manage anchors";
+
 pub fn routes() -> Routes {
     routes![list(Account): [Forbidden], send(Account): [Forbidden, NotFound], of_event(Viewer): [Forbidden, UnknownEvent]]
 }
@@ -26,7 +29,7 @@ pub fn routes() -> Routes {
 /// Returns the latest receipt of each method, and this cloud's attempts for later snapshots. It is for administrators.
 #[utoipa::path(get, path = "/v1/audit/anchors", tag = "anchors", responses((status = 200, body = Anchors)))]
 pub async fn list(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Anchors>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     let config = crate::anchors::config(&context.api.federation.shared).await;
     let mut all = Anchors::default();
     context.api.replica.read(|view| {
@@ -65,7 +68,7 @@ pub async fn send(
     Params((number, method)): Params<(String, String)>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     expect_plain(&headers)?;
     let method: Method = method.parse().map_err(Problem::invalid)?;
     let number: u64 = number.parse().map_err(|_| Problem::invalid("name the snapshot by its number"))?;
@@ -111,11 +114,4 @@ pub async fn of_event(
         Ok(Some(found))
     })?;
     found.map(Json).ok_or_else(|| context.unknown_event(&tenant, &key))
-}
-
-fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
-    match caller {
-        Caller::Administrator(_) => Ok(()),
-        Caller::Account(_) => Err(Problem::new(Code::Forbidden, "only a cluster administrator may manage anchors")),
-    }
 }

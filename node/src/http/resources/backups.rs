@@ -28,6 +28,9 @@ const MAX_RECORD_BYTES: usize = 1 << 10;
 /// How far a client's time may be from this node's clock, in milliseconds.
 const MAX_SKEW_MS: u64 = 300_000;
 
+/// What only administrators may do here.
+const ADMINISTRATION: &str = "manage backups, which hold the data and secrets of all tenants";
+
 pub fn routes() -> Routes {
     routes![
         get(Account, LocalState),
@@ -47,11 +50,6 @@ fn measure(registry: &mut Registry) -> Measure {
         taken.set(latest.map_or(0.0, |latest| latest.taken_at.0 as f64 / 1000.0));
         Ok(())
     })
-}
-
-fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
-    let detail = "a backup holds the data and secrets of all tenants, so only a cluster administrator may do this";
-    matches!(caller, Caller::Administrator(_)).then_some(()).ok_or_else(|| Problem::new(Code::Forbidden, detail))
 }
 
 /// No token alone may read secrets. The exception is a cluster without administrators, where nobody could sign.
@@ -110,7 +108,7 @@ pub async fn record(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Backups>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
     if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
@@ -139,7 +137,7 @@ pub async fn stream(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     expect_signed(&context, &headers)?;
     expect_upgraded(&context).await?;
     let backup = context.api.federation.backup().await.map_err(|refusal| match refusal {
@@ -164,7 +162,7 @@ pub async fn not_a_copy(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Json<NotACopy>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     expect_plain(&headers)?;
     let was_waiting = context.api.federation.declare_not_a_copy();
     if was_waiting {

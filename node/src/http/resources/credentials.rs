@@ -1,6 +1,5 @@
 //! Lets an administrator make a node reload its TLS files and cluster tokens, and see the result. `tercetd rotate` checks each step so.
 
-use super::signers::expect_administrator;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::expect_plain;
@@ -28,7 +27,7 @@ pub async fn reload(
     headers: HeaderMap,
 ) -> Result<Json<LoadedCredentials>, Problem> {
     expect_plain(&headers)?;
-    expect_administrator(&caller)?;
+    caller.expect_administrator("see or rotate the cluster's keys")?;
     let credentials = context.credentials.clone();
     let credentials = credentials.ok_or_else(|| Problem::new(Code::NotFound, "this node has no credential files"))?;
     let account = caller.account(&context)?.map(|account| account.to_string());

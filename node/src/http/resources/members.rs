@@ -23,6 +23,9 @@ use tercet_core::rejection::Code;
 /// The largest request: a full member list and a signer set.
 const MAX_BODY_BYTES: usize = 512 << 10;
 
+/// What only administrators may do here.
+const ADMINISTRATION: &str = "see or change a cloud's members";
+
 pub fn routes() -> Routes {
     routes![
         get(Account, LocalState): [Forbidden, NotLeader],
@@ -36,7 +39,7 @@ pub fn routes() -> Routes {
 /// Returns this cloud's nodes, with their roles and health. Only the leader answers, and only to administrators.
 #[utoipa::path(get, path = "/v1/members", tag = "members", responses((status = 200, body = Membership)))]
 pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Membership>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     context.must_lead()?;
     context.api.federation.membership().await.map(Json).map_err(|error| problem(&context, error))
 }
@@ -134,18 +137,9 @@ async fn read_request<T: serde::de::DeserializeOwned>(
     body: Body,
 ) -> Result<T, Problem> {
     let request = read_json(headers, body, MAX_BODY_BYTES).await;
-    expect_administrator(caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     let request = request?;
     context.must_lead().map(|()| request)
-}
-
-fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
-    match caller {
-        Caller::Administrator(_) => Ok(()),
-        Caller::Account(_) => {
-            Err(Problem::new(Code::Forbidden, "only administrators may see or change a cloud's members"))
-        }
-    }
 }
 
 fn problem(context: &Context, error: ChangeError) -> Problem {

@@ -14,6 +14,9 @@ use tercet_api::notifications::{Receiver, Receivers, TestResult};
 use tercet_api::schemas::Name;
 use tercet_core::rejection::Code;
 
+/// What only administrators may do here.
+const ADMINISTRATION: &str = "manage receivers";
+
 pub fn routes() -> Routes {
     routes![receivers(Account, LocalState): [Forbidden], test(Account, LocalState): [Forbidden, NotFound]]
 }
@@ -21,7 +24,7 @@ pub fn routes() -> Routes {
 /// Reads this node's notifications.toml again, and lists its receivers and errors. It is for administrators.
 #[utoipa::path(get, path = "/v1/receivers", tag = "alerts", responses((status = 200, body = Receivers)))]
 pub async fn receivers(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Receivers>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     let config = notifications::reload(&context.api.federation.shared).await;
     let receivers = config.receivers.iter().map(|it| Receiver::new(it.name.clone(), it.kind, it.min_severity));
     Ok(Json(Receivers::new(receivers.collect(), config.errors.clone())))
@@ -38,7 +41,7 @@ pub async fn test(
     Params(name): Params<String>,
     headers: HeaderMap,
 ) -> Result<Json<TestResult>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     expect_plain(&headers)?;
     let (shared, node) = (&context.api.federation.shared, &context.api.node);
     let config = notifications::reload(shared).await;
@@ -46,11 +49,4 @@ pub async fn test(
     let missing = || Problem::new(Code::NotFound, format!("{FILE} of node {node} has no receiver of that name"));
     let sent = notifications::send_test(shared, &config, receiver.ok_or_else(missing)?, node).await;
     Ok(Json(TestResult::new(node.clone(), sent.err())))
-}
-
-fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
-    match caller {
-        Caller::Administrator(_) => Ok(()),
-        Caller::Account(_) => Err(Problem::new(Code::Forbidden, "only a cluster administrator may manage receivers")),
-    }
 }

@@ -22,6 +22,9 @@ const MAX_BODY_BYTES: usize = 16 << 10;
 /// How long the answer to a commit waits for this node's own state to show it.
 const APPLY_WAIT: Duration = Duration::from_secs(2);
 
+/// What only administrators may do here.
+const ADMINISTRATION: &str = "see or rotate the cluster's keys";
+
 pub fn routes() -> Routes {
     routes![
         get(Account, LocalState): [EpochNotOpen, Forbidden],
@@ -33,7 +36,7 @@ pub fn routes() -> Routes {
 /// Returns this cloud's signer set, and the sets that it has seen the other clouds use. For administrators.
 #[utoipa::path(get, path = "/v1/signers", tag = "signers", responses((status = 200, body = Signers)))]
 pub async fn get(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Signers>, Problem> {
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     signers(&context).map(Json)
 }
 
@@ -49,7 +52,7 @@ pub async fn prepare(
     body: Body,
 ) -> Result<Json<SignerSet>, Problem> {
     let request: KeysRequest = read_json(&headers, body, MAX_BODY_BYTES).await?;
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     let nodes = match request.nodes {
         Some(nodes) => nodes,
         None => signers(&context)?.current.nodes().cloned().collect(),
@@ -69,7 +72,7 @@ pub async fn commit(
     body: Body,
 ) -> Result<Json<Signers>, Problem> {
     let set: SignerSet = read_json(&headers, body, MAX_BODY_BYTES).await?;
-    expect_administrator(&caller)?;
+    caller.expect_administrator(ADMINISTRATION)?;
     if !set.nodes().eq(signers(&context)?.current.nodes()) {
         return Err(Problem::new(
             Code::BadEpoch,
@@ -91,15 +94,6 @@ fn signers(context: &Context) -> Result<Signers, Problem> {
         Ok(state.signer_set().map(|current| Signers::new(current, in_use)))
     })?;
     Ok(signers.ok_or(Rejection::EpochNotOpen)?)
-}
-
-pub(super) fn expect_administrator(caller: &Caller) -> Result<(), Problem> {
-    match caller {
-        Caller::Administrator(_) => Ok(()),
-        Caller::Account(_) => {
-            Err(Problem::new(Code::Forbidden, "only an administrator may see or rotate the cluster's keys"))
-        }
-    }
 }
 
 impl From<SignersError> for Problem {

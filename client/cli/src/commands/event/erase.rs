@@ -55,7 +55,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
         match send_one(&cluster, &author, &why, plan.after, plan.steps).await {
             // Somebody else gave the same order at the same time.
             Err(failure) if failure.is("change_conflict") && cluster.object(&id).await?.is_some() => {}
-            sent => drop(sent?),
+            sent => _ = sent?,
         }
     }
     erasure::report(&cluster, &Subject { tenant, key: Some(key), args: &command.key.tenant }, true).await

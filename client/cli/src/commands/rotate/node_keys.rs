@@ -155,7 +155,7 @@ async fn wait_until_seen(client: &Client, genesis: &Genesis, set: &SignerSet, li
         None
     };
     let others = genesis.clouds().filter(|cloud| **cloud != set.cloud);
-    futures::future::join_all(others.map(|cloud| watch(cloud))).await.into_iter().flatten().collect()
+    futures::future::join_all(others.map(watch)).await.into_iter().flatten().collect()
 }
 
 fn distribute(context: &Context) -> String {

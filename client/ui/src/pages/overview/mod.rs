@@ -147,7 +147,7 @@ fn node_row(node: &NodeLine) -> Markup {
                 span.muted.small.end { (text(state)) }
             }
             @if let Some(why) = &node.why { p.muted.small { (text(&node.address)) ": " (prose(why)) } }
-            @if node.disk.is_some_and(|disk| disk.is_nearly_full()) { (badge(Tone::Warn, "disk nearly full")) " " }
+            @if node.disk.is_some_and(tercet::status::Disk::is_nearly_full) { (badge(Tone::Warn, "disk nearly full")) " " }
             @if let Some(clock) = clock { (badge(Tone::Warn, format!("clock off by {}", span(clock.ahead_ms.unsigned_abs())))) " " }
             @if let Some(days) = expiry { (badge(Tone::Warn, format!("certificate expires in {days} days"))) }
         }
