@@ -30,20 +30,31 @@ const WEBHOOK_BATCH: usize = 20;
 const FAILING: &str = "failing";
 const OVERFLOW: &str = "overflow";
 
+/// The firing alerts that this leader has posted to one Alertmanager, and when; `None` if that was before the file changed.
+pub(super) type Posted = BTreeMap<Key, (Notice, Option<Instant>)>;
+
 struct Delivery<'a> {
     shared: &'a Shared,
     receiver: &'a Receiver,
     /// The subject of the alerts about this receiver.
     subject: String,
-    /// For Alertmanager: the firing alerts that this leader has posted, and when it last posted anything.
-    posted: BTreeMap<Key, (Notice, Instant)>,
+    posted: &'a mut Posted,
+    /// When this leader last posted anything to Alertmanager.
     last_post: Option<Instant>,
     /// For a webhook: since when it should have been told of each alert.
     pending: BTreeMap<Key, Instant>,
 }
 
-pub async fn run(shared: &Shared, config: &Config, receiver: &Receiver, mut views: watch::Receiver<Arc<View>>) {
-    let (subject, posted, pending) = (format!("notifications.{}", receiver.name), BTreeMap::new(), BTreeMap::new());
+pub(super) async fn run(
+    shared: &Shared,
+    config: &Config,
+    receiver: &Receiver,
+    posted: &mut Posted,
+    mut views: watch::Receiver<Arc<View>>,
+) {
+    // The URL or the cluster's name may have changed, so everything is posted again at once.
+    posted.values_mut().for_each(|(_, at)| *at = None);
+    let (subject, pending) = (format!("notifications.{}", receiver.name), BTreeMap::new());
     let mut delivery = Delivery { shared, receiver, subject, posted, last_post: None, pending };
     let (alerts, mut failures) = (shared.replica.local_alerts().while_leading(), 0_u32);
     while views.changed().await.is_ok() {
@@ -88,7 +99,7 @@ impl Delivery<'_> {
         let resolved = self.posted.values().map(|(notice, _)| notice).filter(is_over);
         let resolved = resolved.map(|notice| Notice { is_firing: false, ..notice.clone() });
         let is_due = |active: &&Active| match self.posted.get(&active.notice.key) {
-            Some((old, at)) if old.severity == active.notice.severity => at.elapsed() >= RESEND,
+            Some((old, at)) if old.severity == active.notice.severity => at.is_none_or(|at| at.elapsed() >= RESEND),
             _ => self.wants(active),
         };
         let firing = view.active.values().filter(is_due).map(|active| active.notice.clone());
@@ -156,7 +167,7 @@ impl Delivery<'_> {
         self.last_post = Some(Instant::now());
         for notice in notices {
             match notice.is_firing {
-                true => self.posted.insert(notice.key.clone(), (notice, Instant::now())),
+                true => self.posted.insert(notice.key.clone(), (notice, Some(Instant::now()))),
                 false => self.posted.remove(&notice.key),
             };
         }

@@ -127,12 +127,20 @@ async fn deliver_while_configured(
     configs: &mut watch::Receiver<Arc<Config>>,
     views: &watch::Sender<Arc<view::View>>,
 ) {
+    // It outlives a change of the file. Otherwise an alert that ends then is not resolved, and one that was acknowledged expires.
+    let mut posted: Vec<(String, deliver::Posted)> = Vec::new();
     loop {
         let config = configs.borrow_and_update().clone();
         if config.receivers.is_empty() {
             return;
         }
-        let tasks = config.receivers.iter().map(|receiver| deliver::run(shared, &config, receiver, views.subscribe()));
+        let mut before = BTreeMap::from_iter(posted);
+        posted =
+            config.receivers.iter().map(|it| (it.name.clone(), before.remove(&it.name).unwrap_or_default())).collect();
+        let mut tasks = Vec::new();
+        for (receiver, (_, posted)) in config.receivers.iter().zip(&mut posted) {
+            tasks.push(deliver::run(shared, &config, receiver, posted, views.subscribe()));
+        }
         tokio::select! {
             biased;
             _ = configs.changed() => {}

@@ -197,6 +197,24 @@ async fn every_leader_posts_to_alertmanager_again_before_an_alert_expires() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_of_the_file_forgets_nothing_that_alertmanager_was_told() {
+    let clouds = Clouds::administered().await;
+    let inbox = with_receiver(&clouds, Alertmanager).await;
+    let alerts = clouds.nodes["gcp-1"].api.replica.local_alerts();
+    ["anchors.toml", "dns.toml"].into_iter().for_each(|file| alerts.raise(file, "invalid", Severity::High, "line 1"));
+    assert_eq!(inbox.within(5).await, ["anchors.toml.invalid firing", "dns.toml.invalid firing"]);
+    clouds.declare("silence", "gcp", json!({ "until": clouds.now().0 + 600_000 })).await;
+    sleep(Duration::from_secs(2)).await;
+    alerts.clear("anchors.toml", "invalid");
+    receive(&clouds, "gcp-1", Alertmanager, &inbox);
+    let posts = inbox.within(5).await;
+    for post in ["anchors.toml.invalid resolved", "dns.toml.invalid firing"] {
+        assert!(posts.iter().any(|it| it == post), "{posts:?}");
+    }
+    assert_eq!(inbox.within(30).await, ["dns.toml.invalid firing"], "a silenced alert must not expire");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_administrators_list_and_test_receivers() {
     let clouds = Clouds::administered().await;
     let inbox = with_receiver(&clouds, Webhook).await;
