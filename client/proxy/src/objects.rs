@@ -38,7 +38,9 @@ async fn read(
         return relay(&cluster, &Call::get(&["v1", "objects", &id.kind, &id.name])).await;
     }
     let object = cluster.object(&id).await?.filter(|object| object.spec.is_some());
-    Ok(Proof::Quorum.json(object.ok_or_else(|| Failure::new(Code::NotFound, format!("{id} does not exist")))?))
+    Ok(Proof::Quorum.json(
+        object.ok_or_else(|| Failure::new(Code::NotFound, format!("{id} does not exist, or you may not see it")))?,
+    ))
 }
 
 #[derive(Debug, Deserialize)]

@@ -17,11 +17,12 @@ use tercet::http::Call;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_core::quote::shown;
 
-const ROUTES: [&str; 16] = [
+const ROUTES: [&str; 17] = [
     "/v1/alerts",
     "/v1/customers/{name}/allowance",
     "/v1/customers/{name}/invoices/{month}",
     "/v1/customers/{name}/usage",
+    "/v1/dashboard",
     "/v1/metering",
     "/v1/objects",
     "/v1/queues",

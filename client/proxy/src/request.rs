@@ -1,10 +1,11 @@
 //! Reads the path, query and body of a request. Every mistake becomes a problem document.
 
 use crate::error::Failure;
-use axum::body::to_bytes;
+use axum::body::{BodyDataStream, to_bytes};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::header::CONTENT_ENCODING;
 use axum::http::request::Parts;
+use futures::StreamExt;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -15,6 +16,9 @@ use tercet_core::{canonical, text};
 
 /// The largest request body. A node takes twice as much, which leaves room for the proxy's wrapping.
 const MAX_BODY_BYTES: usize = 4 << 20;
+/// The most of a refused body that is read before the answer, and for how long.
+const MAX_DISCARDED_BYTES: usize = 64 << 20;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that a request may ask to wait.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The shortest wait in which the clouds can answer.
@@ -59,10 +63,7 @@ impl<S: Send + Sync> FromRequest<S> for Body {
         if request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
             return Err(Failure::new(Code::UnsupportedMediaType, "send the body without a Content-Encoding"));
         }
-        let bytes = to_bytes(request.into_body(), MAX_BODY_BYTES).await.map_err(|_| {
-            let detail = format!("the body is incomplete, or larger than the limit of {MAX_BODY_BYTES} bytes");
-            Failure::new(Code::BodyTooLarge, detail)
-        })?;
+        let bytes = to_bytes(request.into_body(), MAX_BODY_BYTES).await.map_err(|_| bad_length())?;
         let text = text::decode(&bytes).map_err(|error| Failure::invalid(format!("the body: {error}")))?;
         Ok(Self(text.into_owned()))
     }
@@ -94,6 +95,39 @@ impl Body {
         }
         Ok(Some(items.into_iter().map(RawValue::get).collect()))
     }
+}
+
+/// Reads the whole body before the request is routed. Many clients, Python's among them, send all of it before they read the answer.
+/// If the proxy refused earlier and closed the connection, they would report a broken pipe instead of the reason.
+pub async fn buffer(request: Request) -> Result<Request, Failure> {
+    let (head, body) = request.into_parts();
+    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|_| bad_length())?;
+        if bytes.len() + chunk.len() > MAX_BODY_BYTES {
+            discard(chunks).await;
+            return Err(bad_length());
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(Request::from_parts(head, bytes.into()))
+}
+
+/// Reads the rest of a refused body, for the same reason as [`buffer`].
+pub async fn discard(mut chunks: BodyDataStream) {
+    let rest = async move {
+        let mut length = 0;
+        while length <= MAX_DISCARDED_BYTES {
+            let Some(Ok(chunk)) = chunks.next().await else { break };
+            length += chunk.len();
+        }
+    };
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, rest).await;
+}
+
+fn bad_length() -> Failure {
+    let detail = format!("the body is incomplete, or larger than the limit of {MAX_BODY_BYTES} bytes");
+    Failure::new(Code::BodyTooLarge, detail)
 }
 
 /// The wait that a request asks for, within its bounds.

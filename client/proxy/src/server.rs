@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::error::Failure;
 use crate::listener::Listener;
+use crate::request::{buffer, discard};
 use crate::{events, objects, provision, queues, reads, roles, usage};
 use axum::Router;
 use axum::extract::{Request, State};
@@ -101,8 +102,15 @@ impl Proxy {
 
 async fn admit(State(loopback): State<Arc<Option<Loopback>>>, request: Request, next: Next) -> Response {
     let checked = check(Option::as_ref(&loopback), request.headers());
-    let mut response = match checked {
-        Ok(()) => next.run(request).await,
+    let admitted = match checked {
+        Ok(()) => buffer(request).await,
+        Err(failure) => {
+            discard(request.into_body().into_data_stream()).await;
+            Err(failure)
+        }
+    };
+    let mut response = match admitted {
+        Ok(request) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };
     let headers = response.headers_mut();

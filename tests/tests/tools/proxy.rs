@@ -99,6 +99,7 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     let proxy = Sidecar::on(&cluster.cli(), &socket, &["--cloud", "aws"]);
     assert_eq!(std::fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o600);
     events_arrive_unchanged_and_once(&proxy);
+    a_client_that_sends_its_whole_body_first_gets_the_refusal(&proxy);
     objects_are_planned_and_changed_once(&proxy);
     messages_are_delivered_unchanged(&proxy);
     a_service_is_placed_only_on_the_available_devices(&proxy);
@@ -115,6 +116,9 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     proxy.call("PUT", "objects/role/default/later", json!({ "lease": "3s" })).ok("quorum");
     proxy.post("tenants/default/roles/later/acquire", json!({ "candidate": "a", "waitMs": 30_000 })).ok("quorum");
     proxy.get("queues").ok("no");
+    let stranger =
+        context_with(&cluster, "token_file", "a-token-of-the-viewer-0123456789").run(&["alert", "receivers"]);
+    assert!(stranger.stderr.contains("forbidden"), "the refusal is shown, not the dead cloud: {stranger:?}");
     proxy
         .post(&format!("{EVENTS}?wait=sealed&timeoutMs=1000"), json!({ "id": "without-aws" }))
         .refused("outcome_unknown", "FINAL");
@@ -148,6 +152,15 @@ fn events_arrive_unchanged_and_once(proxy: &Sidecar) {
     let levels: Vec<_> = results.as_array().unwrap().iter().map(|it| it["ok"]["level"].as_str()).collect();
     assert_eq!(levels, [Some("SEALED"), None, Some("SEALED"), Some("SEALED")], "{results}");
     assert_eq!(proxy.get(&format!("{EVENTS}/raw")).ok("certificate")["payloadBase64"], "AP8=");
+}
+
+/// The bodies are larger than a socket's buffer, so an answer that came before they were read would break the pipe.
+fn a_client_that_sends_its_whole_body_first_gets_the_refusal(proxy: &Sidecar) {
+    let body = " ".repeat(2 << 20);
+    proxy.post("tenants/default/evnts", &body).refused("not_found", "no route");
+    proxy.post(&format!("{EVENTS}?wiat=none"), &body).refused("invalid_request", "wiat");
+    proxy.send("POST", EVENTS, "host: proxy\r\norigin: null\r\n", &body).refused("forbidden", "browsers");
+    proxy.post(EVENTS, body.repeat(4)).refused("body_too_large", "limit");
 }
 
 fn objects_are_planned_and_changed_once(proxy: &Sidecar) {
@@ -315,6 +328,7 @@ fn a_viewer_of_another_tenant_gains_nothing(cluster: &Cluster) {
     let options = ["--account-key", key.to_str().unwrap()];
     let proxy = Sidecar::on(&context_with(cluster, "token_file", token), &cluster.scratch().join("vic.sock"), &options);
     proxy.get("tenants/open/events").ok("no");
+    assert_eq!(proxy.get("dashboard").ok("no")["services"]["total"], 0, "the services are another tenant's");
     for refused in [
         proxy.get(&format!("{EVENTS}/five")),
         proxy.post("tenants/open/events", json!({ "id": "x" })),

@@ -22,15 +22,16 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let from = view.param("from").map(|from| Range::try_from(from.to_owned())).transpose();
     let asked = from.as_ref().ok().copied().flatten().map(String::from).unwrap_or_default();
     let reads = view.get::<WeightedRoutes>(Call::get(&["v1", "routes"]).query_unless_empty("from", &asked)).await;
-    let begin =
-        || page(empty("No hosts yet. Declare a zone, and a route or endpoints in it.", "tercet apply -f zone.toml"));
     if reads.is_refused("forbidden") {
-        return Ok(begin());
+        return Ok(page(none("Your tenants have no routes. Only a cluster administrator sees the other hosts.")));
     }
     view.compare("the version of the DNS answers", &reads, |it| it.routes.height.to_string());
     let all = reads.best_by(|it| it.routes.height)?;
     if all.routes.hosts.is_empty() {
-        return Ok(begin());
+        return Ok(page(empty(
+            "No hosts yet. Declare a zone, and a route or endpoints in it.",
+            "tercet apply -f zone.toml",
+        )));
     }
     let shares = Vec::from_iter(all.routes.hosts.iter().flat_map(|host| &host.shares));
     let down = shares.iter().filter(|share| share.health == Health::Down).count();

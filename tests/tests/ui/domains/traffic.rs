@@ -10,7 +10,7 @@ pub fn shares_have_reasons_and_can_be_shifted(shop: &Shop) {
         "{typo}"
     );
     for dashboard in [&shop.viewer, &shop.outsider] {
-        assert!(!dashboard.shows("traffic", "No hosts yet").contains("www.shop.example"));
+        assert!(!dashboard.shows("traffic", "Your tenants have no routes").contains("www.shop.example"));
     }
 
     let shift = |percent: &str, to: &str| format!("plan?action=shift&host=www.shop.example&percent={percent}&to={to}");

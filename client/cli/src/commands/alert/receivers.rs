@@ -71,7 +71,8 @@ pub async fn read<'a>(globals: &Globals, client: &'a Client) -> Result<(Vec<File
             Err(error) => failed.push((&address.id, error)),
         }
     }
-    if let Some((_, error)) = failed.first().filter(|_| files.is_empty()) {
+    // A refusal says more than a node that is down.
+    if let Some((_, error)) = failed.iter().min_by_key(|(_, error)| error.is_retryable()).filter(|_| files.is_empty()) {
         return Err(error.clone().into());
     }
     if !globals.is_json() {
