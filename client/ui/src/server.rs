@@ -199,7 +199,12 @@ async fn respond(app: Arc<App>, request: Request) -> Response {
                 None => None,
             }
         }
-        None => app.session.admit(path, head.headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok())),
+        None => {
+            // The header also has the cookies of other local servers, which may hold any bytes.
+            let headers = head.headers.get_all(header::COOKIE);
+            let cookies: Vec<_> = headers.iter().map(|it| String::from_utf8_lossy(it.as_bytes())).collect();
+            app.session.admit(path, cookies.iter().map(|it| &**it))
+        }
     };
     let Some(name) = name else {
         // A tab of an earlier run keeps polling, and needs no link.

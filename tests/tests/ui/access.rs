@@ -54,6 +54,7 @@ const ROLL_BACK: &str = "plan?action=roll-back&kind=tenant&name=mine&to=2";
 fn a_link_works_once_and_the_cookie_alone_is_useless(ui: &Dashboard) {
     let status = |url: &str, cookie: &str| request("GET", url, &[("cookie", cookie)], String::new()).status;
     assert_eq!(status(&ui.home, &ui.cookie), 200);
+    assert_eq!(status(&ui.home, &format!("{}; of_another_server=café", ui.cookie)), 200);
     assert_eq!(status(&printed(&ui.process, "url", 1)[0], ""), 403);
     assert_eq!(status(&ui.home, ""), 403);
     assert_eq!(status(&format!("{}/events", ui.origin), &ui.cookie), 403);
