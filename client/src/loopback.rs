@@ -15,7 +15,9 @@ pub struct Guard {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    #[error("the Host header does not name this server; use the address that it printed")]
+    #[error(
+        "the Host header does not name this server; use the address that it printed, and in a tunnel the same port"
+    )]
     Host,
     #[error("requests from pages of another origin are refused")]
     Origin,
