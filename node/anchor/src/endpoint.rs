@@ -1,7 +1,7 @@
 //! HTTP and JSON-RPC requests to one configured service. Replies are bounded in size and time, and redirects are not followed. Errors
 //! call the service by its role, because a URL may hold an API key.
 
-use reqwest::header::CONTENT_TYPE;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, Response, StatusCode, Url, redirect::Policy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -17,6 +17,8 @@ const MAX_RPC_BYTES: usize = 4 << 20;
 const MAX_QUOTED_CHARS: usize = 200;
 /// Shorter parts of a URL, such as `v3`, are no secrets.
 const MIN_SECRET_BYTES: usize = 8;
+/// The longest reply that is taken for an error code.
+const MAX_CODE_BYTES: usize = 64;
 
 /// One configured service. The node also sends its notifications through it.
 pub struct Endpoint {
@@ -33,6 +35,21 @@ pub struct Refusal {
     pub message: String,
 }
 
+/// Why a post failed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PostError {
+    pub message: String,
+    /// The reply's `Retry-After`, if it is a number of seconds.
+    pub retry_after: Option<Duration>,
+}
+
+impl PostError {
+    pub fn new(message: String, retry_after: Option<Duration>) -> Self {
+        Self { message, retry_after }
+    }
+}
+
 impl Endpoint {
     /// Errors call it `name`. The file holds `USER:PASSWORD`.
     pub fn new(name: &str, url: &str, credentials_file: Option<PathBuf>, timeout: Duration) -> Result<Self, String> {
@@ -41,12 +58,28 @@ impl Endpoint {
         Ok(Self { name: name.into(), url, credentials_file, timeout })
     }
 
-    /// Posts JSON, and ignores the body of the reply. An error does not even contain the host, which can be a webhook's secret.
-    pub async fn post_json(&self, body: &Value) -> Result<(), String> {
+    /// Posts JSON. An error does not even contain the host, which can be a webhook's secret.
+    pub async fn post_json(&self, body: &Value) -> Result<(), PostError> {
         let opened = self.open(&[], Some(("application/json", body.to_string().into()))).await;
         let host = self.url.host_str().filter(|host| host.len() >= MIN_SECRET_BYTES).unwrap_or("[hidden]");
-        let status = opened.map_err(|why| why.replace(host, "[hidden]"))?.status();
-        if status.is_success() { Ok(()) } else { Err(self.bad_status(status)) }
+        let response = opened.map_err(|why| PostError::new(why.replace(host, "[hidden]"), None))?;
+        if response.status().is_success() {
+            return Ok(());
+        }
+        let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let mut message = self.bad_status(response.status());
+        if let Some(code) = self.error_code(response).await {
+            message = format!("{message} (it says {code})");
+        }
+        Err(PostError::new(message, seconds.map(Duration::from_secs)))
+    }
+
+    /// The body, if it is only a code such as Slack's `channel_is_archived`. Other text may repeat the URL in any spelling.
+    async fn error_code(&self, response: Response) -> Option<String> {
+        let body = String::from_utf8(self.read(response, MAX_CODE_BYTES).await.ok()?).ok()?;
+        let code = body.trim();
+        let is_code = code.contains('_') && code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        (is_code && !self.url.as_str().contains(code)).then(|| self.quoted(code))
     }
 
     /// Whether `url` names this endpoint.
@@ -123,7 +156,11 @@ impl Endpoint {
         body: Option<(&str, Vec<u8>)>,
         limit: usize,
     ) -> Result<(StatusCode, Vec<u8>), String> {
-        let mut response = self.open(path, body).await?;
+        let response = self.open(path, body).await?;
+        Ok((response.status(), self.read(response, limit).await?))
+    }
+
+    async fn read(&self, mut response: Response, limit: usize) -> Result<Vec<u8>, String> {
         let mut reply = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(error))? {
             if reply.len() + chunk.len() > limit {
@@ -131,7 +168,7 @@ impl Endpoint {
             }
             reply.extend_from_slice(&chunk);
         }
-        Ok((response.status(), reply))
+        Ok(reply)
     }
 
     async fn open(&self, path: &[&str], body: Option<(&str, Vec<u8>)>) -> Result<Response, String> {
@@ -180,6 +217,10 @@ impl Endpoint {
         }
         let error = error.without_url();
         let cause = std::iter::successors(Some(&error as &dyn Error), |&error| error.source()).last();
-        format!("cannot reach {}: {}", self.name, self.quoted(&cause.unwrap_or(&error).to_string()))
+        let cause = cause.unwrap_or(&error).to_string();
+        if cause.contains(&rustls::Error::from(rustls::InvalidMessage::InvalidContentType).to_string()) {
+            return format!("cannot reach {}: it does not answer with TLS; check its URL's scheme and port", self.name);
+        }
+        format!("cannot reach {}: {}", self.name, self.quoted(&cause))
     }
 }

@@ -14,7 +14,7 @@ mod ots;
 mod rfc3161;
 
 pub use config::{Config, FILE};
-pub use endpoint::Endpoint;
+pub use endpoint::{Endpoint, PostError};
 pub use rfc3161::Authorities;
 
 use serde::Serialize;

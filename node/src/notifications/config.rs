@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_anchor::Endpoint;
+use tercet_anchor::{Endpoint, PostError};
 use tercet_api::notifications::ReceiverType;
 use tercet_core::alerts::Severity;
 use tercet_core::text::decode;
@@ -49,11 +49,11 @@ pub struct Receiver {
 /// Where a receiver's JSON goes. Tests record it.
 pub trait Sink: Send + Sync {
     /// An error contains no part of the URL.
-    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), String>>;
+    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), PostError>>;
 }
 
 impl Sink for Endpoint {
-    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), String>> {
+    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), PostError>> {
         Box::pin(async move { self.post_json(&body).await })
     }
 }

@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_anchor::PostError;
 use tercet_core::alerts::{self, Severity};
 use tercet_core::ids::NodeId;
 use tokio::sync::watch;
@@ -18,7 +19,9 @@ use tokio::time::{Instant, sleep};
 /// The least time between two posts, which is Slack's limit. It doubles after each failure.
 const PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// This many failures in a row, which take at least 15 s, raise an alert.
+/// The longest pause that a receiver can ask for with `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+/// This many failures in a row, which take at least 15 s, raise an alert. So does one that asks for more than `MAX_PAUSE`.
 const MAX_FAILURES: u32 = 5;
 /// Alertmanager resolves an alert that is not posted again within its `resolve_timeout`, by default five minutes.
 const RESEND: Duration = Duration::from_secs(30);
@@ -61,21 +64,23 @@ pub(super) async fn run(
         let view = views.borrow_and_update().clone();
         let due = if receiver.is_webhook() { delivery.for_webhook(&view) } else { delivery.for_alertmanager(&view) };
         let Some(notices) = due else { continue };
+        let mut asked = Duration::ZERO;
         match receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &notices)).await {
             Ok(()) => {
                 failures = 0;
                 alerts.clear(&delivery.subject, FAILING);
                 delivery.record(notices).await;
             }
-            Err(why) => {
+            Err(PostError { message: why, retry_after, .. }) => {
                 failures = failures.saturating_add(1);
-                if failures >= MAX_FAILURES {
+                asked = retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
+                if failures >= MAX_FAILURES || asked > MAX_PAUSE {
                     let message = format!("notifications keep failing: {why}; run `tercet alert test`");
                     alerts.raise(&delivery.subject, FAILING, Severity::High, message);
                 }
             }
         }
-        sleep(MAX_PAUSE.min(PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))))).await;
+        sleep(MAX_PAUSE.min(PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)))).max(asked)).await;
     }
 }
 
@@ -88,7 +93,7 @@ pub async fn send_test(shared: &Shared, config: &Config, receiver: &Receiver, no
         is_firing: true,
         message: format!("this is a test from node {node}; nothing is wrong"),
     };
-    receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &[notice])).await
+    receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &[notice])).await.map_err(|error| error.message)
 }
 
 impl Delivery<'_> {

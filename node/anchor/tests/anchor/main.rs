@@ -3,6 +3,7 @@
 
 mod config;
 mod nonsense;
+mod posts;
 mod tokens;
 
 use serde_json::{Value, json};

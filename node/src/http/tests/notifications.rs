@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet_anchor::PostError;
 use tercet_api::notifications::ReceiverType::{self, Alertmanager, Webhook};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::NodeId;
@@ -21,11 +22,14 @@ const NOTHING: [&str; 0] = [];
 struct Inbox {
     bodies: Mutex<Vec<Value>>,
     is_down: AtomicBool,
+    /// The pause that it asks for while it is down.
+    retry_after: Option<Duration>,
 }
 
 impl Sink for Inbox {
-    fn post(&self, body: Value) -> BoxFuture<'_, Result<(), String>> {
-        let result = if self.is_down.load(Relaxed) { Err("it is down".into()) } else { Ok(body) };
+    fn post(&self, body: Value) -> BoxFuture<'_, Result<(), PostError>> {
+        let down = PostError::new("it is down".into(), self.retry_after);
+        let result = if self.is_down.load(Relaxed) { Err(down) } else { Ok(body) };
         Box::pin(std::future::ready(result.map(|body| lock(&self.bodies).push(body))))
     }
 }
@@ -157,6 +161,23 @@ async fn another_cloud_delivers_if_the_first_cannot_and_a_receiver_that_keeps_fa
     from_aws.is_down.store(false, Relaxed);
     let late = ["dns.toml.invalid firing", "notifications.team.failing firing", "notifications.team.failing resolved"];
     assert_eq!(from_aws.within(60).await, late);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_gets_the_pause_that_it_asks_for_up_to_five_minutes() {
+    for (asked, pause) in [(20, 20), (u64::MAX, 300)] {
+        let clouds = Clouds::administered().await;
+        with_receiver(&clouds, Webhook).await;
+        let inbox = Arc::new(Inbox { retry_after: Some(Duration::from_secs(asked)), ..Inbox::default() });
+        inbox.is_down.store(true, Relaxed);
+        receive(&clouds, "aws-1", Webhook, &inbox);
+        clouds.nodes["aws-1"].api.replica.local_alerts().raise("dns.toml", "invalid", Severity::High, "line 1");
+        assert_eq!(inbox.within(5).await, NOTHING);
+        assert_eq!(clouds.alerts("aws-1").await.iter().any(|name| name == "notifications.team.failing"), pause > 30);
+        inbox.is_down.store(false, Relaxed);
+        assert_eq!(inbox.within(pause - 6).await, NOTHING);
+        assert!(inbox.within(10).await.contains(&"dns.toml.invalid firing".to_owned()));
+    }
 }
 
 #[tokio::test(start_paused = true)]
