@@ -71,6 +71,8 @@ pub const IDENTITY_FILE: &str = "node.json";
 /// The folders of the Raft log and of the applied state, each marked with the identity as well.
 pub const RAFT_DIR: &str = "raft";
 pub const STATE_DIR: &str = "state";
+/// Holds both of them while a backup is being restored.
+pub(crate) const RESTORE_DIR: &str = "restoring";
 
 /// Whose a data folder is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -238,7 +238,7 @@ impl Context {
         });
         let Ok(Some(source)) = found else { return unknown() };
         let detail = format!(
-            "event {} has the source {}, which the request must name: add ?source=",
+            "event {} has the source {}, which the request must name: add --source, or ?source= over HTTP",
             shown(key.id()),
             shown(&source)
         );

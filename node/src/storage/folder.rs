@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::config::RESTORE_DIR;
 use anyhow::Context;
 use tercet_core::records::Broken;
 
@@ -152,11 +153,11 @@ fn beside(dir: &Path, suffix: &str) -> PathBuf {
     dir.with_file_name(name)
 }
 
-/// Removes the damaged stores that were set aside.
-pub fn remove_broken(dir: &Path) -> io::Result<()> {
+/// Removes the unused copies of a store: damaged ones that were set aside, and that of an interrupted restore.
+pub fn remove_leftovers(dir: &Path) -> io::Result<()> {
     let broken = (1..=MAX_BROKEN_FOLDERS).map(|n| beside(dir, &format!("broken-{n}")));
-    for path in broken.filter(|path| path.exists()) {
-        tracing::info!(folder = %path.display(), "removing a damaged state, which may hold erased payloads");
+    for path in broken.chain([dir.with_file_name(RESTORE_DIR)]).filter(|path| path.exists()) {
+        tracing::info!(folder = %path.display(), "removing an unused copy of the state, which may hold erased payloads");
         fs::remove_dir_all(&path)?;
         path.parent().map_or(Ok(()), sync_dir)?;
     }

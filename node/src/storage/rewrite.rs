@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::folder::{Condemn, OpenError, remove_broken, sync_dir};
+use super::folder::{Condemn, OpenError, remove_leftovers, sync_dir};
 use super::former::{self, END};
 use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
 use crate::config::EngineKind;
@@ -293,7 +293,7 @@ impl Engine for Rewriting {
 
     fn scrub(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let _reclaiming = self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner);
-        remove_broken(&self.dir).map_err(|error| self.failed(error))?;
+        remove_leftovers(&self.dir).map_err(|error| self.failed(error))?;
         let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
         // An earlier rewrite may have failed to remove the store that it replaced.
         let replaced = self.writer().number;

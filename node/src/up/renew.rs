@@ -7,7 +7,7 @@ use super::create::{ROOTS, sign_opening, write_json};
 use super::machines::{copying, is_local, is_running};
 use super::prepare::lock_cloud;
 use super::program;
-use super::restore::Backup;
+use super::restore::{Backup, remove_draft};
 use crate::config::{CloudSection, ClusterFile, IDENTITY_FILE, Identity, RAFT_DIR, STATE_DIR, latest_opening};
 use crate::env::Entropy;
 use crate::keys::{self, load_signing_key, make_private_dir, make_signing_key, write_signing_key};
@@ -40,6 +40,7 @@ struct Renewal<'a> {
 pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
     let renewal = Renewal::prepare(config, &file, cloud, None, entropy)?;
+    renewal.section.nodes.iter().try_for_each(|node| remove_draft(&file.data_dir(node)))?;
     let (number, next) = (renewal.opening.number, renewal.write()?);
     Ok(format!(
         "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \

@@ -3,7 +3,7 @@
 //! The whole file is verified before anything is written. The directories are then built under another name and renamed at the end,
 //! so a failure leaves nothing that a node would start from.
 
-use crate::config::{EngineKind, RAFT_DIR, STATE_DIR};
+use crate::config::{EngineKind, RAFT_DIR, RESTORE_DIR, STATE_DIR};
 use crate::keys::make_private_dir;
 use crate::{raft, storage};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -17,8 +17,6 @@ use tercet_core::ids::{CloudId, FedId};
 use tercet_core::quote::word;
 use tokio::time::Instant;
 
-/// In a node's folder while its state is being restored.
-const DRAFT_DIR: &str = "restoring";
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// A backup that was verified.
@@ -65,12 +63,9 @@ impl Backup {
     pub(super) async fn draft(&self, opening: &Opening, folders: &[PathBuf], engine: EngineKind) -> Result<Drafts> {
         let mut drafts = Drafts(Vec::new());
         for folder in folders {
-            let draft = folder.join(DRAFT_DIR);
+            let draft = folder.join(RESTORE_DIR);
             let restore = async {
-                // An interrupted run may have left one.
-                if draft.exists() {
-                    fs::remove_dir_all(&draft)?;
-                }
+                remove_draft(folder)?;
                 drafts.0.push(draft.clone());
                 make_private_dir(&draft.join(RAFT_DIR))?;
                 make_private_dir(&draft.join(STATE_DIR))?;
@@ -85,6 +80,15 @@ impl Backup {
         }
         Ok(drafts)
     }
+}
+
+/// Removes what an interrupted restore left in a node's folder. It holds payloads and secrets.
+pub(super) fn remove_draft(folder: &Path) -> Result<()> {
+    let draft = folder.join(RESTORE_DIR);
+    if draft.exists() {
+        fs::remove_dir_all(&draft).with_context(|| format!("cannot remove {}", word(&draft)))?;
+    }
+    Ok(())
 }
 
 /// Restored directories that are not in place yet. Dropping them removes them.

@@ -202,9 +202,12 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     std::fs::remove_dir_all(cluster.data_dir().join("nodes")).unwrap();
     damaged_backups_are_refused(&cluster, [&plain, &encrypted], &passphrase);
     renew(&cluster, "aws", &["--from-backup", &encrypted, "--passphrase-file", &passphrase]).unwrap();
+    let interrupted = cluster.data_dir().join("nodes/gcp-1/restoring");
+    std::fs::create_dir_all(interrupted.join("state")).unwrap();
     for cloud in ["azure", "gcp"] {
         renew(&cluster, cloud, &[]).unwrap();
     }
+    assert!(!interrupted.exists(), "a renewal left the files of an interrupted restore");
     cluster.start();
 
     for cloud in CLOUDS {

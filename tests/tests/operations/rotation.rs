@@ -176,8 +176,16 @@ fn rotate_tenant_key(cluster: &Cluster, elsewhere: &[PathBuf]) {
     distribute(cluster, elsewhere);
     cli.run(&["rotate", "tenant-key"]).expect(3);
     submit_with_old("during-overlap").ok();
-    cli.run(&["rotate", "tenant-key", "--finish"]).ok();
+    assert!(!cli.run(&["rotate", "tenant-key", "--finish"]).ok().text().contains("still accepts"));
     assert!(submit_with_old("after-overlap").expect(3).stderr.contains("bad_signature"));
+
+    // As after a restore, this tenant has a key that is not in its key file.
+    cli.run(&["tenant", "create", "spare"]).ok();
+    std::fs::remove_file(cluster.data_dir().join("tenants/spare.key")).unwrap();
+    cli.run(&["tenant", "create", "spare"]).ok();
+    cli.run(&["rotate", "tenant-key", "--tenant", "spare"]).ok();
+    let finished = cli.run(&["rotate", "tenant-key", "--tenant", "spare", "--finish"]).ok().text();
+    assert!(finished.contains("still accepts"), "{finished}");
 }
 
 /// Gives each machine the files that it needs, as an operator does after a step. Nobody gets a new trust bundle.

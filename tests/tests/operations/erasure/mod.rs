@@ -78,6 +78,9 @@ fn erases_without_a_trace(cluster: &mut Cluster) {
     std::fs::write(cluster.data_dir().join("nodes/gcp-1/state/condemned"), "a test says so").unwrap();
     cluster.run("gcp-1");
     cluster.wait_level("gcp", "john", "SEALED", LIMIT);
+    let interrupted_restore = cluster.data_dir().join("nodes/azure-1/restoring");
+    std::fs::create_dir(&interrupted_restore).unwrap();
+    std::fs::write(interrupted_restore.join("rows"), trace("jane")).unwrap();
 
     let plan = cli.run(&["event", "erase", "jane", "--plan"]).ok().text();
     assert!(plan.contains("its payload (") && plan.contains("cannot be undone"), "{plan}");
@@ -100,6 +103,7 @@ fn erases_without_a_trace(cluster: &mut Cluster) {
     for id in ["john", "jane"] {
         assert_eq!(cli.json(&["event", "erase", id])["gone"], true);
     }
+    assert!(!interrupted_restore.exists());
     let assert_erased = |cluster: &Cluster| {
         for cloud in CLOUDS {
             let again = cluster.submit(cloud, "jane", &json!({ "name": trace("jane"), "notes": "" }));

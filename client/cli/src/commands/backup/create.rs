@@ -17,6 +17,9 @@ use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_b
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Begins the name of a backup that is being written.
+const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet backup create tercet.backup
@@ -94,6 +97,8 @@ fn interruption() -> io::Result<impl Future<Output = ()>> {
 struct Draft {
     path: TempPath,
     target: PathBuf,
+    /// Tells other runs that the draft is in use.
+    _lock: File,
 }
 
 impl Draft {
@@ -125,8 +130,23 @@ fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
     let target = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let folder = target.parent().unwrap_or(Path::new("/"));
     std::fs::metadata(folder)?;
-    let (file, path) = tempfile::Builder::new().prefix(".tercet-backup-").tempfile_in(folder)?.into_parts();
-    Ok((file, Some(Draft { path, target })))
+    remove_abandoned_drafts(folder);
+    let (file, path) = tempfile::Builder::new().prefix(DRAFT_PREFIX).tempfile_in(folder)?.into_parts();
+    // If the file system has no locks, other runs cannot lock the draft either, and leave it alone.
+    let _ = file.lock();
+    Ok((file.try_clone()?, Some(Draft { path, target, _lock: file })))
+}
+
+/// Removes the drafts of runs that were killed, because they hold secrets and fill the disk. A run locks its draft before it writes,
+/// so an empty one may be in use. A failure here must not prevent a backup.
+fn remove_abandoned_drafts(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let is_draft = entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX)
+            && entry.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+        if is_draft && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
 }
 
 enum Failed {
@@ -165,5 +185,26 @@ impl Read for Blocking {
             self.chunk = Cursor::new(chunk.into());
         }
         self.chunk.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_removes_the_draft_of_a_killed_run_and_no_other_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut file, running) = open(&folder.path().join("aws.backup")).unwrap();
+        file.write_all(b"rows").unwrap();
+        drop(file);
+        let [killed, other] = [&*format!("{DRAFT_PREFIX}killed"), "gcp.backup"].map(|name| folder.path().join(name));
+        for path in [&killed, &other] {
+            std::fs::write(path, "rows").unwrap();
+        }
+        open(&folder.path().join("azure.backup")).unwrap();
+        assert!(!killed.exists() && other.exists());
+        running.unwrap().put_in_place().unwrap();
+        assert_eq!(std::fs::read(folder.path().join("aws.backup")).unwrap(), b"rows");
     }
 }

@@ -12,6 +12,7 @@ use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tercet::client::Route;
@@ -123,10 +124,11 @@ impl Rotation<'_> {
             ));
         }
         let (old, new) = (read_signing_key(previous)?.public(), read_signing_key(current)?.public());
-        let mut is_automatic = true;
+        let (mut is_automatic, mut others) = (true, BTreeSet::new());
         for cloud in cluster.client.clouds() {
             let known = cluster.client.tenant(&cloud.name, tenant).await?;
             is_automatic &= known.confirm == Confirm::Auto;
+            others.extend(known.keys.iter().filter(|key| ![old, new].contains(key)).map(ToString::to_string));
             if old == new || !known.keys.contains(&new) {
                 let why = format!(
                     "{} is not a new key that cloud {} accepts, so the old key stays",
@@ -153,7 +155,14 @@ impl Rotation<'_> {
         }
         self.change_keys(|keys| keys.retain(|key| *key != old)).await?;
         std::fs::remove_file(previous).map_err(|error| unwritable(previous, &error))?;
-        self.show("finished", old, Some(new), &format!("Tenant {tenant} no longer accepts its old key."))
+        let mut text = format!("Tenant {tenant} no longer accepts its old key.");
+        // After a restore, one of them may be a key that an earlier rotation had removed.
+        if !others.is_empty() {
+            text += &format!(" Besides the new key {new}, it still accepts:\n");
+            text.extend(others.iter().map(|key| format!("\n  {key}")));
+            text += "\n\nTo remove one, declare the tenant's `keys` without it.";
+        }
+        self.show("finished", old, Some(new), &text)
     }
 
     /// Other clouds refuse an event of a removed key, unless a quorum has voted for it. So the events that are PENDING now must get that
