@@ -9,6 +9,9 @@ use tercet_core::time::WallMillis;
 /// What each reason is about.
 pub const SUBJECT: &str = "its certificate";
 
+/// How the reason begins if the client or the node has missed a rotation of the TLS authorities.
+pub const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
+
 const RENEW: &str =
     "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
 
@@ -48,6 +51,11 @@ fn describe(bad: &Bad) -> String {
              again with `tercetd context`"
                 .to_owned()
         }
+        // A new authority has the name of the one that it replaces.
+        Bad::BadSignature => format!(
+            "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to this \
+             client, or the current certificates to the node"
+        ),
         other => format!("its certificate cannot be used: {other}"),
     }
 }
@@ -70,5 +78,11 @@ mod tests {
         let text = explain(&beneath).unwrap();
         assert!(text.contains("expired on 1970-04-11 (today is 1970-04-12)"), "{text}");
         assert_eq!(explain(&io::Error::other("refused")), None);
+    }
+
+    #[test]
+    fn a_client_that_missed_a_rotation_is_told_which_file_to_copy() {
+        let text = explain(&rustls::Error::InvalidCertificate(Bad::BadSignature)).unwrap();
+        assert!(text.starts_with(SUBJECT) && text.contains("copy the current ca/client.pem"), "{text}");
     }
 }

@@ -9,6 +9,9 @@ use tercet_core::members::{ListedNode, MemberList};
 
 /// Names the versions of the member lists that a node holds, as in `aws=0.3, gcp=1.0`. It is absent until a cloud's membership changes.
 pub const VERSIONS_HEADER: &str = "tercet-members";
+/// The detail with which a node refuses requests until it has been added and has caught up. The refusal names the node in `node`.
+pub const JOINING: &str =
+    "this node is joining its cloud and has not caught up yet; add it with `tercet member add`, or ask another node";
 /// The file in which nodes and clients keep the [`MemberLists`].
 pub const LISTS_FILE: &str = "members.json";
 

@@ -60,9 +60,7 @@ impl Context {
     pub(super) async fn staleness(&self) -> Option<Stale> {
         let replica = &self.api.replica;
         // A leader that lost its followers still believes that it leads.
-        let followers = replica.heard();
-        let answering = followers.iter().filter(|(_, ago)| ago.is_some_and(|ago| ago <= replica.patience())).count();
-        if replica.leader().is_none() || 2 * answering < followers.len() {
+        if replica.is_leaderless() {
             return Some(Stale::NoLeader);
         }
         let mut cached = self.freshness.0.lock().await;

@@ -57,17 +57,11 @@ async fn spread(members: &Members, peers: &PeerClient) {
 async fn ask_when_isolated(members: &Members, peers: &PeerClient, replica: &Replica) {
     loop {
         sleep(CHECK).await;
-        if members.0.met_stranger.swap(false, Ordering::Relaxed) || is_isolated(replica) {
+        // A removed node hears from no leader and no follower.
+        if members.0.met_stranger.swap(false, Ordering::Relaxed) || replica.is_leaderless() {
             join_all(others(members).iter().map(|node| exchange(members, peers, node))).await;
         }
     }
-}
-
-/// Whether this node has no leader, or leads without hearing a majority. The others treat a removed node that way.
-fn is_isolated(replica: &Replica) -> bool {
-    let heard = replica.heard();
-    let silent = heard.iter().filter(|(_, ago)| ago.is_none_or(|ago| ago > replica.patience())).count();
-    replica.leader().is_none() || 2 * silent > heard.len()
 }
 
 fn others(members: &Members) -> Vec<NodeId> {

@@ -127,6 +127,18 @@ impl Replica {
         Group::of(&self.inner.shared.store.read().membership).voters
     }
 
+    /// Whether this node has no leader, or leads without hearing a majority of the voters. A learner counts for neither side.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        let Some(raft) = self.inner.shared.raft.get().filter(|_| self.leader().is_some()) else { return true };
+        let mut heard = self.heard();
+        if !heard.is_empty() {
+            let voters = Group::latest(raft).voters;
+            heard.retain(|(node, _)| voters.contains(node));
+        }
+        let silent = heard.iter().filter(|(_, ago)| ago.is_none_or(|ago| ago > self.patience())).count();
+        2 * silent > heard.len()
+    }
+
     /// Wakes when the Raft group, the requested membership or the signer set may have changed.
     pub(crate) fn regrouped(&self) -> watch::Receiver<()> {
         self.inner.shared.store.regrouped.subscribe()

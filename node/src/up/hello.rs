@@ -11,7 +11,7 @@ use crate::http::{REFUSING, SIGNING};
 use crate::keys;
 use anyhow::{Context, Result, bail};
 use reqwest::Client;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -131,9 +131,24 @@ async fn reachable(cluster: &Cluster, api: &Api) -> BTreeSet<CloudId> {
     reachable
 }
 
+/// Creates the tenant on the clouds that lack it. Its file may be outdated, and must not bring back a key that was removed.
 async fn put_tenant(cluster: &Cluster, api: &Api, reachable: &BTreeSet<CloudId>) -> Result<()> {
-    let body: Value = serde_json::from_slice(&keys::read_private(&cluster.dir.join("tenants/default.json"))?)?;
-    let puts = cluster.directory.clouds.iter().filter(|entry| reachable.contains(&entry.cloud)).map(|entry| {
+    let (mut lacking, mut known) = (Vec::new(), None);
+    for entry in cluster.directory.clouds.iter().filter(|entry| reachable.contains(&entry.cloud)) {
+        let listed = api.until_ok(entry, "/v1/tenants".into(), |url| api.client.get(url)).await?;
+        match listed["tenants"].as_array().into_iter().flatten().find(|tenant| tenant["id"] == TENANT) {
+            Some(tenant) => known = known.or_else(|| tenant.as_object().cloned()),
+            None => lacking.push(entry),
+        }
+    }
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let mut body: Map<String, Value> =
+        serde_json::from_slice(&keys::read_private(&cluster.dir.join("tenants/default.json"))?)?;
+    // No cloud shows the secret, so only that still comes from the file.
+    body.extend(known.unwrap_or_default());
+    let puts = lacking.into_iter().map(|entry| {
         let request = |url: String| api.client.put(url).json(&body);
         api.until_ok(entry, format!("/v1/tenants/{TENANT}"), request)
     });

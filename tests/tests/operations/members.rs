@@ -280,6 +280,14 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     assert!(planned.contains("voters after: aws-1, aws-2 (quorum 2)"), "{planned}");
     assert_eq!(members(&cli, "aws").len(), 1, "a plan changes nothing");
 
+    // Another node's client address answers too, and could not be corrected later.
+    let mut mixed = joined.command(&["add", "--plan"], "aws-2");
+    mixed[7] = joined.addresses["aws-3"].last().unwrap().as_str();
+    eventually("the other node names itself", LIMIT, || {
+        let refused = cli.run(&mixed);
+        check(refused.code == 2 && refused.stderr.contains("of aws-3, not of aws-2"), || refused.stderr.clone())
+    });
+
     // A mistyped peer address leaves a learner, which the corrected command promotes.
     let (closed, mut mistyped) = (TcpListener::bind("127.0.0.1:0").unwrap(), joined.command(&["add"], "aws-2"));
     let wrong = closed.local_addr().unwrap().to_string();
@@ -288,10 +296,17 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     eventually("the command waits", LIMIT, || {
         check(waiting.output().contains("waiting for aws-2 to answer"), || waiting.output())
     });
+    let read = cli.run(&["event", "list", "--cloud", "aws"]).ok();
+    assert!(!read.stderr.contains("has no leader"), "a silent learner costs no quorum: {}", read.stderr);
     drop((waiting, closed));
-    for node in ["aws-2", "aws-3", "aws-3"] {
+    for node in ["aws-2", "aws-3"] {
         cli.run(&joined.command(&["add"], node)).ok();
     }
+    let repeated = cli.run(&joined.command(&["add"], "aws-3")).ok().text();
+    assert!(
+        !repeated.contains("adding") && repeated.contains("The voters of aws are aws-1, aws-2, aws-3"),
+        "{repeated}"
+    );
     assert_eq!(cli.json(&["member", "transfer-leader", "aws-3"])["leader"], "aws-3");
     assert_eq!(members(&cli, "aws").into_values().collect::<Vec<_>>(), ["follower", "follower", "leader"]);
 

@@ -37,6 +37,8 @@ fn every_key_is_rotated_under_load_without_a_failed_request() {
     let (token, sealed) = (held.check().unwrap().claim.token, Arc::new(AtomicU64::new(0)));
     let load = runtime.spawn(submit_until_failure(client, signer, sealed.clone()));
 
+    let description = cluster.data_dir().join("tenants/default.json");
+    let outdated = std::fs::read(&description).unwrap();
     rotate_every_key(&cluster, &[]);
 
     let (count, renewal) = (sealed.load(SeqCst), held.check().expect("the role is still held").claim.renewal);
@@ -55,8 +57,26 @@ fn every_key_is_rotated_under_load_without_a_failed_request() {
 
     // All nodes start from the new files, and connect with the new certificates.
     cluster.stop();
+    files::replace(&description, &outdated, Readers::Owner).unwrap();
     cluster.start();
     cli.run(&["event", "submit", "--id", "restarted", "--payload", "{}", "--wait", "sealed"]).ok();
+
+    // The outdated description still lists the removed key, and `tercetd up` has not brought it back.
+    let old_key = cluster.scratch().join("old-tenant.key");
+    for cloud in CLOUDS {
+        let submit = ["event", "submit", "--id", "revived", "--payload", "{}", "--cloud", cloud, "--tenant-key"];
+        let refused = cli.run(&[&submit[..], &[old_key.to_str().unwrap()]].concat()).expect(3);
+        assert!(refused.stderr.contains("bad_signature"), "{cloud}: {}", refused.stderr);
+    }
+
+    // As after a restore, the key file is not the tenant's key. Rotating it retires nothing, and the command says so.
+    let key_file = cluster.data_dir().join("tenants/default.key");
+    let accepted = tercet::context::read_signing_key(&key_file).unwrap().public().to_string();
+    std::fs::copy(&old_key, &key_file).unwrap();
+    let begun = cli.run(&["rotate", "tenant-key"]).ok().text();
+    assert!(begun.contains("the old one was not among its keys"), "{begun}");
+    let finished = cli.run(&["rotate", "tenant-key", "--finish", "--force"]).ok().text();
+    assert!(finished.contains("still accepts") && finished.contains(&accepted), "{finished}");
 }
 
 async fn submit_until_failure(client: Arc<Client>, signer: Signer, sealed: Arc<AtomicU64>) -> String {

@@ -77,6 +77,14 @@ fn renew_certificates(seen: &Observed) -> Fix {
 fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
     let why = node.why.as_deref().unwrap_or_default();
     match (node.listens, node.reachable) {
+        _ if why.contains(tercet::certificates::OTHER_AUTHORITY) => {
+            let how = "copy the current ca/client.pem here; to see what the nodes have, run in the cluster folder";
+            ("cannot be trusted", Fix::new(how, seen.tercetd("rotate tls")))
+        }
+        _ if why.contains(tercet_api::members::JOINING) => {
+            let how = "repeat the `tercet member add` or `replace` that began this, or cancel it";
+            ("is not ready", Fix::new(how, seen.tercet(&format!("member remove {}", node.id))))
+        }
         _ if why.contains(tercet::certificates::SUBJECT) => ("cannot be trusted", renew_certificates(seen)),
         // A node that hangs does not finish the TLS handshake either.
         (false, _) if !why.contains("timed out") => ("is down", start(seen, node)),

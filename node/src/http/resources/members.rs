@@ -16,7 +16,8 @@ use axum::middleware::Next;
 use axum::response::Response;
 use std::sync::Arc;
 use tercet_api::members::{
-    CloudLeader, MemberChange, MemberHealth, MemberLists, MemberPlan, Membership, SignedMemberStep, VERSIONS_HEADER,
+    CloudLeader, JOINING, MemberChange, MemberHealth, MemberLists, MemberPlan, Membership, SignedMemberStep,
+    VERSIONS_HEADER,
 };
 use tercet_core::rejection::Code;
 
@@ -119,8 +120,8 @@ pub async fn transfer(
 /// Tells clients which member lists this node holds. A joining node sends them elsewhere, because it would answer from an empty state.
 pub async fn announce(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let mut response = if context.api.replica.is_joining() && request.uri().path() != "/livez" {
-        let detail = "this node is joining its cloud and has not caught up yet; add it with `tercet member add`, or ask another node";
-        watch::refuse(request.headers(), Problem::new(Code::NoLeader, detail))
+        let problem = Problem::new(Code::NoLeader, JOINING).with("node", context.api.node.as_str());
+        watch::refuse(request.headers(), problem)
     } else {
         next.run(request).await
     };

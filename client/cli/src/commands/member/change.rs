@@ -6,7 +6,7 @@ use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals};
 use crate::signers::{read_root_key, update_trust_file};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 use tercet::client::Patience;
@@ -169,15 +169,34 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
     let url = format!("https://{client_addr}")
         .parse()
         .map_err(|_| Error::Invalid(format!("{client_addr} is not HOST:PORT")))?;
-    match client.transport().attempt(node.as_str(), &url, &Call::get(&["livez"]), PROBE_TIMEOUT).await {
-        Err(Attempt::Unsent(why) | Attempt::Lost(why)) => Err(Failure::usage(format!(
-            "{node} does not answer at {client_addr}: {why}. Prepare it with `tercetd join --help`, start it, and check the address"
+    let status = Call::get(&["v1", "status"]);
+    let named = match client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await {
+        Ok(answer) => answer.json::<Value>()?.get("node").cloned(),
+        Err(Attempt::Refused { problem, .. }) => problem.extra.get("node").cloned(),
+        Err(Attempt::Unsent(why) | Attempt::Lost(why)) => {
+            let advice = match why.starts_with(tercet::certificates::SUBJECT) {
+                true => {
+                    "Check that --peer-addr and --client-addr are not swapped. If the TLS authorities were rotated since \
+                     `tercetd join`, repeat that and restart the node"
+                }
+                false => "Prepare it with `tercetd join --help`, start it, and check the address",
+            };
+            return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {why}. {advice}")));
+        }
+    };
+    // A voter's addresses cannot be corrected later. A node that is still starting does not name itself.
+    match named.as_ref().and_then(Value::as_str).filter(|name| *name != node.as_str()) {
+        Some(other) => Err(Failure::usage(format!(
+            "{client_addr} is the client address of {other}, not of {node}; use the addresses that `tercetd join` printed for {node}"
         ))),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 
 fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String {
+    if plan.step == MemberStep::Done {
+        return format!("This change of {cloud} is already complete.");
+    }
     let mut lines = vec![format!("Plan for {cloud}:")];
     lines.extend(
         change.add.iter().map(|it| format!("  + {} (peer {}, client {})", it.node, it.peer_addr, it.client_addr)),

@@ -87,8 +87,10 @@ impl Rotation<'_> {
                 format!("the last rotation of tenant {tenant} is not finished; run `{finish}` first"),
             ));
         }
+        let mut accepted = Vec::new();
         for cloud in cluster.client.clouds() {
             let keys = cluster.client.tenant(&cloud.name, tenant).await?.keys;
+            accepted.extend_from_slice(&keys);
             if keys.len() >= MAX_KEYS && !next.exists() {
                 let why =
                     format!("tenant {tenant} has the maximum of {MAX_KEYS} keys; remove one that is not in use first");
@@ -107,8 +109,12 @@ impl Rotation<'_> {
         let old_file = std::fs::read(current).map_err(|error| unwritable(current, &error))?;
         files::replace(previous, &old_file, Readers::Owner).map_err(|error| unwritable(previous, &error))?;
         std::fs::rename(next, current).map_err(|error| unwritable(current, &error))?;
+        let accepts = match accepted.contains(&old.public()) {
+            true => "both keys",
+            false => "the new key; the old one was not among its keys",
+        };
         let text = format!(
-            "Tenant {tenant} accepts both keys. Copy {} to every program that signs with the old one, then run:\n\n  {finish}",
+            "Tenant {tenant} accepts {accepts}. Copy {} to every program that signs with the old one, then run:\n\n  {finish}",
             current.display()
         );
         self.show("overlap", old.public(), Some(new), &text)

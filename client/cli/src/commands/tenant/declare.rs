@@ -70,7 +70,9 @@ async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result
     if !has_key && known.is_none() && !command.new_key {
         return Err(Failure::new(REFUSED, no_secret(tenant, &description)));
     }
-    if !has_key {
+    if !has_key && key.is_some() {
+        tercet::tell!("the tenant does not accept the key in {}, so that key is added", path.display());
+    } else if !has_key {
         tercet::tell!("the tenant's key is missing, so a new one is added: {}", path.display());
     }
     let fields: Spec = command.max_pending.map(|max| ("maxPending".to_owned(), json!(max))).into_iter().collect();
