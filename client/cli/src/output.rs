@@ -2,14 +2,16 @@
 //!
 //! Output often contains text that other users chose, so it is escaped here and nowhere else. `print` escapes control characters and
 //! bidirectional controls; table cells and painted text also lose their line breaks. Pass a value through [`escape`] before you put it into
-//! a line of your own layout. Only `bytes` writes exact data, and only if stdout is not a terminal.
+//! a line of your own layout. Only `bytes` and `binary_stream` write exact data, and only if stdout is not a terminal.
 
 use crate::exit::{Failure, OTHER};
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::LazyLock;
 use tercet::files::{self, Readers};
@@ -68,6 +70,18 @@ pub fn percent(ppm: u64) -> String {
 /// Writes data exactly to a pipe or a file, and escaped to a terminal.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() { part(&String::from_utf8_lossy(bytes)) } else { write(bytes) }
+}
+
+/// Stdout as a file, for binary data that is too large for [`bytes`].
+pub fn binary_stream() -> std::io::Result<File> {
+    unless_terminal(std::io::stdout().as_fd().try_clone_to_owned()?.into())
+}
+
+pub fn unless_terminal(file: File) -> std::io::Result<File> {
+    match file.is_terminal() {
+        true => Err(std::io::Error::other("the output is binary; name a file, or redirect stdout")),
+        false => Ok(file),
+    }
 }
 
 fn write(bytes: &[u8]) -> Result<(), Failure> {

@@ -6,8 +6,7 @@ use crate::exit::{Failure, OTHER, REFUSED};
 use crate::session::Globals;
 use clap::Args;
 use std::fs::File;
-use std::io::{self, Cursor, IsTerminal, Read, Write};
-use std::os::fd::AsFd;
+use std::io::{self, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 use tercet::backups::Download;
@@ -26,7 +25,7 @@ const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
   tercet backup create aws.backup --cloud aws --passphrase-file backup.passphrase
   tercet backup create - | age -r age1... > tercet.backup.age
 
-The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --from-backup`. You also
+The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
 need the cluster folder for that, because a backup holds no root keys.
 
 A backup holds every payload and secret, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
@@ -111,12 +110,9 @@ impl Draft {
 
 /// Opens stdout, a pipe or a device as it is, and a draft for a regular file.
 fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
-    let stream = |file: File| match file.is_terminal() {
-        true => Err(io::Error::other("a backup is binary; name a file, or redirect stdout")),
-        false => Ok((file, None)),
-    };
+    let stream = |file| crate::output::unless_terminal(file).map(|file| (file, None));
     if path == Path::new("-") || path == Path::new("/dev/stdout") {
-        return stream(io::stdout().as_fd().try_clone_to_owned()?.into());
+        return crate::output::binary_stream().map(|file| (file, None));
     }
     match std::fs::metadata(path) {
         Ok(old) if old.is_dir() => return Err(io::Error::other("it is a directory; name a file in it")),

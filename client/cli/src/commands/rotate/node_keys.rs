@@ -17,16 +17,14 @@ use tercet_core::signature::SigningKey;
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Each node generates its new key and destroys the old one. The cloud's root key signs the new set of public keys, \
-which is added to the context's trust bundle. All nodes of a cloud must be running. --cloud rotates one cloud only.
-
-Examples:
+#[command(after_help = "Examples:
   tercet rotate node-keys --plan
   tercet rotate node-keys
   tercet rotate node-keys --cloud aws --root-key /media/vault/aws.key
-  tercet rotate node-keys --prepare"
-)]
+  tercet rotate node-keys --prepare
+
+Each node generates its new key and destroys the old one. The cloud's root key signs the new set of public keys, \
+which is added to the context's trust bundle. All nodes of a cloud must be running. --cloud rotates one cloud only.")]
 pub struct NodeKeys {
     /// Show what would change, and change nothing
     #[arg(long)]

@@ -29,16 +29,14 @@ use tercet_core::tenants::{Confirm, MAX_KEYS};
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "The first run adds a new key to the tenant and writes it to tenants/NAME.key next to the context. Copy that file \
-to every program that signs with the old key; running programs reload it. Then --finish removes the old key. Other keys of the tenant \
-stay. The tenant's secret never changes: after it has leaked, create another tenant.
-
-Examples:
+#[command(after_help = "Examples:
   tercet rotate tenant-key --tenant shop --plan
   tercet rotate tenant-key --tenant shop --why 'yearly rotation'
-  tercet rotate tenant-key --tenant shop --finish"
-)]
+  tercet rotate tenant-key --tenant shop --finish
+
+The first run adds a new key to the tenant and writes it to tenants/NAME.key next to the context. Copy that file \
+to every program that signs with the old key; running programs reload it. Then --finish removes the old key. Other keys of the tenant \
+stay. The tenant's secret never changes: after it has leaked, create another tenant.")]
 pub struct TenantKey {
     /// Remove the key that the last rotation replaced
     #[arg(long)]

@@ -6,13 +6,11 @@ use crate::session::Globals;
 use crate::signers::update_trust_file;
 
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Any account may run this. It adds only keys that the root keys in the bundle have signed, and removes none.
-
-Examples:
+#[command(after_help = "Examples:
   tercet rotate trust
-  tercet rotate trust --context auditor/context.toml"
-)]
+  tercet rotate trust --context auditor/context.toml
+
+Any account may run this. It adds only keys that the root keys in the bundle have signed, and removes none.")]
 pub struct Trust {}
 
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
