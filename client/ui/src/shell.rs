@@ -9,6 +9,7 @@ use axum::response::{Html, IntoResponse, Response};
 use maud::DOCTYPE;
 use tercet::status::ClusterAlerts;
 use tercet_core::quote::escape;
+use tokio::time::Instant;
 
 /// The most disagreements that are listed above a page.
 const MAX_DISAGREEMENTS: usize = 5;
@@ -112,12 +113,16 @@ fn navigation(view: &View, open_alerts: usize) -> Markup {
 }
 
 fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Markup {
-    let old = freshness.answered.map(|at| span((at.elapsed().as_millis() as u64).max(1_000)));
+    let since = |at: Instant| span((at.elapsed().as_millis() as u64).max(1_000));
+    let old = freshness.answered.map(since);
+    // This page may have been read last long before the cloud was lost.
+    let seen = view.last_seen(cloud).filter(|_| view.is_lost(cloud));
+    let seen = seen.map_or_else(String::new, |at| format!("last seen {} ago, ", since(at)));
     let doubt = view.state_of(cloud).filter(|state| state.trust() != Trust::Healthy).map(crate::health::State::label);
     let (tone, said) = match (old, doubt) {
         (None, None) => (Tone::Muted, "no data".to_owned()),
-        (None, Some((tone, state))) => (tone, format!("{state}, no data")),
-        (Some(old), Some((tone, state))) => (tone, format!("{state}, {old} old")),
+        (None, Some((tone, state))) => (tone, format!("{state}, {seen}no data")),
+        (Some(old), Some((tone, state))) => (tone, format!("{state}, {seen}data {old} old")),
         (Some(old), None) => (if freshness.is_current { Tone::Ok } else { Tone::Warn }, format!("{old} old")),
     };
     html! { li.(tone.class()) { b { (cloud.as_str()) } " " (said) } }

@@ -29,6 +29,8 @@ const LATE: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(100);
 /// How long a page waits for a new answer when it has an old one.
 const REFRESH_WAIT: Duration = Duration::from_millis(350);
+/// For this long after an action, a page waits until no healthy cloud's answer is from before it.
+const ACTION_WAIT: Duration = Duration::from_secs(2);
 
 pub type Value = Arc<dyn Any + Send + Sync>;
 /// Reads a source at the cloud with this index.
@@ -52,6 +54,10 @@ impl Slot {
     /// Whether the latest read brought a value or a refusal, and the next one is not overdue.
     pub fn is_current(&self) -> bool {
         self.latest.is_some_and(|(_, until)| Instant::now() < until) && self.error.as_ref().is_none_or(is_refusal)
+    }
+
+    fn predates(&self, time: Instant) -> bool {
+        self.latest.is_some_and(|(begun, _)| begun < time)
     }
 
     fn is_settled(&self, since: Instant) -> bool {
@@ -108,6 +114,10 @@ impl Sources {
             let has_answer = slots.iter().any(|slot| slot.is_settled(since) && slot.is_current());
             has_answer || slots.iter().all(|slot| slot.is_settled(since))
         };
+        let is_renewed = |slots: &Vec<Slot>| slots.iter().zip(expected).all(|(slot, is)| !is || !slot.predates(since));
+        if since.elapsed() < ACTION_WAIT {
+            let _ = timeout_at(deadline.min(since + ACTION_WAIT), slots.wait_for(is_renewed)).await;
+        }
         let has_old = slots.borrow().iter().any(|slot| slot.value.is_some());
         let is_hopeless = !expected.contains(&true);
         let limit = if has_old || is_hopeless { deadline.min(Instant::now() + REFRESH_WAIT) } else { deadline };
@@ -117,7 +127,12 @@ impl Sources {
                 let _ = timeout(GRACE, slots.wait_for(all)).await;
             }
         }
-        slots.borrow().clone()
+        let mut slots = slots.borrow().clone();
+        // An answer from before the action is not current, so that a page prefers any later one.
+        for slot in slots.iter_mut().filter(|slot| slot.predates(since)) {
+            slot.latest = None;
+        }
+        slots
     }
 
     fn source(&self, key: Key, clouds: usize) -> Arc<Source> {
@@ -236,6 +251,28 @@ mod tests {
         sources.invalidate();
         let slots = read(&sources, "a", &fetch).await;
         assert_eq!(slots[1].value.as_ref().unwrap().downcast_ref(), Some(&1_usize));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_action_a_slow_cloud_is_awaited_and_the_old_answer_of_one_that_hangs_is_not_current() {
+        let (sources, state) = (Sources::new(), Arc::new(AtomicUsize::new(0)));
+        let shared = state.clone();
+        let fetch: Fetch = Arc::new(move |cloud| {
+            let state = shared.load(Relaxed);
+            Box::pin(async move {
+                if state > 0 {
+                    sleep([SECOND * 60, SECOND / 2, Duration::ZERO][cloud]).await;
+                }
+                Ok(Arc::new(state) as Value)
+            })
+        });
+        read(&sources, "a", &fetch).await;
+        sleep(GRACE).await;
+        state.store(1, Relaxed);
+        sources.invalidate();
+        let current = |slot: &Slot| slot.value.as_ref().filter(|_| slot.is_current())?.downcast_ref::<usize>().copied();
+        let slots = read(&sources, "a", &fetch).await;
+        assert_eq!(slots.iter().map(current).collect::<Vec<_>>(), [None, Some(1), Some(1)]);
     }
 
     #[tokio::test(start_paused = true)]

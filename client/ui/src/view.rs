@@ -125,6 +125,11 @@ impl View {
         matches!(self.state_of(cloud), Some(State::Down | State::Silent))
     }
 
+    /// When one of the cloud's nodes last told its status.
+    pub fn last_seen(&self, cloud: &CloudId) -> Option<Instant> {
+        *self.observed.heard.get(self.app.clouds.iter().position(|it| it == cloud)?)?
+    }
+
     pub fn may_act(&self) -> bool {
         !self.app.options.read_only
     }

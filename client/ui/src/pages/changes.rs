@@ -43,7 +43,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         @if !log.changes.is_empty() { (table("Changes", &["Object", "Change", "Time", "By"], rows)) }
         @else if log.next.is_some() { (none("Nothing in this part of the change log matches.")) }
         @else if by_clouds || kind.is_some() || view.param("after").is_some() { (none("No change matches.")) }
-        @else { (empty("Nothing was declared yet.", "tercet apply -f FILE")) }
+        @else { (empty("No changes that you may see.", "tercet apply -f FILE")) }
         (view.pager(log.next.as_deref()))
     };
     let mut kinds: Vec<_> = kinds::all().map(|kind| kind.name).collect();

@@ -29,7 +29,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let all = reads.best_by(|it| it.routes.height)?;
     if all.routes.hosts.is_empty() {
         return Ok(page(empty(
-            "No hosts yet. Declare a zone, and a route or endpoints in it.",
+            "No hosts that you may see. Declare a zone, and a route or endpoints in it.",
             "tercet apply -f zone.toml",
         )));
     }

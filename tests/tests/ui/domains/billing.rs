@@ -21,6 +21,8 @@ pub fn thin_margins_come_first_and_proposals_can_be_answered(shop: &Shop) {
         assert!(["acme", ">thin<", "125.00"].iter().all(|hidden| !foreign.contains(hidden)), "{foreign}");
     }
 
+    shop.outsider.shows("billing", "No customers that you may see");
+
     let what_if = |query: &str| shop.admin.get(&format!("{MONTH}&tab=what-if&{query}")).text;
     assert_in_order(
         &what_if("provider=openai&cost=%2B30"),

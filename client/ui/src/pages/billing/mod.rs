@@ -26,7 +26,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
         |body| Page::new("Billing", body).lead("What each customer pays, what it costs you, and what to change.");
     if usage.reports.is_empty() && month.is_none() {
         return Ok(page(empty(
-            "No customers yet. Declare a meter, a price and a customer in a file.",
+            "No customers that you may see. Declare a meter, a price and a customer in a file.",
             "tercet apply -f billing.toml",
         )));
     }

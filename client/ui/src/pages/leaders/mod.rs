@@ -44,7 +44,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let page = |body| Page::new("Leaders", body).lead("Who holds each role, and who is ready to take over.");
     if roles.is_empty() {
         return Ok(page(empty(
-            "No roles yet. A role elects one leader among your processes.",
+            "No roles that you may see. A role elects one leader among your processes.",
             "tercet role create primary",
         )));
     }

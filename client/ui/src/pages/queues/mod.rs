@@ -37,7 +37,10 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let reads = view.read("queues", EVERY, list).await;
     let best = reads.best()?;
     if best.is_empty() {
-        return Ok(page(empty("No queues yet. Declare a [[queue]] in a file.", "tercet apply -f queue.toml")));
+        return Ok(page(empty(
+            "No queues that you may see. Declare a [[queue]] in a file.",
+            "tercet apply -f queue.toml",
+        )));
     }
     let lists = Vec::from_iter(reads.credible());
     let answers = |queue: &QueueStats| Vec::from_iter(lists.iter().filter_map(|listed| listed.get(&queue.name)));

@@ -54,7 +54,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let page = |body| Page::new("Services", body).lead("Where your services run, and which failures they survive.");
     if services.total + devices.total == 0 {
         return Ok(page(empty(
-            "No services yet. Declare devices and a service in a file.",
+            "No services that you may see. Declare devices and a service in a file.",
             "tercet apply -f shop.toml",
         )));
     }
