@@ -12,6 +12,9 @@ pub const SUBJECT: &str = "its certificate";
 /// How the reason begins if the client or the node has missed a rotation of the TLS authorities.
 pub const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
 
+/// How the reason begins if the certificate is for another host than the one in the address.
+pub const OTHER_HOST: &str = "its certificate does not name";
+
 const RENEW: &str =
     "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
 
@@ -42,7 +45,7 @@ fn describe(bad: &Bad) -> String {
         ),
         Bad::NotValidYet => "its certificate is not valid yet: check this machine's clock".to_owned(),
         Bad::NotValidForNameContext { expected, .. } => format!(
-            "its certificate does not name {}; if the address in cluster.toml is right, {RENEW}; if not, correct it there and run \
+            "{OTHER_HOST} {}; if the address in cluster.toml is right, {RENEW}; if not, correct it there and run \
              `tercetd context`",
             expected.to_str()
         ),

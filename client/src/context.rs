@@ -225,6 +225,12 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path, bytes: Vec<u8>) -> Res
 
 /// Reads a file that is a secret to this process.
 pub(crate) fn read_secret(path: &Path) -> Result<Vec<u8>, ContextError> {
+    expect_private(path)?;
+    read_bounded(path)
+}
+
+/// Refuses a file that other users can read or change.
+pub fn expect_private(path: &Path) -> Result<(), ContextError> {
     #[cfg(unix)]
     {
         use nix::unistd::{Gid, getegid, geteuid, getgroups};
@@ -236,7 +242,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<Vec<u8>, ContextError> {
             return Err(ContextError::LoosePermissions { path: path.to_owned(), mode: file.mode });
         }
     }
-    read_bounded(path)
+    Ok(())
 }
 
 pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {

@@ -217,10 +217,16 @@ impl Context {
 
     /// Why an event is not found. A CloudEvent is found with its own source alone, which is easily forgotten: the latest ones are tried.
     fn unknown_event(&self, tenant: &TenantId, key: &EventKey) -> Problem {
+        self.unknown_event_or(tenant, key, || {
+            Rejection::UnknownEvent { tenant: tenant.clone(), key: key.clone() }.into()
+        })
+    }
+
+    /// The same, with `unknown` as the answer if the event was not erased and has no other source.
+    fn unknown_event_or(&self, tenant: &TenantId, key: &EventKey, unknown: impl Fn() -> Problem) -> Problem {
         if let Err(erased) = resources::erasure::expect_not_erased(self, tenant, key, Code::UnknownEvent) {
             return erased;
         }
-        let unknown = || Rejection::UnknownEvent { tenant: tenant.clone(), key: key.clone() }.into();
         if !key.source().is_empty() {
             return unknown();
         }

@@ -94,12 +94,18 @@ pub fn make_private_dir(path: &Path) -> Result<(), KeyError> {
 
 /// Reads a file that is a secret to this process.
 pub fn read_private(path: &Path) -> Result<Vec<u8>, KeyError> {
+    expect_private(path)?;
+    read(path)
+}
+
+/// Refuses a file that other users can read or change.
+pub fn expect_private(path: &Path) -> Result<(), KeyError> {
     let found = stat(path)?;
     let file = secrecy::File { mode: found.mode() & 0o777, owner: found.uid(), group: found.gid() };
     if !file.is_secret(geteuid().as_raw(), &own_groups()) {
         return Err(KeyError::Loose { path: path.into(), mode: file.mode });
     }
-    read(path)
+    Ok(())
 }
 
 fn own_groups() -> Vec<u32> {

@@ -28,6 +28,10 @@ pub struct Backup {
 
 impl Backup {
     pub fn verify(path: &Path, passphrase_file: Option<&Path>) -> Result<Self> {
+        // The permissions of a pipe say nothing.
+        if let Some(file) = passphrase_file.filter(|file| file.is_file()) {
+            crate::keys::files::expect_private(file)?;
+        }
         let passphrase = passphrase_file.map(Passphrase::read).transpose().map_err(|why| anyhow!(why))?;
         let verify = || -> Result<Summary> { Ok(open(path, passphrase.as_ref(), "verifying".into())?.finish()?) };
         let summary = verify().with_context(|| format!("cannot restore {}, so nothing was changed", word(path)))?;

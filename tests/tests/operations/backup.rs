@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,6 +27,7 @@ role = [{ name = "default/primary", scope = "global", lease = "1s" }]
 fn write(cluster: &Cluster, name: &str, contents: impl AsRef<[u8]>) -> String {
     let path = cluster.scratch().join(name);
     std::fs::write(&path, contents).unwrap();
+    std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
     path.display().to_string()
 }
 
@@ -194,6 +196,11 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     let retyped = write(&cluster, "retyped", "\u{feff}correct horse ba\u{308}ttery staple\r\n");
     let verified = Cli::offline().json(&["backup", "verify", &encrypted, "--passphrase-file", &retyped]);
     assert!(verified["events"].as_u64() > Some(covered.len() as u64), "{verified}");
+    std::fs::set_permissions(&retyped, Permissions::from_mode(0o644)).unwrap();
+    let loose = cli.run(&["backup", "verify", &encrypted, "--passphrase-file", &retyped]).expect(2);
+    assert!(loose.stderr.contains("chmod"), "{}", loose.stderr);
+    let loose = renew(&cluster, "aws", &["--from-backup", &encrypted, "--passphrase-file", &retyped]).unwrap_err();
+    assert!(loose.contains("chmod"), "{loose}");
 
     let lost_token = fencing_token(&cli);
     cli.run(&["event", "submit", "--id", "lost", "--payload", "1", "--wait", "sealed"]).ok();

@@ -11,7 +11,7 @@ use clap::Args;
   tercet delete role shop/primary --plan
   tercet delete account ann --why 'she left'
 
-An object cannot be deleted while another one refers to it. `tercet rollback` restores a deleted object. A tenant cannot be deleted, \
+An object cannot be deleted while another one refers to it. `tercet rollback` restores a deleted object, except a secret. A tenant cannot be deleted, \
 because its events refer to it; set `max_pending = 0` to stop it from accepting events.")]
 pub struct Delete {
     /// account, role, agent, ...

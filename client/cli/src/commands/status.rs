@@ -187,6 +187,8 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
         Lamp::Red if up == 0 => (Colour::Red, "○", "DOWN"),
         Lamp::Red => (Colour::Red, "○", "NOT READY"),
     };
+    // A learner, or a node that catches up, answers and does not serve yet.
+    let up = if cloud.ready { cloud.nodes.iter().filter(|node| node.reachable && node.ready).count() } else { up };
     let head = cloud.size.map_or_else(|| "log unknown".into(), |size| format!("log {}", grouped(size)));
     let mut text = format!("{} {:<8} ", paint(colour, sign), cloud.cloud.as_str());
     text.push_str(&paint(colour, &format!("{word:<9}")));
@@ -394,6 +396,14 @@ mod tests {
         assert!(drawn(true, false, true).contains("SEALED waits for azure"));
         assert!(drawn(true, false, false).contains("PENDING"));
         assert!(drawn(false, false, false).contains("No cloud is ready"));
+    }
+
+    #[test]
+    fn a_degraded_cloud_does_not_count_a_node_that_is_not_ready() {
+        let mut aws = cloud("aws", true);
+        aws.nodes.push(NodeLine { ready: false, ..aws.nodes[0].clone() });
+        let line = cloud_line(&aws, &[]);
+        assert!(line.contains("DEGRADED") && line.contains("1/2 nodes"), "{line}");
     }
 
     #[test]

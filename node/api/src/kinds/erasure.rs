@@ -42,7 +42,7 @@ const EXPIRY: Kind =
     Kind::of::<ExpirySpec>(erasure::EXPIRY, Scope::Tenant, "How far a tenant's events are older than its retention.")
         .fields(&[
             Field::new("position", Integer, "Events below this position of the audit log are erased.").required(),
-            Field::new("keep", Duration, "The retention that the clouds went by.").required(),
+            Field::new("keep", Duration, "The retention that the clouds went by.").required().example("90d"),
         ])
         .by_clouds();
 

@@ -168,6 +168,7 @@ fn an_empty_string_or_null_returns_a_field_to_its_default() {
 fn stored_values_are_shown_as_files_write_them() {
     for (kind, path, value, name, text) in [
         ("role", "leaseMs", json!(1_500), "lease", "1.5s"),
+        ("retention", "keepMs", json!(7_776_000_000_u64), "keep", "90d"),
         ("tenant", "maxPending", json!(5), "max_pending", "5"),
         ("account", "rights.Shop", json!("viewer"), "rights.Shop", "viewer"),
         ("service", "memoryBytes", json!(256 << 20), "memory", "256MiB"),

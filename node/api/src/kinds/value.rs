@@ -183,6 +183,12 @@ pub(super) fn show(fields: &'static [Field], path: &str, value: &Value) -> (Stri
     let Some(field) = fields.iter().find(|field| field.wire() == head) else {
         return (escape(path).into_owned(), text(value));
     };
+    // A period that files write in days, such as a retention.
+    if let (Type::Duration, Some(millis)) = (field.ty, value.as_u64())
+        && field.example.is_some_and(|example| example.ends_with('d'))
+    {
+        return (field.name.into(), crate::erasure::period_text(millis));
+    }
     match (field.ty, rest.strip_prefix('.')) {
         (Type::Table(inner), Some(rest)) => {
             let (name, text) = show(inner, rest, value);

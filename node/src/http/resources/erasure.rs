@@ -37,7 +37,11 @@ pub async fn event(
     Context::may_show(&tenant, &key)?;
     context.tenant(&tenant).await?;
     let described = context.api.replica.read(|view| describe(&view, &tenant, &key))?;
-    let mut answer = described.ok_or_else(|| context.unknown_event(&tenant, &key))?;
+    let unknown = || {
+        let advice = "check the id, the source and the tenant, or wait until this cloud has caught up";
+        Problem::new(Code::UnknownEvent, format!("event {key} of tenant {tenant} is unknown here; {advice}"))
+    };
+    let mut answer = described.ok_or_else(|| context.unknown_event_or(&tenant, &key, unknown))?;
     answer.nodes = context.api.federation.erasure_on_nodes(&ErasureSubject { tenant, key: Some(key) }).await;
     Ok(Json(answer))
 }

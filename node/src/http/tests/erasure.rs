@@ -24,7 +24,8 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
     clouds.post("aws-1", "/v1/tenants/left/events?wait=sealed", &event).await.expect(201);
     let before = clouds.until("gcp-2", "GET", &status, |it| it.json()["level"] == "SEALED").await.json();
     assert_eq!([&before["erased"], &before["payloadBytes"]], [&json!(false), &json!(10)]);
-    get_as(&clouds, VIEWER, "/v1/tenants/left/events/nobody/erasure").await.expect(404);
+    let mistyped = get_as(&clouds, VIEWER, "/v1/tenants/left/events/nobody/erasure").await.expect(404).text();
+    assert!(mistyped.contains("check the id") && !mistyped.contains("submit"), "{mistyped}");
 
     let order = put("erasure", &format!("left/{}", before["tag"].as_str().unwrap()), &json!({}));
     make(&clouds, 3, vec![order, put("snapshot-request", "cluster", &json!({ "serial": 1 }))], false, &[]).await;

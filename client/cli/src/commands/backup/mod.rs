@@ -50,6 +50,10 @@ pub fn status_line(answers: &[Backups], clouds: usize) -> String {
 }
 
 fn passphrase(file: Option<&Path>) -> Result<Option<Passphrase>, Failure> {
+    // The permissions of a pipe say nothing.
+    if let Some(file) = file.filter(|file| file.is_file()) {
+        tercet::context::expect_private(file).map_err(|error| Failure::usage(error.to_string()))?;
+    }
     file.map(Passphrase::read).transpose().map_err(Failure::usage)
 }
 

@@ -173,6 +173,12 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
     let named = match client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await {
         Ok(answer) => answer.json::<Value>()?.get("node").cloned(),
         Err(Attempt::Refused { problem, .. }) => problem.extra.get("node").cloned(),
+        // The usual advice is to correct cluster.toml, which does not list this node.
+        Err(Attempt::Unsent(why) | Attempt::Lost(why)) if why.starts_with(tercet::certificates::OTHER_HOST) => {
+            return Err(Failure::usage(format!(
+                "the certificate at {client_addr} does not name that host; use the addresses that `tercetd join` printed for {node}"
+            )));
+        }
         Err(Attempt::Unsent(why) | Attempt::Lost(why)) => {
             let advice = match why.starts_with(tercet::certificates::SUBJECT) {
                 true => {
