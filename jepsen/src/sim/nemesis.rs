@@ -172,6 +172,11 @@ impl Nemesis {
         self.begin_named(fault.name().to_owned(), on, detail)
     }
 
+    /// A loss of state is recorded by cloud, because a history lists only the nodes that its run began with.
+    fn begin_loss(&self, fault: Fault, clouds: &[&str], detail: String) -> Harm {
+        self.begin(fault, &clouds.iter().map(|cloud| (*cloud).to_owned()).collect::<Vec<_>>(), detail)
+    }
+
     fn begin_named(&self, name: String, on: &[Seat], detail: String) -> Harm {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         self.cluster.trace.note(|| format!("fault {number} {name} on {on:?} {detail}"));

@@ -81,12 +81,16 @@ impl Liar {
 
     /// Two processes that want the lease, and know which token may be asked for.
     async fn candidates(&self, random: &mut Random, spec: &Spec) -> Vec<Campaign> {
-        let directory = self.cluster.directory();
+        // Honest clouds may have replaced their keys, and a vote under unknown keys does not count.
+        let mut trust = self.cluster.trust();
+        for (_, running) in self.cluster.all_running() {
+            trust.merge(running.core.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default());
+        }
         let mut two: Vec<Campaign> = ["x0", "x1"]
             .into_iter()
             .map(|name| {
                 let holder = HolderId::new(name).expect("letters and digits");
-                let (genesis, openings) = (directory.genesis.clone(), directory.openings.clone());
+                let (genesis, openings) = (trust.genesis.clone(), trust.openings.clone());
                 Campaign::new(genesis, openings, spec.clone(), holder, SigningKey::from_seed(&random.seed()))
             })
             .collect();

@@ -201,7 +201,7 @@ impl Nemesis {
         let all_mirrored = || clouds.iter().all(|cloud| self.is_mirrored(cloud));
         if self.until(PATIENCE, all_mirrored).await {
             self.ended.lock().unwrap_or_else(PoisonError::into_inner).0 += clouds.len();
-            let mut harm = self.begin(fault, &seats, String::new());
+            let mut harm = self.begin_loss(fault, clouds, String::new());
             seats.iter().for_each(|seat| self.cluster.kill(seat));
             clouds.iter().for_each(|cloud| self.monitor.forget(cloud));
             let entries = |seat: &Seat| self.cluster.with(seat, |place| place.disk.holds().0);

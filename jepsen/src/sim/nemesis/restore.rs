@@ -97,7 +97,7 @@ impl Nemesis {
         let seats: Vec<Seat> = lost.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).0 += lost.len();
         let (cloud, epoch) = (backup.cloud(), backup.summary.epoch);
-        let mut harm = self.begin(fault, &seats, format!("{cloud} is restored from a backup of epoch {epoch}"));
+        let mut harm = self.begin_loss(fault, lost, format!("{cloud} is restored from a backup of epoch {epoch}"));
         seats.iter().for_each(|seat| self.cluster.kill(seat));
         let held: usize = seats.iter().map(|seat| self.cluster.with(seat, |place| place.disk.holds().1)).sum();
         self.prove(&mut harm, format!("{held} rows of state on the disks are gone"));
