@@ -168,7 +168,8 @@ fn every_refusal_says_which_part_failed() {
         refusal(&certificate, &trust)
     };
     let forged = refused(&|c| c.notes[2].signatures[0] = c.notes[2].body.sign(&node("gcp-1"), &seeded("thief")));
-    assert_eq!(forged, "the note of gcp: the signature of node gcp-1 does not verify");
+    let advice = "if the cloud has new keys, get a newer trust bundle";
+    assert_eq!(forged, format!("the note of gcp: the signature of node gcp-1 does not verify; {advice}"));
     assert_eq!(refused(&|c| c.content.payload[0] ^= 1), "the vote of aws is for another content");
     assert_eq!(refused(&|c| c.content_salt.0[0] ^= 1), "the vote of aws is for another content");
     assert_eq!(refused(&|c| c.key_salt.0[0] ^= 1), "the vote of aws is for another event");
