@@ -13,11 +13,8 @@ const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// Faults that nobody performs, and why.
 const NOT_COVERED: [(&str, &str); 3] = [
-    ("membership change", "Tercet has no command for it yet: the nodes of a cloud are fixed when it is made"),
-    (
-        "leader transfer",
-        "Tercet has no command for it yet; kill-leader, pause-leader and isolate-leader force a change",
-    ),
+    ("membership change", "only `jepsen sim` adds, removes and replaces nodes"),
+    ("leader transfer", "no fault requests one; kill-leader, pause-leader and isolate-leader force a change"),
     (
         "netem, device-mapper",
         "not needed: the switch between the namespaces delays, drops and doubles, and ext4 is shut down",
