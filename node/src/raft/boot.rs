@@ -51,7 +51,8 @@ const TICK: Duration = Duration::from_millis(1);
 /// How to recover from a damaged log. It discards data, so it must never be the advice for an I/O error.
 pub const DAMAGED_LOG: &str = "In a cloud of several nodes, move this node's raft and state directories away, and it fetches \
                            both from the others. A cloud of one node has no other copy: move them away and run \
-                           `tercetd renew` to recover what the other clouds hold";
+                           `tercetd renew` to recover what the other clouds hold, with --from-backup if you \
+                           have a backup";
 const IO_ERROR: &str = "Leave the log in place, fix the disk or the permissions, and start the node again";
 
 /// The error for a log in `dir` that does not open, with the advice that fits its cause.

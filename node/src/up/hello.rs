@@ -147,7 +147,11 @@ async fn put_tenant(cluster: &Cluster, api: &Api, reachable: &BTreeSet<CloudId>)
     let mut body: Map<String, Value> =
         serde_json::from_slice(&keys::read_private(&cluster.dir.join("tenants/default.json"))?)?;
     // No cloud shows the secret, so only that still comes from the file.
-    body.extend(known.unwrap_or_default());
+    for (listed, put) in
+        [("confirm", "confirm"), ("keys", "keys"), ("unsigned", "unsigned"), ("maxPending", "max_pending")]
+    {
+        body.extend(known.as_ref().and_then(|known| known.get(listed)).map(|value| (put.to_owned(), value.clone())));
+    }
     let puts = lacking.into_iter().map(|entry| {
         let request = |url: String| api.client.put(url).json(&body);
         api.until_ok(entry, format!("/v1/tenants/{TENANT}"), request)

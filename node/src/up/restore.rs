@@ -1,4 +1,4 @@
-//! `tercetd renew --from-backup`: verifies a backup, and makes each node's first `raft` and `state` from it.
+//! `tercetd renew --cloud NAME --from-backup FILE`: verifies a backup, and makes each node's first `raft` and `state` from it.
 //!
 //! The whole file is verified before anything is written. The directories are then built under another name and renamed at the end,
 //! so a failure leaves nothing that a node would start from.
