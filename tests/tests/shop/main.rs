@@ -120,6 +120,7 @@ impl<'a> Shop<'a> {
         let servers = NAME_SERVERS.map(|server| format!(" stub-addr: {server}\n")).concat();
         let config = format!(
             "server:\n interface: {RESOLVER}\n access-control: 10.9.0.0/24 allow\n username: ''\n chroot: ''\n pidfile: ''\n \
+             directory: ''\n \
              use-syslog: no\n module-config: iterator\n do-ip6: no\n local-zone: . refuse\n local-zone: shop.example transparent\n\
              stub-zone:\n name: shop.example\n{servers}"
         );
