@@ -346,5 +346,9 @@ fn a_cloud_grows_and_shrinks_while_another_is_away_and_then_restarts_and_is_rene
     joined.join_locally("aws-4");
     cli.run(&joined.command(&["replace", "aws-2"], "aws-4")).ok();
     seal(&cli, "aws", "renewed");
-    assert_eq!(cli.json(&["event", "get", "away", "--cloud", "aws"])["level"], "SEALED");
+    // Bodies that arrive before their tenant's declaration are fetched again afterwards.
+    eventually("the renewed cloud has the old event", LIMIT, || {
+        let got = cli.run(&["event", "get", "away", "--cloud", "aws", "-o", "json"]);
+        check(got.code == 0 && got.json()["level"] == "SEALED", || got.text() + &got.stderr)
+    });
 }
