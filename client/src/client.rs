@@ -3,6 +3,7 @@
 //! error tells the caller whether the call may have taken effect. Calls go to the nodes that `addresses.rs` names.
 
 use crate::addresses::Addresses;
+use crate::backpressure::Backpressure;
 use crate::context::{CloudAddress, Context};
 use crate::credentials::Files;
 use crate::error::{Error, Outcome, Problem, follows_a_lost_attempt};
@@ -93,6 +94,7 @@ pub struct Cloud {
     first: AtomicUsize,
     /// Until when this cloud is asked last, in milliseconds since the client was made.
     cooling_until_ms: AtomicU64,
+    pub(crate) backpressure: Backpressure,
 }
 
 /// A client of one federation. It is cheap to clone and to use concurrently; clones know what the others learnt.
@@ -308,7 +310,8 @@ impl Client {
             let share = if others { remaining / 2 } else { remaining };
             let (node, timeout) = (&cloud.nodes[index], call.attempt_timeout.min(share));
             let asked = Instant::now();
-            let attempt = self.transport.attempt_noting(node.id.as_str(), &node.url, call, timeout).await;
+            let attempt = || self.transport.attempt_noting(node.id.as_str(), &node.url, call, timeout);
+            let attempt = cloud.backpressure.send(call, attempt).await;
             self.follow_members(cloud, node).await;
             let failure = match attempt {
                 Ok(answer) => {
@@ -402,6 +405,7 @@ impl Cloud {
             nodes: nodes.collect::<Result<_, Error>>()?,
             first: AtomicUsize::new(0),
             cooling_until_ms: AtomicU64::new(0),
+            backpressure: Backpressure::default(),
         })
     }
 
@@ -413,7 +417,8 @@ impl Cloud {
         let first =
             self.nodes_in_order().last().and_then(|first| nodes.iter().position(|it| it.id == self.nodes[*first].id));
         let cooling_until_ms = self.cooling_until_ms.load(Ordering::Relaxed).into();
-        Self { name: self.name.clone(), nodes, first: first.unwrap_or(0).into(), cooling_until_ms }
+        let (first, backpressure) = (first.unwrap_or(0).into(), Backpressure::default());
+        Self { name: self.name.clone(), nodes, first, cooling_until_ms, backpressure }
     }
 
     /// The one that answered last is at the end, where the next one is taken from.

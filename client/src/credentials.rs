@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::client::tests::client_of_played;
     use crate::client::{Patience, Route};
-    use crate::events::{BatchItem, Draft, Payload};
+    use crate::events::{Draft, Payload};
     use crate::files::{Readers, replace};
     use crate::http::{Call, Failure, Transport};
     use crate::sign::Signer;
@@ -187,7 +187,7 @@ mod tests {
         let client = client_of_played([&[port]; 3]);
         let (tenant, key) = (TenantId::new("t").unwrap(), EventKey::new("", "e").unwrap());
         let draft = Draft { key, content_type: "application/json".into(), payload: Payload::None, supersedes: None };
-        let items = [BatchItem { json: draft.json(None), content: draft.content(&tenant).unwrap().hash() }];
+        let items = [draft.item(&tenant).unwrap()];
         for is_batch in [false, true] {
             let signer = Signer::new(FedId([3; 32]), tenant.clone(), Some(SigningKey::from_seed(&[1; 32])));
             let signer = signer.with_key_file(path.clone());

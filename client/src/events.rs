@@ -5,6 +5,7 @@
 
 mod batching;
 
+use crate::backpressure::LARGE_BYTES;
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Problem};
 use crate::http::Call;
@@ -142,8 +143,13 @@ impl Draft {
     /// The content that this draft fixes, read by the same code as on the server, so both sides
     /// hash the same bytes.
     pub fn content(&self, tenant: &TenantId) -> Result<Content, Error> {
-        let read = cloudevents::from_plain(tenant, self.json(None).get().as_bytes());
-        read.map(|(content, _)| content).map_err(|error| Error::Invalid(error.to_string()))
+        read_plain(tenant, &self.json(None))
+    }
+
+    /// This draft as an element of a batch.
+    pub fn item(&self, tenant: &TenantId) -> Result<BatchItem, Error> {
+        let json = self.json(None);
+        Ok(BatchItem { content: read_plain(tenant, &json)?.hash(), json })
     }
 
     /// The JSON of the plain form.
@@ -212,6 +218,14 @@ impl Client {
         wait: Option<(Wait, Duration)>,
         patience: Patience,
     ) -> Result<Vec<ItemResult>, Error> {
+        // Where nothing else would be tried, a batch that would be held back is not even signed.
+        if let Route::Only(cloud) = route
+            && !patience.again
+            && let Some((problem, _)) = self.cloud(cloud)?.backpressure.refusal()
+            && items.iter().map(|item| item.json.get().len()).sum::<usize>() >= LARGE_BYTES
+        {
+            return Err(Error::Refused(problem));
+        }
         let contents: Vec<Hash> = items.iter().map(|item| item.content).collect();
         let batch = Batch {
             events: items.iter().map(|item| item.json.clone()).collect(),
@@ -341,6 +355,11 @@ impl Client {
         let answer = self.send(&Route::Only(cloud.clone()), &call).await?;
         if answer.body.is_empty() { Ok(Value::Null) } else { answer.json() }
     }
+}
+
+fn read_plain(tenant: &TenantId, json: &RawValue) -> Result<Content, Error> {
+    let read = cloudevents::from_plain(tenant, json.get().as_bytes());
+    read.map(|(content, _)| content).map_err(|error| Error::Invalid(error.to_string()))
 }
 
 /// Answered once the event has the level, or after so long.

@@ -16,6 +16,7 @@ mod addresses;
 pub mod agent;
 mod anchors;
 mod audit_log;
+mod backpressure;
 pub mod backups;
 mod batcher;
 #[cfg(feature = "economics")]

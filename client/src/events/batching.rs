@@ -80,8 +80,7 @@ impl Client {
         if let Some(_slot) = lane.batcher.try_slot() {
             return self.submit_alone(&kind, draft, self.patience()).await;
         }
-        let content = draft.content(kind.signer.tenant())?.hash();
-        let item = BatchItem { json: draft.json(None), content };
+        let item = draft.item(kind.signer.tenant())?;
         let (bytes, client, shared) = (item.json.get().len(), self.clone(), lane.clone());
         let told = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
         // Without an answer the task that sent it is gone, as when a runtime ends.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::fact::{Fact, LedgerFact};
 use tercet_core::ids::{Hash, Tag};
+use tercet_core::records::TagHashes;
 use tokio::sync::Notify;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, timeout_at};
@@ -64,7 +65,7 @@ pub struct Waiters(Mutex<Table>);
 #[derive(Default)]
 struct Table {
     count: usize,
-    by_tag: HashMap<Tag, (Arc<Notify>, usize)>,
+    by_tag: HashMap<Tag, (Arc<Notify>, usize), TagHashes>,
 }
 
 /// One waiting request; dropping it makes room.
@@ -102,9 +103,14 @@ impl Waiters {
         Ok(Waiter { waiters: self, tag, changed: changed.clone() })
     }
 
-    fn wake(&self, tag: &Tag) {
-        if let Some((changed, _)) = self.table().by_tag.get(tag) {
-            changed.notify_waiters();
+    fn wake(&self, facts: &[Fact]) {
+        let table = self.table();
+        for fact in facts {
+            if let Fact::Ledger(LedgerFact::LevelChanged { tag, .. }) = fact
+                && let Some((changed, _)) = table.by_tag.get(tag)
+            {
+                changed.notify_waiters();
+            }
         }
     }
 
@@ -131,13 +137,7 @@ async fn wake(mut facts: tokio::sync::broadcast::Receiver<Arc<crate::raft::FactB
         let batch = facts.recv().await;
         let Some(waiters) = waiters.upgrade() else { return };
         match batch {
-            Ok(batch) if !batch.facts.is_empty() => {
-                for fact in &batch.facts {
-                    if let Fact::Ledger(LedgerFact::LevelChanged { tag, .. }) = fact {
-                        waiters.wake(tag);
-                    }
-                }
-            }
+            Ok(batch) if !batch.facts.is_empty() => waiters.wake(&batch.facts),
             // Facts were missed: whoever waits must look.
             Ok(_) | Err(RecvError::Lagged(_)) => waiters.wake_all(),
             Err(RecvError::Closed) => return,

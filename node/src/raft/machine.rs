@@ -8,6 +8,7 @@ use super::known::Known;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::storage::{Engine, RowRef};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -55,11 +56,14 @@ impl Stored {
     }
 }
 
+/// Usual keys are stored in the maps themselves, so comparing one follows no pointer.
+type Key = SmallVec<[u8; 40]>;
+
 /// Changed rows. Records of events are most of them; their keys are hashes, so they are found by those and not in order.
 #[derive(Default)]
 pub struct Rows {
-    events: HashMap<Vec<u8>, Vec<u8>, TagHashes>,
-    others: BTreeMap<Vec<u8>, Vec<u8>>,
+    events: HashMap<Key, Vec<u8>, TagHashes>,
+    others: BTreeMap<Key, Vec<u8>>,
 }
 
 impl Rows {
@@ -75,27 +79,26 @@ impl Rows {
         if is_event(key) { self.events.get_mut(key) } else { self.others.get_mut(key) }
     }
 
-    fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        if is_event(&key) {
-            self.events.insert(key, value);
-        } else {
-            self.others.insert(key, value);
-        }
+    /// Returns whether the key is new among these rows.
+    fn insert(&mut self, key: &[u8], value: Vec<u8>) -> bool {
+        let key = Key::from_slice(key);
+        if is_event(&key) { self.events.insert(key, value) } else { self.others.insert(key, value) }.is_none()
     }
 
     /// Every row, ascending.
     pub fn sorted(&self) -> Vec<RowRef<'_>> {
         let mut rows: Vec<RowRef<'_>> = self.events.iter().map(as_refs).collect();
+        rows.sort_unstable_by_key(|(key, _)| *key);
         rows.extend(self.others.iter().map(as_refs));
-        // The second part is in order, which this kind of sorting makes use of.
-        rows.sort();
+        // Both parts are in order, so this only merges them.
+        rows.sort_by_key(|(key, _)| *key);
         rows
     }
 
     /// Rows of a range, at most `limit`, ascending. Records of events are not meant to be read so.
     fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
         let bounds = (Bound::Included(from), Bound::Excluded(to));
-        let copy = |(key, value): (&Vec<u8>, &Vec<u8>)| (key.clone(), value.clone());
+        let copy = |(key, value): (&Key, &Vec<u8>)| (key.to_vec(), value.clone());
         let mut rows: Vec<Row> = self.others.range::<[u8], _>(bounds).take(limit).map(copy).collect();
         if from < [EVENTS + 1].as_slice() && to > [EVENTS].as_slice() {
             rows.extend(self.events.iter().filter(|(key, _)| from <= key.as_slice() && key.as_slice() < to).map(copy));
@@ -110,7 +113,7 @@ fn is_event(key: &[u8]) -> bool {
     key.first() == Some(&EVENTS)
 }
 
-fn as_refs<'r>((key, value): (&'r Vec<u8>, &'r Vec<u8>)) -> RowRef<'r> {
+fn as_refs<'r>((key, value): (&'r Key, &'r Vec<u8>)) -> RowRef<'r> {
     (key, value)
 }
 
@@ -187,10 +190,9 @@ impl RecordsMut for Overlay {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         debug_assert!(key.first() != Some(&NODE_PREFIX), "keys from 0xff on belong to the node");
         self.active_bytes += key.len() + value.len();
-        if is_event(&key) {
+        if self.active.insert(&key, value) && is_event(&key) {
             self.known.insert(&key);
         }
-        self.active.insert(key, value);
     }
 
     fn append(&mut self, key: Vec<u8>, more: &[u8]) -> Result<(), Broken> {

@@ -271,6 +271,7 @@ impl<'a> Parser<'a> {
         let mut unescaped: Option<String> = None;
         let mut run = start;
         loop {
+            self.at += plain_prefix(&self.text.as_bytes()[self.at..]);
             match self.peek() {
                 None => return Err(self.error(Problem::Truncated)),
                 Some(b'"') => {
@@ -288,8 +289,7 @@ impl<'a> Parser<'a> {
                     unescaped.get_or_insert_default().push(escaped);
                     run = self.at;
                 }
-                Some(0..=0x1f) => return Err(self.error(Problem::RawControl)),
-                Some(_) => self.at += 1,
+                Some(_) => return Err(self.error(Problem::RawControl)),
             }
         }
     }
@@ -437,11 +437,20 @@ fn significant(number: &str) -> (String, i64) {
     (digits[begin..].trim_end_matches('0').to_owned(), exponent + whole.len() as i64 - 1 - begin as i64)
 }
 
+/// How many bytes come before the first quote, backslash or control character.
+fn plain_prefix(bytes: &[u8]) -> usize {
+    let is_plain = |byte: &u8| (*byte >= b' ') & (*byte != b'"') & (*byte != b'\\');
+    // Without an early exit, the compiler checks a whole chunk at once.
+    let chunks = bytes.as_chunks::<16>().0.iter();
+    let skipped = 16 * chunks.take_while(|chunk| chunk.iter().fold(true, |all, byte| all & is_plain(byte))).count();
+    skipped + bytes[skipped..].iter().take_while(|byte| is_plain(byte)).count()
+}
+
 fn write_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     let bytes = text.as_bytes();
     let mut run = 0;
-    for (at, &byte) in bytes.iter().enumerate() {
+    for (at, &byte) in bytes.iter().enumerate().skip(plain_prefix(bytes)) {
         let short = match byte {
             b'"' => b'"',
             b'\\' => b'\\',

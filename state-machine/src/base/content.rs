@@ -114,7 +114,7 @@ impl Content {
     /// The plain content hash: what the client signs.
     pub fn hash(&self) -> Hash {
         let mut out = Writer::new(domain::CONTENT)
-            .lp(self.tenant.as_str().as_bytes())
+            .lp(self.tenant.as_bytes())
             .lp(self.key.source().as_bytes())
             .lp(self.key.id().as_bytes())
             .u32(self.attributes.len() as u32);
@@ -141,7 +141,7 @@ impl Envelope {
     pub fn hash(&self, content: &Hash) -> Hash {
         Writer::new(domain::ENVELOPE)
             .raw(&content.0)
-            .lp(self.origin_cloud.as_str().as_bytes())
+            .lp(self.origin_cloud.as_bytes())
             .u64(self.logical_clock)
             .lp(self.region.as_bytes())
             .u64(self.created_at.0)
@@ -181,7 +181,7 @@ impl TenantSecret {
             let new = || (self.0, Hmac::new_from_slice(&self.0).expect("HMAC takes a key of any length"));
             keyed.get_or_insert_with(new).1.clone()
         });
-        Hash(mac.chain_update(message.finish()).finalize().into_bytes().into())
+        Hash(message.read(|bytes| mac.chain_update(bytes)).finalize().into_bytes().into())
     }
 
     pub fn tag(&self, fed: &FedId, tenant: &TenantId, key: &EventKey) -> Tag {
@@ -203,7 +203,7 @@ impl TenantSecret {
 pub fn tag(fed: &FedId, tenant: &TenantId, key: &EventKey, salt: &Hash) -> Tag {
     let bytes = Writer::new(domain::TAG)
         .raw(&fed.0)
-        .lp(tenant.as_str().as_bytes())
+        .lp(tenant.as_bytes())
         .lp(key.source().as_bytes())
         .lp(key.id().as_bytes())
         .raw(&salt.0);

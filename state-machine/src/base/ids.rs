@@ -1,7 +1,9 @@
 //! Identifiers, validated when they are constructed and again when they are decoded.
 
+use crate::base::hex_digits;
 use crate::base::quote::shown;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 
 /// Why a text is not an identifier: what it is called, and the rule that it broke.
@@ -17,13 +19,20 @@ fn shorten(value: &str) -> String {
     value.chars().take(80).collect()
 }
 
+/// Orders arrays as slices do, but eight bytes at a time and without a call to `memcmp`: ids mostly differ in the first eight.
+pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
+    const { assert!(N.is_multiple_of(8)) };
+    let word = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
+    one.as_chunks().0.iter().map(word).cmp(other.as_chunks().0.iter().map(word))
+}
+
 /// The name of something that people name: `name_id!(/** What it is. */ QueueId, "queue", 64)` in its domain.
 macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
         // In place, since ids are copied and compared all the time. The rest is zero, which is below every letter, so the
-        // derived order is that of the texts.
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        // order of the arrays is that of the texts.
+        #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name {
             bytes: [u8; $max],
             len: u8,
@@ -56,10 +65,24 @@ macro_rules! name_id {
             }
 
             pub fn as_str(&self) -> &str {
-                std::str::from_utf8(&self.bytes[..usize::from(self.len)]).expect("only ASCII is let in")
+                std::str::from_utf8(self.as_bytes()).expect("only ASCII is let in")
+            }
+
+            pub fn as_bytes(&self) -> &[u8] {
+                &self.bytes[..usize::from(self.len)]
             }
         }
 
+        impl Ord for $name {
+            fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+                $crate::base::ids::compare(&self.bytes, &other.bytes)
+            }
+        }
+        impl PartialOrd for $name {
+            fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.pad(self.as_str())
@@ -116,7 +139,7 @@ name_id!(
 impl TenantId {
     /// Names of Tercet's own tenants, which nobody else creates.
     pub fn is_reserved(&self) -> bool {
-        self.as_str() == "system" || self.as_str().starts_with("system-")
+        self.as_bytes() == b"system" || self.as_bytes().starts_with(b"system-")
     }
 }
 
@@ -132,13 +155,13 @@ name_id!(
 /// What names an event inside its tenant: the CloudEvents pair (source, id). The plain JSON form
 /// has an empty source.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "RawKey", into = "RawKey")]
+#[serde(try_from = "RawKey")]
 pub struct EventKey {
     source: String,
     id: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct RawKey {
     source: String,
     id: String,
@@ -150,7 +173,9 @@ impl EventKey {
 
     pub fn new(source: impl Into<String>, id: impl Into<String>) -> Result<Self, InvalidId> {
         let (source, id) = (source.into(), id.into());
-        let printable = |s: &str| s.len() <= Self::MAX_BYTES && !s.chars().any(char::is_control);
+        // Without an early exit, the compiler checks many bytes at once.
+        let is_plain = |s: &str| s.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+        let printable = |s: &str| s.len() <= Self::MAX_BYTES && (is_plain(s) || !s.chars().any(char::is_control));
         // URLs cannot name the last two.
         if id.is_empty() || !printable(&id) || [".", ".."].contains(&id.as_str()) {
             return Err(InvalidId {
@@ -185,12 +210,6 @@ impl TryFrom<RawKey> for EventKey {
     }
 }
 
-impl From<EventKey> for RawKey {
-    fn from(key: EventKey) -> RawKey {
-        RawKey { source: key.source, id: key.id }
-    }
-}
-
 impl fmt::Display for EventKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.source.is_empty() {
@@ -209,29 +228,33 @@ impl fmt::Debug for EventKey {
 macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         pub struct $name(pub [u8; $len]);
 
+        impl Ord for $name {
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(&self.0, &other.0)
+            }
+        }
+        impl PartialOrd for $name {
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&hex::encode(self.0))
+                hex_digits::encode(&self.0, |digits| f.write_str(digits))
             }
         }
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&hex::encode(self.0))
+                fmt::Display::fmt(self, f)
             }
         }
         impl std::str::FromStr for $name {
             type Err = InvalidId;
             fn from_str(value: &str) -> Result<Self, InvalidId> {
-                let mut out = [0; $len];
-                // Only lower case, so that an id has exactly one text.
-                let lower = !value.bytes().any(|b| b.is_ascii_uppercase());
-                if lower && hex::decode_to_slice(value, &mut out).is_ok() {
-                    return Ok(Self(out));
-                }
-                Err(InvalidId {
+                hex_digits::decode(value).map(Self).ok_or_else(|| InvalidId {
                     what: stringify!($name),
                     value: shorten(value),
                     rule: concat!("use ", $len, " bytes in lower-case hexadecimal"),

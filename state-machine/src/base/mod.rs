@@ -12,6 +12,7 @@ pub mod content;
 pub mod decision;
 pub mod declared;
 pub mod genesis;
+mod hex_digits;
 #[macro_use]
 pub mod ids;
 pub mod limits;

@@ -35,9 +35,10 @@ pub const EVENTS: u8 = b'e';
 pub struct TagHasher(u64);
 pub type TagHashes = BuildHasherDefault<TagHasher>;
 
-/// Found by tag. Whoever goes through it must not depend on the order.
+/// Found by a key that is a hash. Whoever goes through it must not depend on the order.
 #[allow(clippy::disallowed_types, reason = "only for what is found by its tag, and never gone through in order")]
-pub(crate) type ByTag<T> = HashMap<Tag, T, TagHashes>;
+pub(crate) type ByHash<K, T> = HashMap<K, T, TagHashes>;
+pub(crate) type ByTag<T> = ByHash<Tag, T>;
 
 impl Default for TagHasher {
     fn default() -> Self {

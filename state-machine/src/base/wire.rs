@@ -4,6 +4,7 @@
 use crate::base::ids::Hash;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
+use std::cell::Cell;
 
 /// One domain per kind of object, so that bytes of one kind are never valid as another.
 pub mod domain {
@@ -40,6 +41,14 @@ pub mod domain {
     pub const OWN_TENANT: &str = "tercet/v1/own-tenant";
 }
 
+/// The largest buffer that a thread keeps for its next [`Writer`], in bytes.
+const KEPT_BYTES: usize = 4 << 10;
+
+thread_local! {
+    /// An event needs eight writers on each node, most of them only for a hash.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// Builds an object's bytes. `lp` is a 4-byte big-endian length and then the bytes.
 #[derive(Debug, Clone, Default)]
 pub struct Writer(Vec<u8>);
@@ -49,8 +58,10 @@ impl Writer {
         if mutant!(DomainIgnored) {
             return Self::default();
         }
+        let mut buffer = BUFFER.take();
         // Most objects fit, and need not grow.
-        Self(Vec::with_capacity(256)).lp(domain.as_bytes())
+        buffer.reserve(256);
+        Self(buffer).lp(domain.as_bytes())
     }
 
     #[must_use]
@@ -82,12 +93,22 @@ impl Writer {
     }
 
     pub fn finish(self) -> Vec<u8> {
-        self.0
+        if self.0.capacity() > KEPT_BYTES { self.0 } else { self.read(<[u8]>::to_vec) }
     }
 
     /// SHA-256 over the bytes.
     pub fn hash(self) -> Hash {
-        sha256(&self.0)
+        self.read(sha256)
+    }
+
+    /// Passes the bytes to `then`, and keeps the buffer for the next writer.
+    pub(crate) fn read<T>(mut self, then: impl FnOnce(&[u8]) -> T) -> T {
+        let result = then(&self.0);
+        if self.0.capacity() <= KEPT_BYTES {
+            self.0.clear();
+            BUFFER.set(self.0);
+        }
+        result
     }
 }
 

@@ -12,7 +12,7 @@ use crate::domains::scope::Cloud;
 use crate::domains::tenants::Tenant;
 use crate::finality::backlog::Backlog;
 use crate::finality::epochs::Recovery;
-use crate::finality::events::{self, Counts, EventRecord, Level, Marks};
+use crate::finality::events::{self, Counts, EventRecord, Level, Marks, PerVote};
 use crate::finality::logs::{Log, keys};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -88,7 +88,7 @@ pub(crate) struct Tx<'a> {
     pub facts: Vec<Fact>,
     /// Events whose level must be looked at again when the command is done. One may be named several times.
     pub touched: Vec<Tag>,
-    /// Events that this command changed: each is written once, at its end.
+    /// Events that this command changed, and has not written yet.
     pub changed: ByTag<Box<EventRecord>>,
     /// Erased events of which this command carried a payload.
     pub erased_copies: Vec<Tag>,
@@ -305,7 +305,11 @@ impl<'a> Tx<'a> {
             let judged = self.judge(&record, flagged);
             self.want_testimony(&record, judged.level);
             if (judged.level, judged.marks, judged.settled) == (record.level, record.marks, record.settled) {
-                self.give_back(record, heard || changed);
+                if heard || changed {
+                    self.put_settled(record)
+                } else {
+                    self.ledger.remember(record)
+                }
                 continue;
             }
             let before = record.level;
@@ -327,9 +331,18 @@ impl<'a> Tx<'a> {
                     marks: record.marks,
                 });
             }
-            self.put_record(record);
+            self.put_settled(record);
         }
         Ok(())
+    }
+
+    /// Writes a tenant's record at once, while it is in the processor's cache. Tercet's own records wait for the end of the command: until
+    /// then, the register reads some of them as the previous command left them, and replaying old entries must give the same links.
+    fn put_settled(&mut self, record: Box<EventRecord>) {
+        match &record.key {
+            Some((tenant, _)) if !tenant.is_reserved() => self.write(record),
+            _ => self.put_record(record),
+        }
     }
 
     /// While a cloud takes back what it lost, its own votes raise no level: those that only one other cloud holds are void if that
@@ -393,7 +406,7 @@ impl<'a> Tx<'a> {
     }
 
     /// The votes of an event with who audited them, as far as this cloud knows.
-    fn vote_facts(&self, record: &EventRecord) -> Vec<events::VoteFact> {
+    fn vote_facts(&self, record: &EventRecord) -> PerVote<events::VoteFact> {
         record.votes.iter().filter_map(|vote| self.ledger.vote_fact(vote)).collect()
     }
 
@@ -427,9 +440,11 @@ impl<'a> Tx<'a> {
 
     /// Writes what changed: at the end, and before somebody reads whole lists of events.
     pub fn write_changed(&mut self) {
-        for (tag, record) in std::mem::take(&mut self.changed) {
-            self.records.put(keys::event(&tag), events::encode(&record, &self.ledger.epochs));
-            self.ledger.remember(record);
-        }
+        std::mem::take(&mut self.changed).into_values().for_each(|record| self.write(record));
+    }
+
+    fn write(&mut self, record: Box<EventRecord>) {
+        self.records.put(keys::event(&record.tag), events::encode(&record, &self.ledger.epochs));
+        self.ledger.remember(record);
     }
 }

@@ -278,7 +278,7 @@ pub(crate) mod keys {
     use super::*;
 
     fn log(table: u8, cloud: &CloudId, epoch: &EpochId) -> Vec<u8> {
-        let name = cloud.as_str().as_bytes();
+        let name = cloud.as_bytes();
         let mut key = Vec::with_capacity(name.len() + 28);
         key.push(table);
         key.push(name.len() as u8);
@@ -321,7 +321,7 @@ pub(crate) mod keys {
 
     /// One tile of a tenant's events in order of acceptance, by the position of any of them: see [`list`].
     pub fn listed(tenant: &TenantId, seq: u64) -> Vec<u8> {
-        let name = tenant.as_str().as_bytes();
+        let name = tenant.as_bytes();
         [b"s".as_slice(), &[name.len() as u8], name, &(seq / TILE).to_be_bytes()].concat()
     }
 }

@@ -90,7 +90,7 @@ fn held(
             return Ok((copies, Some(*seq)));
         }
         (room.messages, room.bytes) = (room.messages - 1, room.bytes.saturating_sub(held.bytes));
-        copies.push(Copied::held(records, queue, held, queue_time)?);
+        copies.push(Copied::held(queue.content(records, held)?, held, queue_time));
     }
     Ok((copies, None))
 }

@@ -114,16 +114,16 @@ impl Has {
 }
 
 impl Copied {
-    pub fn held(records: &dyn Records, queue: &QueueName, held: &Held, queue_time: Millis) -> Result<Self, Broken> {
-        Ok(Self::Held {
-            message: Box::new(queue.content(records, held)?),
+    pub fn held(message: Content, held: &Held, queue_time: Millis) -> Self {
+        Self::Held {
+            message: Box::new(message),
             // Dead letters of a broadcast are each cloud's own.
             turns: if held.targets.is_empty() { held.turns } else { 0 },
             targets: held.targets,
             done: held.done,
             delay_ms: held.not_before.0.saturating_sub(queue_time.0),
             ttl_ms: held.expires.map(|expires| expires.0.saturating_sub(queue_time.0)),
-        })
+        }
     }
 }
 
@@ -212,14 +212,18 @@ impl Journal {
                 continue;
             }
             let (packed, copies) = queues.entry(page.queue.clone()).or_default();
-            for key in page.keys.into_iter().filter(|key| packed.insert(*key)) {
+            let new = page.keys.into_iter().filter(|key| packed.insert(*key));
+            let found = Vec::from_iter(new.map(|key| (key, lines[&page.queue].find(key))));
+            let held = Vec::from_iter(found.iter().filter_map(|(_, held)| *held));
+            let mut contents = page.queue.contents(records, &held)?.into_iter();
+            for (key, held) in found {
                 count += 1;
-                let Some(held) = lines[&page.queue].find(key) else {
+                let Some(held) = held else {
                     copies.extend(page.queue.ended(records, key)?.map(|ended| Copied::Ended(key, ended)));
                     continue;
                 };
                 bytes += held.bytes;
-                copies.push(Copied::held(records, &page.queue, held, queue_time)?);
+                copies.extend(contents.next().map(|content| Copied::held(content, held, queue_time)));
             }
         }
         let queues = queues.into_iter().map(|(queue, (_, copies))| Copies { queue, copies }).collect();

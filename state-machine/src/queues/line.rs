@@ -6,9 +6,13 @@ use super::message::Key;
 use super::request::Receipt;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
+use crate::base::records::ByHash;
 use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// An empty queue keeps room for this many keys. A hash table does not shrink by itself.
+const KEPT_KEYS: usize = 1024;
 
 /// Where a message is on its way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -108,7 +112,7 @@ pub(super) struct Line {
     /// Those that are ready, and first in their groups.
     pub next: BTreeSet<u64>,
     pub timers: BTreeSet<(Millis, u64)>,
-    seqs: BTreeMap<Key, u64>,
+    seqs: ByHash<Key, u64>,
     stages: [BTreeSet<u64>; Stage::HELD.len()],
     groups: BTreeSet<(Key, u64)>,
     /// A message, and one that comes after it.
@@ -198,6 +202,9 @@ impl Line {
         let held = self.held.remove(&seq).expect("indexes name what is held");
         self.free.insert(held.slot);
         self.seqs.remove(&held.key);
+        if self.held.is_empty() {
+            self.seqs.shrink_to(KEPT_KEYS);
+        }
         self.index(&held, false);
         held
     }

@@ -38,7 +38,7 @@ pub struct QueueName {
 }
 
 /// Stands for the id of a message, or the name of a group, within a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key(pub(super) u128);
 
 /// What a message asks of its queue.

@@ -17,6 +17,9 @@ pub(super) const CONTENTS: Table<Content> = Table::new(b'B');
 /// By queue and key.
 pub(super) const ENDED: Table<Ended> = Table::new(b'E');
 
+/// Starting a scan costs about as much as this many lookups.
+const MIN_SCANNED: usize = 32;
+
 impl Record for (QueueName, Counters) {}
 impl Record for Held {}
 impl Record for Content {}
@@ -35,12 +38,32 @@ pub struct Ended {
 
 impl QueueName {
     pub(super) fn row(&self, of: &[u8]) -> Vec<u8> {
-        [self.tenant.as_str().as_bytes(), b"/", self.queue.as_str().as_bytes(), b"/", of].concat()
+        [self.tenant.as_bytes(), b"/", self.queue.as_bytes(), b"/", of].concat()
     }
 
     pub(super) fn content(&self, records: &dyn Records, held: &Held) -> Result<Content, Broken> {
         let content = CONTENTS.get(records, &self.row(&held.slot.to_be_bytes()))?;
         content.ok_or_else(|| Broken(format!("queue {self} lacks the content in slot {}", held.slot)))
+    }
+
+    /// The contents of these messages, in their order. A batch mostly has consecutive slots, which one scan reads faster than lookups.
+    pub(super) fn contents(&self, records: &dyn Records, all: &[&Held]) -> Result<Vec<Content>, Broken> {
+        let mut contents = Vec::with_capacity(all.len());
+        for run in all.chunk_by(|one, next| one.slot + 1 == next.slot) {
+            let done = contents.len();
+            if run.len() >= MIN_SCANNED {
+                let [from, to] = [0, run.len() as u32].map(|offset| self.row(&(run[0].slot + offset).to_be_bytes()));
+                let rows = CONTENTS.range(records, &from, &to, run.len())?;
+                // If one is missing, the lookups below name it.
+                if rows.len() == run.len() {
+                    contents.extend(rows.into_iter().map(|(_, content)| content));
+                }
+            }
+            for held in &run[contents.len() - done..] {
+                contents.push(self.content(records, held)?);
+            }
+        }
+        Ok(contents)
     }
 
     pub(super) fn ended(&self, records: &dyn Records, key: Key) -> Result<Option<Ended>, Broken> {

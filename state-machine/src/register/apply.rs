@@ -194,6 +194,9 @@ impl Register {
         while let Some(fact) = tx.facts.get(*read) {
             *read += 1;
             let ledger::Fact::EventAccepted { tenant, key, content_hash, .. } = fact else { continue };
+            if !tenant.is_reserved() {
+                continue;
+            }
             let (key, content_hash) = (key.clone(), *content_hash);
             match (tenant.as_str(), key.source()) {
                 (LINKS, MOTIONS) => {

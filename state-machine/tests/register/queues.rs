@@ -297,6 +297,32 @@ fn targets_of_a_quorum_queue_are_refused_in_a_link_of_older_rules() {
 }
 
 #[test]
+fn copies_of_a_batch_have_their_own_payloads_in_consecutive_and_in_reused_slots() {
+    let mut script = Script::default();
+    script.declare(&NAMES, json!({ "home": "gcp" }).as_object().unwrap().clone());
+    let message = |n: usize| {
+        let text = json!({ "id": n.to_string(), "payload": n }).to_string();
+        jobs().read(canonical::parse(text.as_bytes()).unwrap(), String::new).unwrap()
+    };
+    let publish = |ids: std::ops::Range<usize>| Request::Publish {
+        messages: ids.map(message).collect(),
+        signature: None,
+        timeout_ms: None,
+    };
+    script.ask("gcp", publish(0..300));
+    script.ask("gcp", Request::Receive { max: 100, lease_ms: None });
+    let is_acknowledged = |n: &usize| (10..60).contains(n) || (*n < 100 && n.is_multiple_of(7));
+    let receipts = (0..100).filter(is_acknowledged).map(|n| script.receipts[&format!("{n}/1@gcp")]).collect();
+    script.ask("gcp", Request::Settle { receipts, settlement: Settlement::Acknowledge });
+    script.ask("gcp", publish(300..500));
+    script.copy("gcp", "aws");
+    for n in 0..500 {
+        let copy = script.find("aws", Key::of(&n.to_string())).unwrap().message.map(|(_, content)| content);
+        assert_eq!(copy, (!is_acknowledged(&n)).then(|| message(n)), "message {n}");
+    }
+}
+
+#[test]
 fn a_catch_up_of_many_parcels_keeps_the_order_and_misses_no_change() {
     let mut script = Script::default();
     script.declare(&NAMES, json!({ "home": "gcp" }).as_object().unwrap().clone());

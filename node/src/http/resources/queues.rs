@@ -93,12 +93,14 @@ pub async fn list(
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<Queues>, Problem> {
     let (names, next) = search.page_of(QUEUES_PER_PAGE, &context, QUEUE, |id| caller.sees(id))?;
-    let mut queues = Vec::new();
-    for name in names.iter().filter_map(|name| name.parse().ok()) {
-        let declared = context.api.replica.read(|view| Ok(view.state.queues().declared().get(&name).cloned()))?;
-        queues.extend(declared.map(|declared| context.queue_stats(&name, declared, None)).transpose()?);
-    }
-    Ok(Json(Queues { queues, next }))
+    // Under load, each read waits for the entries that are being applied.
+    let counted = context.api.replica.read(|view| {
+        let queues = view.state.queues();
+        let count = |name| Some((queues.declared().get(&name)?.clone(), queues.stats(&name, view.now), name));
+        Ok(Vec::from_iter(names.iter().filter_map(|name| count(name.parse().ok()?))))
+    })?;
+    let show = |(declared, stats, name)| context.queue_stats(&name, declared, Some((context.cloud.clone(), stats)));
+    Ok(Json(Queues { queues: counted.into_iter().map(show).collect::<Result<_, _>>()?, next }))
 }
 
 /// Returns one queue. The counts come from its home if that answers, and otherwise from this cloud's copies.

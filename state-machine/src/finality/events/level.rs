@@ -5,6 +5,7 @@ use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
 use crate::base::ids::Hash;
 use crate::base::transparency::Verdict;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -37,6 +38,9 @@ pub struct VoteFact {
     pub audited_by: CloudSet,
 }
 
+/// One item for each vote of an event. It allocates only if a cloud has voted twice.
+pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
+
 /// What follows from the facts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Judgement {
@@ -53,7 +57,7 @@ pub fn judge(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> Judgem
     // No honest cloud audits a convicted one any more: what it says from then on is no fact.
     let counts = |vote: &&VoteFact| !flagged.contains(vote.cloud) || !vote.audited_by.is_empty();
     let counted = if mutant!(LevelDependsOnOrder) { 2 } else { usize::MAX };
-    let votes: Vec<VoteFact> = votes.iter().filter(counts).take(counted).copied().collect();
+    let votes: PerVote<VoteFact> = votes.iter().filter(counts).take(counted).copied().collect();
     let (level, settled, conflict) = level(genesis, &votes, flagged);
     let review = match settled {
         Some(content) if !flagged.is_empty() => {
@@ -83,7 +87,7 @@ impl VoteFact {
 /// two contents are FINAL.
 fn level(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> (Level, Option<Hash>, bool) {
     let confirmed = votes.iter().filter(|vote| vote.verdict == Verdict::Confirm);
-    let mut contents: Vec<Hash> = confirmed.map(|vote| vote.content).collect();
+    let mut contents: PerVote<Hash> = confirmed.map(|vote| vote.content).collect();
     contents.sort_unstable();
     contents.dedup();
     let (mut best, mut finals): (Option<(Level, Hash)>, usize) = (None, 0);

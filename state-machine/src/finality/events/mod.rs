@@ -9,6 +9,7 @@ mod stored;
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
 pub(crate) use apply::{answer_again, apply, confirm, note, receive, submit, vote_on_held, write};
 pub(crate) use erased::{erase, resubmitted};
+pub(crate) use level::PerVote;
 pub use level::{Judgement, Level, Marks, VoteFact, judge};
 pub(crate) use record::BodyRef;
 pub use record::{Body, Branch, EventRecord, PackedBody, RecordedVote};

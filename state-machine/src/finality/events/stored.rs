@@ -3,7 +3,7 @@
 //! of epochs.
 
 use super::erased::ERASED_SEQ;
-use super::level::{Level, Marks};
+use super::level::{Level, Marks, PerVote};
 use super::record::{Branch, EventRecord, RecordedVote};
 use crate::base::codec::{CodecError, VERSION};
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
@@ -45,8 +45,8 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     let version = if record.is_erased() { ERASED } else { VERSION };
     out.extend([version, bits.into_iter().filter(|(set, _)| *set).fold(level, |all, (_, bit)| all | bit)]);
     if let Some((tenant, key)) = &record.key {
-        for text in [tenant.as_str(), key.source(), key.id()] {
-            put_bytes(&mut out, text.as_bytes());
+        for text in [tenant.as_bytes(), key.source().as_bytes(), key.id().as_bytes()] {
+            put_bytes(&mut out, text);
         }
         put_number(&mut out, record.seq.unwrap_or(0));
     }
@@ -56,7 +56,7 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
         out.extend(settled.0);
     }
     // Mostly one: three clouds that saw the same content in the same envelope.
-    let mut answers: Vec<(u32, Hash, Hash)> = Vec::new();
+    let mut answers = PerVote::new();
     for vote in record.votes.iter().map(answer) {
         if !answers.contains(&vote) {
             answers.push(vote);
@@ -77,7 +77,7 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     for vote in &record.votes {
         let rejects = if vote.verdict() == Verdict::Confirm { 0 } else { REJECTS };
         out.push(rejects | if vote.branch.is_some() { BRANCHED } else { 0 });
-        match epochs.iter().position(|(cloud, epoch)| (cloud, epoch) == (&vote.cloud, &vote.epoch)) {
+        match epochs.iter().position(|(cloud, epoch)| (epoch, cloud) == (&vote.epoch, &vote.cloud)) {
             Some(at) => put_number(&mut out, at as u64 + 1),
             None => {
                 put_number(&mut out, 0);

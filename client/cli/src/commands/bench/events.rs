@@ -279,11 +279,8 @@ impl Shared {
         let made = match self.batch {
             1 => Made::One(self.draft(number, round, 0)?),
             batch => {
-                let item = |at| {
-                    let draft = self.draft(number, round, at)?;
-                    let content = draft.content(self.signer.tenant()).map_err(|error| error.to_string())?;
-                    Ok(BatchItem { json: draft.json(None), content: content.hash() })
-                };
+                let item =
+                    |at| self.draft(number, round, at)?.item(self.signer.tenant()).map_err(|error| error.to_string());
                 Made::Batch((0..batch).map(item).collect::<Result<_, String>>()?)
             }
         };
