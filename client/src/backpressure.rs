@@ -1,4 +1,4 @@
-//! Keeps large requests away from a cloud that has just refused one as overloaded. Signing, sending and reading a batch only to refuse it
+//! Keeps large batches of events away from a cloud that has just refused one as overloaded. Signing, sending and reading a batch only to refuse it
 //! takes CPU time from the batches that were accepted.
 
 use crate::error::Problem;
@@ -8,12 +8,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Smaller requests cost little to refuse, and are never held back.
+/// Smaller batches cost little to refuse, and are never held back.
 pub(crate) const LARGE_BYTES: usize = 16 << 10;
 /// How long a refusal counts: the shortest `Retry-After` of an overloaded node.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// One client's large requests to one cloud.
+/// One client's large batches to one cloud.
 #[derive(Debug, Default)]
 pub(crate) struct Backpressure(Mutex<Requests>);
 
@@ -42,7 +42,7 @@ impl Drop for InFlight<'_> {
 }
 
 impl Backpressure {
-    /// The cloud's recent refusal and its `Retry-After`, if another large request would most likely get the same.
+    /// The cloud's recent refusal and its `Retry-After`, if another large batch would most likely get the same.
     pub fn refusal(&self) -> Option<(Box<Problem>, Option<Duration>)> {
         let requests = lock(&self.0);
         let refused = requests.refused.as_ref()?;
@@ -55,7 +55,9 @@ impl Backpressure {
     where
         Sent: Future<Output = Result<Answer, Missed>>,
     {
-        if call.body.as_ref().is_none_or(|(_, body)| body.len() < LARGE_BYTES) {
+        // Admission control covers only events. Holding back an acknowledgement, for one, would let its lease expire.
+        let is_batch = matches!(&call.path[..], [.., events, batch] if events == "events" && batch == "batch");
+        if !is_batch || call.body.as_ref().is_none_or(|(_, body)| body.len() < LARGE_BYTES) {
             return attempt().await;
         }
         if let Some((problem, retry_after)) = self.refusal() {
@@ -85,7 +87,7 @@ mod tests {
     use std::future::{pending, ready};
 
     fn call(bytes: usize) -> Call {
-        Call::new(Method::POST, &["v1"]).json(&"x".repeat(bytes))
+        Call::new(Method::POST, &["v1", "tenants", "t", "events", "batch"]).json(&"x".repeat(bytes))
     }
 
     fn refuse(pressure: &Backpressure, code: &str) {
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_an_overload_no_more_large_requests_are_sent_than_were_in_flight() {
+    async fn after_an_overload_no_more_large_batches_are_sent_than_were_in_flight() {
         let (pressure, large) = (Backpressure::default(), call(LARGE_BYTES));
         let mut waiting = Box::pin(pressure.send(&large, pending));
         assert!(waiting.as_mut().now_or_never().is_none());
@@ -111,6 +113,8 @@ mod tests {
         refuse(&pressure, "overloaded");
         assert!(!is_sent(&pressure, LARGE_BYTES));
         assert!(is_sent(&pressure, 100));
+        let acknowledge = Call { path: vec!["messages:acknowledge".into()], ..call(LARGE_BYTES) };
+        assert!(pressure.send(&acknowledge, pending).now_or_never().is_none(), "only events are held back");
         tokio::time::advance(REMEMBERED).await;
         assert!(is_sent(&pressure, LARGE_BYTES));
 
