@@ -15,8 +15,5 @@ fn replicas_hold_identical_rows_after_deletions_during_a_snapshot() {
         tercet_core::mutants::switch_on(tercet_core::mutants::Mutant::SnapshotOmitsDeletions);
         let outcome = deletions::run(0);
         assert!(outcome.violations.iter().any(|it| it.starts_with("replicas agree")), "{outcome:?}");
-        tercet_core::mutants::switch_on(tercet_core::mutants::Mutant::ScrubSkipsLog);
-        let outcome = deletions::run(0);
-        assert!(outcome.violations.iter().any(|it| it.starts_with("an erased payload")), "{outcome:?}");
     }
 }

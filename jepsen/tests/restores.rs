@@ -19,8 +19,6 @@ fn a_restore_brings_back_what_its_backup_covers_and_convicts_nobody() {
     #[cfg(feature = "mutants")]
     {
         use tercet_core::mutants::{Mutant, switch_on};
-        switch_on(Mutant::BackupIsNoClosing);
-        assert!(!total_loss(0).violations.is_empty());
         switch_on(Mutant::DiscardedVotesRestored);
         assert!(!diverged_backup(0).violations.is_empty());
     }

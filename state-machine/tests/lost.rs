@@ -90,6 +90,11 @@ fn one_backup_brings_back_three_clouds_and_later_votes_convict_nobody() {
     let first = vote(&clouds, "aws", "later");
     clouds.restore_all(&backup);
     clouds.exchange(&NAMES);
+    // Cuts of the audit log name positions in the old log, so it is not enough to vote again.
+    for at in NAMES {
+        let held = clouds.clouds[at].1.log_size(&id("aws"), &backup.note.body.origin.epoch);
+        assert_eq!(held, Some(backup.note.body.size), "{at} holds the log of the backup");
+    }
     seal(&mut clouds, "aws", "later", "B");
     expect_sealed(&clouds, &["aws", "azure", "gcp", "only-in-the-backup", "later"]);
     let lie = Evidence::double_vote(first, vote(&clouds, "aws", "later"));
