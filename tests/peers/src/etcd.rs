@@ -1,7 +1,8 @@
 //! The load on etcd: puts of new keys, singly or in transactions, through its own client.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions, Txn, TxnOp};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::load::{self, Load, Measured, Progress};
@@ -14,7 +15,11 @@ const CLIENTS_PER_CONNECTION: u32 = 64;
 pub struct Etcd(etcd::Etcd);
 
 pub fn version() -> Result<String> {
-    etcd::version().context("no etcd on the path; install Debian's `etcd-server`, or put etcd there")
+    let version = etcd::version()
+        .context("`etcd --version` does not work; install Debian's `etcd-server`, or put etcd on the PATH")?;
+    let has_ctl = Command::new("etcdctl").arg("--help").output().is_ok();
+    ensure!(has_ctl, "etcdctl is not on the PATH; install Debian's `etcd-client`");
+    Ok(version)
 }
 
 impl Etcd {

@@ -62,16 +62,18 @@ enum Part {
 #[derive(Debug, Parser)]
 #[command(
     name = "tercet bench peers",
+    bin_name = "tercet bench peers",
     version,
+    args_override_self = true,
     about,
     after_help = "Examples:
   tercet bench peers
-  tercet bench peers --part events --duration 20s -o json | jq .ratios
+  tercet bench peers --part events --duration 20s -o json | jq .rows
   tercet bench peers --all --grow 1000000 --write docs
   tercet bench peers --rejoin 10000000
 
-Each cluster runs alone on the machine, and is removed afterwards. Results are printed as they are known. A part that fails
-is reported, and the others still run. `etcd` and `etcdctl` must be on the PATH, and `nats-server` for queues."
+Each cluster runs alone on the machine, and is removed afterwards. Results are printed as they are known. A part that fails \
+is reported, and the others still run. Comparisons need `etcd` and `etcdctl`, or `nats-server`, on the PATH."
 )]
 struct Cli {
     /// The parts to run, separated by commas [default: events, and queues if nats-server is there]
@@ -80,7 +82,7 @@ struct Cli {
     /// Run every part
     #[arg(long, conflicts_with_all = ["queues", "rejoin"])]
     all: bool,
-    /// Duration of each full-load run
+    /// Duration of each full-load run, at least 4s
     #[arg(long, value_name = "DURATION", default_value = "8s", value_parser = duration)]
     duration: Duration,
     /// Size in bytes of each payload, and of etcd's values
@@ -96,10 +98,10 @@ struct Cli {
     /// (ten million take an hour and 100 GB)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "grow")]
     rejoin: Option<u64>,
-    /// Only compare queues with NATS JetStream
+    /// Like `--part queues`, but the JSON has only the rows
     #[arg(long, conflicts_with_all = ["grow", "rejoin"])]
     queues: bool,
-    /// Rewrite the table in this directory's performance.md, and the plots next to it
+    /// Write the measured rows into this directory's performance.md, and the measured plots next to it
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
 }
@@ -172,15 +174,17 @@ fn run(cli: &Cli) -> Result<()> {
     }
     programs::folder();
     if let Some(folder) = &cli.write {
+        ensure!(!folder.is_file(), "--write takes the directory that holds {}, not a file", report::DOCUMENT);
         table::check(&folder.join(report::DOCUMENT))?;
     }
     let _alone =
         slots::measuring().context("another `tercet bench peers` is running on this machine; wait for it to finish")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    progress("waiting until no test runs a cluster here");
+    progress("starting, once no test cluster runs on this machine");
     drop(slots::large());
 
-    let mut report = Report::begin(cli.output, table::machine(&peers));
+    let load = format!("Full load lasts {} s, with payloads of {} bytes.", cli.duration.as_secs(), cli.payload_bytes);
+    let mut report = Report::begin(cli.output, format!("{} {load}", table::machine(&peers)));
     let mut failed = Vec::new();
     let mut attempt = |name: String, measure: &dyn Fn(&mut Report) -> Result<()>| {
         if let Err(error) = caught(|| measure(&mut report)).and_then(|result| result) {
@@ -198,11 +202,13 @@ fn run(cli: &Cli) -> Result<()> {
         attempt("--rejoin".into(), &|report| rejoin::large(events, report));
     }
     if cli.output == Output::Json {
-        let json = report.json();
+        let mut json = report.json();
+        json["failed"] = failed.clone().into();
         let shown = if cli.queues || cli.rejoin.is_some() { &json["rows"] } else { &json };
         println!("{}", serde_json::to_string_pretty(shown)?);
     }
-    ensure!(failed.is_empty(), "not measured completely: {}", failed.join(", "));
+    let unwritten = if cli.write.is_some() { "; nothing was written" } else { "" };
+    ensure!(failed.is_empty(), "not measured completely: {}{unwritten}", failed.join(", "));
     cli.write.as_ref().map_or(Ok(()), |folder| report.write(folder))
 }
 
@@ -214,6 +220,6 @@ fn caught<T>(work: impl FnOnce() -> T) -> Result<T> {
 /// Starts a cluster, and tries again if that fails, as it does when another program takes one of its ports.
 fn started<T>(what: &str, start: impl Fn() -> T) -> Result<T> {
     let attempt =
-        |number| caught(&start).inspect_err(|_| eprintln!("{what} did not start ({number} of {STARTS})")).ok();
+        |number| caught(&start).inspect_err(|_| eprintln!("{what} did not start (attempt {number} of {STARTS})")).ok();
     (1..=STARTS).find_map(attempt).with_context(|| format!("{what} does not start"))
 }

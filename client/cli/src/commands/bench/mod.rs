@@ -58,7 +58,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Backup(command) => backup::run(globals, &command).await,
         Command::Events(command) => events::run(globals, command).await,
         Command::Objects(command) => objects::run(globals, command).await,
-        Command::Peers(command) => peers::run(command),
+        Command::Peers(command) => peers::run(globals, command),
         Command::Placement(command) => placement::run(globals, &command),
         Command::Routing(command) => routing::run(globals, &command),
         Command::Ui(command) => ui::run(globals, &command).await,

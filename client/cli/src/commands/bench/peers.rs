@@ -3,6 +3,7 @@
 use crate::commands::Cli;
 use crate::exit::{Failure, OTHER};
 use crate::output;
+use crate::session::Globals;
 use clap::{Args, CommandFactory};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -25,7 +26,7 @@ pub struct Peers {
 }
 
 /// Becomes that program. Without it there is only this command's own help.
-pub fn run(command: Peers) -> Result<(), Failure> {
+pub fn run(globals: &Globals, command: Peers) -> Result<(), Failure> {
     let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
     let Some(folder) = beside.filter(|folder| folder.join(PROGRAM).is_file()) else {
         let how = "build it in the source tree of this program (it needs protoc, and tercetd in the same directory): cargo \
@@ -42,6 +43,9 @@ pub fn run(command: Peers) -> Result<(), Failure> {
         return output::print(&format!("{help}\nCannot list its options: {missing}"));
     };
     let mut peers = Command::new(folder.join(PROGRAM));
+    if globals.is_json() {
+        peers.arg("--output=json");
+    }
     // It measures the very programs of this build.
     peers.args(command.options).env("TERCET_PROGRAMS", &folder);
     Err(Failure::new(OTHER, format!("cannot start {PROGRAM}: {}", peers.exec())))

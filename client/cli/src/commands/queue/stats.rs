@@ -37,7 +37,9 @@ pub async fn run(globals: &Globals, command: &Stats) -> Result<(), Failure> {
         return output::json(&json!({ "queues": all }));
     }
     if all.is_empty() {
-        return output::print("no queues are declared; add a [[queue]] to a file and run `tercet apply`");
+        return output::print(
+            "no queues are declared that you may see; add a [[queue]] to a file and run `tercet apply`",
+        );
     }
     let row = |it: &QueueStats| {
         let counts = COLUMNS.map(|stage| grouped(it.messages.get(&stage).copied().unwrap_or(0)));
