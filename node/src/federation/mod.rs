@@ -16,6 +16,7 @@ mod investigate;
 mod leases;
 mod logs;
 mod long_stop;
+mod missing;
 mod peer_status;
 mod pull;
 mod register;

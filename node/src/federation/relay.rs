@@ -2,15 +2,16 @@
 //! did not arrive with their leaves are requested from any connected cloud. The task checks local state a few times a second while
 //! something is changing or missing, and is idle otherwise.
 
-use super::frames::MAX_ASKED_TAGS;
-use super::peer_status::{Link, Wish};
+use super::missing::MissingBodies;
+use super::peer_status::Wish;
 use super::{Shared, investigate};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::command::Command;
-use tercet_core::ids::{CloudId, EpochId, Tag};
+use tercet_core::events::MAX_MISSING;
+use tercet_core::ids::{CloudId, EpochId};
 use tercet_core::mirrors;
 use tercet_core::records::Broken;
 use tercet_core::transparency::Audit;
@@ -23,11 +24,6 @@ const LOOK: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_millis(500);
 /// A connection that brings nothing for so long, though there is news, is dialled again.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
-/// How long a body may be missing before it is asked for; then the pause doubles up to the longest.
-const BODY_PATIENCE: Duration = Duration::from_millis(300);
-const MAX_BODY_PAUSE: Duration = Duration::from_secs(60);
-/// Missing bodies that are looked after at a time. If nobody has as many, or their tenants were never created here, others wait.
-const MAX_MISSING: usize = 16_384;
 /// Pause between two looks at the same dispute: doubled each time, up to the longest, since an audit
 /// that nobody can prove wrong stays in dispute for ever.
 const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
@@ -43,16 +39,10 @@ struct Watch {
     past: bool,
 }
 
-struct Missing {
-    due: Instant,
-    pause: Duration,
-    asked: usize,
-}
-
 #[derive(Default)]
 struct Relay {
     watches: BTreeMap<CloudId, Watch>,
-    missing: BTreeMap<Tag, Missing>,
+    missing: MissingBodies,
     /// Proposes commands until the backlog is done.
     going_on: Option<JoinHandle<()>>,
     tenants: usize,
@@ -199,7 +189,8 @@ impl Relay {
             self.going_on = Some(shared.tasks.spawn(go_on(shared.clone())));
         }
         self.pending |= has_backlog || !missing.is_empty();
-        let stuck = self.missing.values().filter(|entry| entry.pause == MAX_BODY_PAUSE).count().min(missing.len());
+        self.missing.update(&missing, now);
+        let stuck = self.missing.stuck();
         let message = (stuck > 0).then(|| {
             format!(
                 "other clouds voted on {stuck} events whose bodies this cloud cannot get or accept; check that every cloud has the \
@@ -208,7 +199,6 @@ impl Relay {
         });
         shared.replica.local_alerts().while_leading().set("events", "missing-bodies", Severity::Medium, message);
         if missing.is_empty() {
-            self.missing.clear();
             return Ok(());
         }
         let tenants = shared.replica.read(|view| {
@@ -216,37 +206,13 @@ impl Relay {
             Ok(view.state.tenants().len() + links as usize)
         })?;
         // A body may have been dropped because its tenant or its account was unknown: a new one is a new chance.
-        let fresh_chance = std::mem::replace(&mut self.tenants, tenants) != tenants;
-        let mut still = BTreeMap::new();
-        for tag in missing {
-            let fresh = Missing { due: now + BODY_PATIENCE, pause: BODY_PATIENCE, asked: 0 };
-            let mut entry = self.missing.remove(&tag).unwrap_or(fresh);
-            if fresh_chance && entry.asked > 0 {
-                (entry.due, entry.pause) = (now, BODY_PATIENCE);
-            }
-            still.insert(tag, entry);
+        if std::mem::replace(&mut self.tenants, tenants) != tenants {
+            self.missing.retry(now);
         }
-        self.missing = still;
         let links = shared.peer_status.links();
-        if links.is_empty() {
-            return Ok(());
-        }
-        let mut questions: Vec<(Link, Vec<Tag>)> = links.into_iter().map(|link| (link, Vec::new())).collect();
-        for (tag, entry) in self.missing.iter().filter(|(_, entry)| entry.due <= now) {
-            let turn = entry.asked % questions.len();
-            if questions[turn].1.len() < MAX_ASKED_TAGS {
-                questions[turn].1.push(*tag);
-            }
-        }
-        for (link, tags) in questions.into_iter().filter(|(_, tags)| !tags.is_empty()) {
-            if !link.wish(Wish::Bodies(tags.clone())) {
-                continue;
-            }
-            for tag in &tags {
-                let Some(entry) = self.missing.get_mut(tag) else { continue };
-                entry.due = now + entry.pause;
-                entry.pause = (entry.pause * 2).min(MAX_BODY_PAUSE);
-                entry.asked += 1;
+        for (link, tags) in links.iter().zip(self.missing.questions(links.len(), now)) {
+            if !tags.is_empty() && link.wish(Wish::Bodies(tags.clone())) {
+                self.missing.note_asked(&tags, now);
             }
         }
         Ok(())
