@@ -1,5 +1,5 @@
 //! Leases side by side with etcd's election, on this machine and in the same run: how many grants a second, and how
-//! long until somebody else leads after a holder was killed. Prints the table of ratios that docs/performance.md quotes.
+//! long until somebody else leads after a holder was killed. Prints a table of ratios.
 //!
 //! ```sh
 //! cargo run --release -p tercet-tests --bin elections          # needs `etcd` on the path
