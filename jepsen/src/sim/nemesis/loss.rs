@@ -210,11 +210,14 @@ impl Nemesis {
                 |(seat, backup): (&Seat, &Backup)| self.cluster.with(seat, |place| backup.is_behind(&place.disk));
             let behind = seats.iter().zip(&backups).map(behind).min().unwrap_or_default();
             if restored {
+                // All disks before the first start: a fault that ends meanwhile starts its nodes too.
                 for ((seat, backup), keys) in seats.iter().zip(&backups).zip(keys) {
                     self.cluster.with(seat, |place| {
                         place.disk.restore(backup);
                         place.keys = keys;
                     });
+                }
+                for seat in &seats {
                     self.restart(seat).await;
                 }
                 // They must say nothing that they did not say before: convictions would show it.
