@@ -4,6 +4,7 @@
 mod links;
 mod loss;
 mod members;
+mod mirrored;
 mod restore;
 
 use super::backups::Taken;

@@ -242,8 +242,8 @@ impl Nemesis {
             }
             self.end(harm);
             // Not before all is back may anything else be lost.
-            let all = self.plain_seats();
-            self.must(all_mirrored, "the others hold what a renewed cloud holds", &all).await;
+            let is_back = || clouds.iter().all(|cloud| self.has_recovered(cloud));
+            self.must(is_back, "the others hold what a renewed cloud holds", &self.plain_seats()).await;
         } else {
             self.port.admit(&seats);
         }
@@ -259,21 +259,5 @@ impl Nemesis {
             }
             tokio::time::sleep(LOOK).await;
         }
-    }
-
-    /// Both other clouds hold this cloud's whole log, of all its epochs, with the bodies.
-    pub(super) fn is_mirrored(&self, cloud: &str) -> bool {
-        let id = self.cluster.with(&format!("{cloud}-1"), |place| place.cloud.clone());
-        let size = |at: &str| {
-            let running = self.cluster.running(&self.cluster.leader(&self.cluster.seats_of(at))?)?;
-            let read = running.core.replica.read(|view| {
-                let missing = !view.state.missing_bodies(1).is_empty();
-                let past = view.state.unfinished_past(view.records, &id)?.is_some();
-                Ok(view.state.head(&id).map(|head| (head.epoch, head.size)).filter(|_| !missing && !past))
-            });
-            read.ok().flatten()
-        };
-        let sizes = CLOUDS.map(size);
-        sizes[0].is_some_and(|(_, size)| size > 0) && sizes.iter().all(|size| *size == sizes[0])
     }
 }

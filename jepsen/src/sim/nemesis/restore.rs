@@ -118,7 +118,7 @@ impl Nemesis {
         }
         self.end(harm);
         // Not before all is back may anything else be lost.
-        let is_back = || CLOUDS.iter().all(|cloud| self.is_mirrored(cloud) || !lost.contains(cloud));
+        let is_back = || lost.iter().all(|cloud| self.has_recovered(cloud));
         self.must(is_back, "the others hold what a restored cloud holds", &self.plain_seats()).await;
     }
 }
