@@ -8,8 +8,10 @@ use tercet_tests::programs;
 fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
-    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/build");
-    run(Command::new(build).arg("--programs").arg(programs::folder()).arg("--out").arg(&out));
+    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/build"));
+    // At the usual level, compressing debug builds takes two minutes of CPU.
+    build.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    run(build.arg("--programs").arg(programs::folder()).arg("--out").arg(&out));
 
     let unpacked = folder.path().join("archive");
     std::fs::create_dir(&unpacked).unwrap();
