@@ -67,7 +67,6 @@ impl Workload for Rollouts {
             let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
             self.devices.heal(world);
             let finish = async {
-                let is_over = |it: Value| it["state"] == "complete" || it["state"] == "reverted";
                 until(end, "the service is never declared", || declare(world, first)).await?;
                 until(end, "the rollout does not end", || rollout(world, first).map(is_over)).await?;
                 // A device learns within a second that it is to stop.
@@ -224,6 +223,12 @@ async fn declare(world: &World, at: &str) -> bool {
 /// `null` if the cloud does not answer.
 async fn rollout(world: &World, at: &str) -> Value {
     world.port.call(at, Call::get(&["v1", "tenants", TENANT, "services", "web", "rollout"])).await.unwrap_or_default()
+}
+
+/// A rollout ends without dead devices, and they were all silent while the other workloads settled. So they must be back first.
+fn is_over(rollout: Value) -> bool {
+    let mut replicas = rollout["replicas"].as_array().into_iter().flatten();
+    (rollout["state"] == "complete" || rollout["state"] == "reverted") && replicas.all(|it| it["state"] != "dead")
 }
 
 /// Deletes the service, and its devices and zone once the clouds have deleted what refers to them. Returns whether all is gone.
