@@ -105,7 +105,7 @@ fn a_killed_holder_is_replaced_and_its_command_ends_with_it() {
     });
     let started: Vec<Vec<&str>> = lines.lines().map(|line| line.split(' ').collect()).collect();
     assert_eq!(started.iter().map(|line| line[0]).collect::<Vec<_>>(), ["ada", "bob"]);
-    let runs = |line: &[&str]| [1, 3].map(|at| kill(Pid::from_raw(line[at].parse().unwrap()), None).is_ok());
+    let runs = |line: &[&str]| [1, 3].map(|at| process::is_alive(line[at].parse().unwrap()));
     assert_eq!(runs(&started[0]), [false, false], "the command of the killed holder still runs");
     assert_eq!(runs(&started[1]), [true, true]);
     assert!(started[1][2].parse::<u64>().unwrap() > started[0][2].parse::<u64>().unwrap());
@@ -253,11 +253,11 @@ fn an_agent_that_stood_still_does_not_demote_what_its_watchdog_has() {
 fn a_hook_that_promotes_does_not_outlive_its_agent() {
     let hooked = Hooked::new("echo $$; sleep 600; echo up", "echo down");
     let agent = hooked.start();
-    let promoting = Pid::from_raw(hooked.lines(1)[0].parse().unwrap());
-    kill(promoting, None).expect("it still promotes");
+    let promoting = hooked.lines(1)[0].parse().unwrap();
+    assert!(process::is_alive(promoting), "it still promotes");
     kill(Pid::from_raw(agent.pid()), Signal::SIGKILL).unwrap();
     assert_eq!(hooked.lines(2)[1..], ["down"]);
-    assert!(kill(promoting, None).is_err(), "it goes on beside the one that demotes");
+    assert!(!process::is_alive(promoting), "it goes on beside the one that demotes");
 }
 
 #[test]
