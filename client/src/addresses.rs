@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use tercet_api::members::{LISTS_FILE, MemberLists, parse_versions};
-use tercet_core::genesis::CLOUDS;
+use tercet_core::genesis::{CLOUDS, Genesis};
 use tercet_core::ids::CloudId;
 use tercet_core::members::{ListedNode, MemberList, owner_of_name};
 
@@ -25,6 +25,7 @@ const MAX_CHANGES: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct Addresses {
     context: Option<Context>,
+    genesis: OnceLock<Option<Genesis>>,
     lists: Mutex<MemberLists>,
     first: Generation,
 }
@@ -47,7 +48,13 @@ impl Addresses {
 
     /// Addresses that never change.
     pub fn fixed(clouds: Vec<Cloud>) -> Self {
-        Self { context: None, lists: Mutex::default(), first: Generation { clouds, next: OnceLock::new() } }
+        let first = Generation { clouds, next: OnceLock::new() };
+        Self { context: None, genesis: OnceLock::new(), lists: Mutex::default(), first }
+    }
+
+    /// The clouds' weights and root keys, if the context has a trust bundle.
+    pub fn genesis(&self) -> Option<&Genesis> {
+        self.genesis.get_or_init(|| Some(self.context.as_ref()?.trust_bundle().ok()?.genesis)).as_ref()
     }
 
     pub fn clouds(&self) -> &[Cloud] {

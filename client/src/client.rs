@@ -183,6 +183,12 @@ impl Client {
         self.patience
     }
 
+    /// A client with the same connections and another patience.
+    #[must_use]
+    pub fn with_patience(&self, patience: Patience) -> Self {
+        Self { patience, ..self.clone() }
+    }
+
     pub fn cloud(&self, name: &CloudId) -> Result<&Cloud, Error> {
         let known = || self.clouds().iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
         let found = self.clouds().iter().find(|cloud| cloud.name == *name);

@@ -23,4 +23,13 @@ impl Client {
             Err(error) => Err(error),
         }
     }
+
+    /// Like [`Client::dry_run`], once a quorum of clouds refuses the same changes with the same codes.
+    pub async fn agreed_dry_run(&self, request: &DryRunRequest) -> Result<Option<DryRunAnswer>, Error> {
+        let read = |route| async move { self.dry_run(&route, request).await };
+        let codes = |answer: &DryRunAnswer| -> Vec<_> {
+            answer.refusals.iter().map(|refusal| (refusal.change, refusal.problem.code.clone())).collect()
+        };
+        Ok(self.agreed_by("the verdict on this plan", read, |answer| Some(answer.as_ref().map(codes))).await?.1)
+    }
 }

@@ -2,7 +2,7 @@
 //! events ([`sign`]) and verifies certificates offline ([`verify`]). The command line is a separate crate (`cli/`).
 //!
 //! The library trusts only the context's certificate authority, sends the token only to nodes that this authority has certified, and
-//! never reports a success that no cloud confirmed.
+//! never reports a success that no cloud confirmed. Code that signs or starts something reads through [`agreed`], which needs two clouds.
 
 /// Writes a message to stderr like `eprintln!`, but escapes control characters and never panics.
 #[macro_export]
@@ -14,6 +14,7 @@ macro_rules! tell {
 mod accounts;
 mod addresses;
 pub mod agent;
+pub mod agreed;
 mod anchors;
 mod audit_log;
 mod backpressure;
@@ -50,6 +51,7 @@ mod metering;
 mod notifications;
 pub mod objects;
 pub mod picker;
+pub mod plan;
 pub mod pricing;
 pub mod program;
 pub mod queues;
@@ -65,6 +67,7 @@ pub mod traffic;
 pub mod verify;
 pub mod watch;
 
+pub use agreed::Agreed;
 pub use client::Client;
 pub use context::Context;
 pub use error::Error;

@@ -1,12 +1,14 @@
 //! The client of the register: reads objects and their history, and submits changes. A change is signed with an account key, and any
-//! cloud accepts it. Submitting is idempotent, so the client retries until the change is in force or refused.
+//! cloud accepts it. Submitting is idempotent, so the client sends it to every cloud until a quorum has it in force or refuses it.
 
+use crate::agreed::{Agreed, GRACE, has_answered};
 use crate::client::{Client, Patience, Route};
 use crate::context::{Context, read_signing_key};
-use crate::error::{Error, Outcome};
+use crate::error::Error;
 use crate::http::Call;
 use reqwest::Method;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tercet_api::objects::{ChangeAnswer, ChangeRequest, MAX_OBJECTS, Object, Objects, Secret, Standing};
 use tercet_core::content::TenantSecret;
@@ -21,12 +23,8 @@ use tokio::time::Instant;
 pub const KEY_ENV: &str = "TERCET_ACCOUNT_KEY";
 /// The file next to the context that holds it otherwise.
 pub const KEY_FILE: &str = "account.key";
-/// How long one cloud may take to bring a change into force until another one is asked as well.
+/// How long one request waits for a change to come into force.
 const TURN: Duration = Duration::from_secs(3);
-/// The shortest wait worth another question.
-const TURN_MIN: Duration = Duration::from_millis(200);
-/// What an answer may take beyond the wait that was asked for.
-const GRACE: Duration = Duration::from_secs(2);
 
 /// Who changes things: a key of an account, in one federation.
 #[derive(Debug, Clone)]
@@ -163,38 +161,86 @@ impl Client {
         }
     }
 
-    /// Makes a change, and waits until it is in force. At the end of this client's patience the answer says that it still waits.
+    /// A height that the register has reached, for [`Draft::after`].
+    pub async fn agreed_height(&self) -> Result<Agreed<u64>, Error> {
+        let read = |route| async move { Ok(self.page_of_objects(&route, None, false, None, 1).await?.height) };
+        self.agreed("the height of the register", read).await
+    }
+
+    /// Like [`Client::object`], from a quorum of clouds.
+    pub async fn agreed_object(&self, id: &ObjectId) -> Result<Option<Agreed<Object>>, Error> {
+        let read = |route| async move { self.object(&route, id).await };
+        Ok(self.agreed(&id.to_string(), read).await?.each().next())
+    }
+
+    /// Like [`Client::objects`], with each page from a quorum of clouds.
+    pub async fn agreed_objects(&self, kind: &str, deleted: bool) -> Result<Vec<Agreed<Object>>, Error> {
+        let (mut all, mut next) = (Vec::new(), None::<String>);
+        loop {
+            let after = next.as_deref();
+            let read = |route| async move {
+                let page = self.page_of_objects(&route, Some(kind), deleted, after, MAX_OBJECTS).await?;
+                Ok((page.objects, page.next))
+            };
+            let page = self.agreed(&format!("the objects of kind {kind}"), read).await?;
+            next = page.1.clone();
+            all.extend(page.map(|(objects, _)| objects).each());
+            if next.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Like [`Client::object_history`], from a quorum of clouds.
+    pub async fn agreed_history(&self, id: &ObjectId, limit: usize) -> Result<Agreed<Vec<Object>>, Error> {
+        let read = |route| async move { self.object_history(&route, id, limit).await };
+        self.agreed(&format!("the history of {id}"), read).await
+    }
+
+    /// Makes a change, and waits until a quorum of clouds has it in force. At the end of this client's patience the answer says that it
+    /// still waits. Every cloud gets the change, so that none can swallow it; with [`Route::Only`], that cloud must accept it first.
     pub async fn change(&self, route: &Route, author: &Author, draft: Draft) -> Result<ChangeAnswer, Error> {
         self.submit_change(route, &Call::new(Method::POST, &["v1", "objects"]).json(&author.sign(draft))).await
     }
 
-    /// Repeats a call that submits a change until the change is in force.
+    /// Repeats a call that submits a change until a quorum of clouds gives the same outcome. One cloud's refusal is not final either: it
+    /// may have passed the change on, and the caller would delete the keys that it made for it.
     pub(crate) async fn submit_change(&self, route: &Route, call: &Call) -> Result<ChangeAnswer, Error> {
-        let begun = Instant::now();
-        let (mut route, mut was_lost) = (route.clone(), false);
-        loop {
+        let (begun, is_accepted) = (Instant::now(), &AtomicBool::new(false));
+        if matches!(route, Route::Only(_)) {
+            self.send(route, &waiting(call.clone(), Duration::ZERO)).await?;
+        }
+        let submit = |route| async move {
             let left = self.patience().after(begun.elapsed());
-            let turn = left.total.map_or(TURN, |left| left.min(TURN));
+            let call = waiting(call.clone(), left.total.map_or(TURN, |left| left.min(TURN)));
             // The answer may come at the very end of the wait.
             let patience = Patience { total: left.total.map(|left| left + GRACE), ..left };
-            let call = waiting(call.clone(), turn);
-            let answer = match self.send_for(&route, &call, patience).await {
-                // An attempt before was lost. A change is judged once, so the same again tells what became of it.
-                Err(Error::Refused(problem)) if problem.outcome == Outcome::Unknown && !was_lost => {
-                    was_lost = true;
-                    continue;
-                }
-                answer => answer?,
-            };
-            let told: ChangeAnswer = answer.json()?;
-            let left = self.patience().after(begun.elapsed()).total;
-            if told.standing == Standing::InForce || left.is_some_and(|left| left < TURN_MIN) {
-                return Ok(told);
+            let answer: ChangeAnswer = self.send_for(&route, &call, patience).await?.json()?;
+            is_accepted.store(true, Relaxed);
+            Ok(answer)
+        };
+        let in_force =
+            |answer: &ChangeAnswer| (answer.standing == Standing::InForce).then_some((answer.id, answer.height));
+        let undecided = match self.poll_clouds(Patience { again: true, ..self.patience() }, submit, in_force).await {
+            Ok(Ok((_, answer))) => return Ok(answer),
+            // The change itself may have revoked the token.
+            Ok(Err(error)) if error.code() == Some("unauthenticated") && is_accepted.load(Relaxed) => {
+                return Err(error.after_a_lost_attempt());
             }
-            // That cloud may be cut off from the others.
-            if !matches!(route, Route::Only(_)) {
-                let at = self.clouds().iter().position(|cloud| cloud.name == *self.cloud_of(&answer)).unwrap_or(0);
-                route = Route::Prefer(self.clouds()[(at + 1) % self.clouds().len()].name.clone());
+            Ok(Err(error)) => return Err(error),
+            Err(undecided) => undecided,
+        };
+        let said = || undecided.0.iter().filter_map(|(_, latest)| latest.as_ref()).filter(|it| has_answered(it));
+        match said().map(|it| it.as_ref().ok()).collect::<Option<Vec<_>>>().as_deref() {
+            Some([first, ..]) => {
+                Ok(ChangeAnswer { id: first.id, standing: Standing::Waiting, height: None, sealed: false })
+            }
+            Some([]) if undecided.0.iter().all(|(_, latest)| latest.is_some()) => Err(undecided.silence()),
+            _ => {
+                let each = undecided.describe(|it| if in_force(it).is_some() { "in force" } else { "waiting" });
+                Err(Error::OutcomeUnknown(format!(
+                    "no two clouds agree on the outcome of the change, so it may have taken effect; it is safe to repeat{each}"
+                )))
             }
         }
     }
@@ -220,6 +266,7 @@ pub(crate) fn waiting(call: Call, limit: Duration) -> Call {
 mod tests {
     use super::*;
     use crate::client::tests::{client_of_played, node};
+    use crate::error::Outcome;
 
     fn answer(standing: &str) -> String {
         format!(r#"{{"id": "{}", "standing": "{standing}"}}"#, Hash([7; 32]))
@@ -229,22 +276,37 @@ mod tests {
         Author::new(FedId([3; 32]), SigningKey::from_seed(&[7; 32]))
     }
 
-    #[tokio::test]
-    async fn a_change_that_one_cloud_cannot_bring_into_force_goes_to_the_next() {
-        let waits = node(Duration::ZERO, Some((202, &answer("waiting")))).await;
-        let is_done = node(Duration::ZERO, Some((200, &answer("in-force")))).await;
-        let client = client_of_played([&[is_done], &[1], &[waits]]);
-        let told = client.change(&Route::Any, &author(), Draft::default()).await.unwrap();
-        assert_eq!((told.standing, told.id), (Standing::InForce, Hash([7; 32])));
+    /// Each cloud answers with this standing or error code, or is dead.
+    async fn change(said: [&str; 3]) -> Result<ChangeAnswer, Error> {
+        let mut ports = Vec::new();
+        for word in said {
+            let (status, body) = match word {
+                "waiting" | "in-force" => (200, answer(word)),
+                code => (409, format!(r#"{{"code": "{code}"}}"#)),
+            };
+            ports.push([node(Duration::ZERO, (word != "dead").then_some((status, body.as_str()))).await]);
+        }
+        let client = client_of_played([&ports[0], &ports[1], &ports[2]]);
+        let client = client.with_patience(Patience::interactive(Duration::from_millis(500)));
+        client.change(&Route::Any, &author(), Draft::default()).await
     }
 
     #[tokio::test]
-    async fn a_refusal_after_a_lost_attempt_is_asked_for_again_and_is_certain() {
-        let hangs_up = node(Duration::ZERO, None).await;
-        let refuses = node(Duration::ZERO, Some((409, r#"{"code": "change_conflict"}"#))).await;
-        let client = client_of_played([&[refuses], &[1], &[hangs_up]]);
-        let error = client.change(&Route::Any, &author(), Draft::default()).await.unwrap_err();
+    async fn a_change_is_in_force_only_when_two_clouds_say_so() {
+        for third in ["waiting", "change_conflict", "dead"] {
+            let told = change(["in-force", "in-force", third]).await.unwrap();
+            assert_eq!((told.standing, told.id), (Standing::InForce, Hash([7; 32])));
+        }
+        assert_eq!(change(["waiting", "waiting", "in-force"]).await.unwrap().standing, Standing::Waiting);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_certain_only_when_two_clouds_give_it() {
+        let error = change(["change_conflict", "change_conflict", "dead"]).await.unwrap_err();
         assert_eq!((error.code(), error.outcome()), (Some("change_conflict"), Outcome::None), "{error}");
+        let error = change(["change_conflict", "dead", "in-force"]).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::Unknown);
+        assert!(["aws: change_conflict", "gcp: in force"].iter().all(|it| error.to_string().contains(it)), "{error}");
     }
 
     #[test]

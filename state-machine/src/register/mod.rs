@@ -75,7 +75,9 @@ pub const MOTIONS: &str = "/motions";
 /// 5: stricter validation of credentials, delegated rights, limits and DNS names; targets of global-quorum queues.
 /// 6: rollouts, secrets, ports and resource limits of services; constraints of tiers; routing policies.
 /// 7: the audit log, snapshots and anchors; billing and pricing.
-pub const RULES: u32 = 8;
+/// 8: signer sets, membership changes, erasure and retention.
+/// 9: tokens for one cloud, agents that sign, secrets in shares, and bounds on what waits.
+pub const RULES: u32 = 9;
 /// The first rules under which a change is validated (`Declared::validate`).
 pub(crate) const VALIDATED_SINCE: u32 = 5;
 /// The most changes of a link, and the most bytes of them unless it is a single one.

@@ -50,13 +50,18 @@ impl Object {
 
     /// What a change names that replaces this version.
     pub fn hash(&self, id: &ObjectId) -> Hash {
-        let out = Writer::new(domain::OBJECT).lp(id.kind.as_bytes()).lp(id.name.as_bytes()).u64(self.version);
-        match &self.spec {
-            None => out.u8(0),
-            Some(spec) => out.u8(1).lp(spec),
-        }
-        .hash()
+        version_hash(id, self.version, self.spec.as_deref())
     }
+}
+
+/// The hash of a version of an object. `spec` is canonical JSON, or `None` for a deletion.
+pub fn version_hash(id: &ObjectId, version: u64, spec: Option<&[u8]>) -> Hash {
+    let out = Writer::new(domain::OBJECT).lp(id.kind.as_bytes()).lp(id.name.as_bytes()).u64(version);
+    match spec {
+        None => out.u8(0),
+        Some(spec) => out.u8(1).lp(spec),
+    }
+    .hash()
 }
 
 /// What became of a change.
