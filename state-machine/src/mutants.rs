@@ -219,6 +219,7 @@ planted! {
     BackupIsNoClosing, Core, "state-machine/src/finality/epochs/restore.rs", "a restored cloud continues from what its peers hold of its log, and ignores its backup";
     DiscardedVotesRestored, Core, "state-machine/src/finality/epochs/restore.rs", "a backup is restored although a later renewal discarded some of its votes";
     RestoreKeepsRoleVotes, Core, "state-machine/src/domains/leases/apply.rs", "a restored cloud keeps its votes on roles, so a superseded holder can renew";
+    QueueRestoreDecidesAgain, Core, "state-machine/src/queues/store.rs", "a restored home delivers a message whose timeout it had reported after the backup";
     LinkWrittenWithoutHistory, Core, "state-machine/src/register/turn.rs", "a renewed cloud writes links before it has the other clouds' closed logs back";
     LongStopIgnored, Node, "node/src/federation/long_stop.rs", "a cloud that was stopped for hours signs on the word of one peer";
     // ---- membership ----

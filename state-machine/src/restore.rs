@@ -26,6 +26,7 @@ impl State {
     ) -> Result<Result<(), Rejection>, Broken> {
         self.replies.clear();
         leases::drop_votes(records, self.now())?;
+        self.domains.queues.drop_undecided(records);
         reply(epochs::restore(&mut Tx::new(&mut self.ledger, records), note, opening))
     }
 }

@@ -7,13 +7,13 @@ use super::forget::{QUEUE_RETENTION, has_ever_forgotten};
 use super::line::{Line, Stage};
 use super::message::{Key, QueueName};
 use super::request::{Done, Request};
-use super::tables::{HELD, LINES};
+use super::tables::{CONTENTS, HELD, LINES};
 use super::work::Work;
 use super::{Command, Fact, MAX_BATCH, MAX_HELD, MAX_QUEUES, Step, refusal};
 use crate::base::declared::ObjectId;
 use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, Tag};
-use crate::base::records::{Broken, Records};
+use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, reply};
 use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Facts;
@@ -122,6 +122,19 @@ impl Queues {
             }
         }
         Ok(answers)
+    }
+
+    /// Forgets the messages that wait for their quorum in a backup. The cloud went on to decide them, and may have reported a timeout,
+    /// so it must not decide again. One that it accepted comes back as another cloud's copy.
+    pub(crate) fn drop_undecided(&mut self, records: &mut dyn RecordsMut) {
+        for (name, line) in self.lines.iter_mut().filter(|_| !mutant!(QueueRestoreDecidesAgain)) {
+            for seq in Vec::from_iter(line.at(Stage::Voting).iter().copied()) {
+                let row = name.row(&line.remove(seq).slot.to_be_bytes());
+                HELD.remove(records, &row);
+                CONTENTS.remove(records, &row);
+                self.held -= 1;
+            }
+        }
     }
 
     /// Whether this cloud holds a message with this id that has not ended.

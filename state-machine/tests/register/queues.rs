@@ -23,6 +23,7 @@ struct Script {
     stopped_ms: u64,
     /// How far each cloud's wall clock is off.
     skew_ms: BTreeMap<String, i64>,
+    backup: Option<clouds::Backup>,
 }
 
 fn jobs() -> QueueName {
@@ -251,6 +252,19 @@ impl goldenscript::Runner for Script {
                 NAMES.iter().for_each(|at| self.register.clouds.introduce_all(at));
                 self.register.settle(&NAMES);
             }
+            ("back-up", [cloud]) => self.backup = Some(self.register.clouds.back_up(cloud)),
+            // Logged time passes at this cloud alone, so a restore takes it back.
+            ("pass-alone", [ms, at]) => {
+                self.register.clouds.clouds.get_mut(*at).ok_or("there is no such cloud")?.0.index +=
+                    ms.parse::<u64>()?;
+                self.step(at, Step::Tick);
+            }
+            // The backup's cloud is lost, and renewed from it.
+            ("restore", []) => {
+                self.register.clouds.restore(self.backup.as_ref().ok_or("there is no backup")?);
+                NAMES.iter().for_each(|at| self.register.clouds.introduce_all(at));
+                self.register.settle(&NAMES);
+            }
             // A request with so many hops goes where each cloud takes the home to be.
             ("route", [from, hops]) => {
                 let (mut route, mut at, all) = (Route::new(hops.parse()?), id(from), NAMES.map(id));
@@ -398,6 +412,7 @@ scripts!(
     a_new_home_goes_on_from_its_copies,
     a_renewed_home_gets_its_messages_back,
     a_renewed_home_recovers_from_trimmed_journals,
+    a_restored_home_does_not_decide_a_quorum_again,
     a_request_that_goes_round_is_stopped,
     downtime_counts_for_delays_and_ttls_but_not_for_leases,
     one_clock_alone_expires_nothing,
