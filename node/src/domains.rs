@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 /// What each domain keeps in this node's memory.
 #[derive(Default)]
 pub(crate) struct Domains {
+    pub addresses: crate::device_addresses::Observations,
     pub anchors: crate::anchors::Folder,
     pub notifications: notifications::Notifications,
     pub queues: queues::WhileLeading,
@@ -35,7 +36,11 @@ pub(crate) const TOPICS: &[Topic] = &[
 
 /// The requests that this cloud's leader answers for its followers.
 pub(crate) fn methods(shared: &Arc<Shared>) -> Vec<(Method, Handler)> {
-    vec![leader::method::<queues::ToLeader>(shared.clone())]
+    vec![
+        leader::method::<queues::ToLeader>(shared.clone()),
+        leader::method::<crate::register_heights::AskHeights>(shared.clone()),
+        leader::method::<crate::device_addresses::Observe>(shared.clone()),
+    ]
 }
 
 /// Starts the tasks that run while this node leads its cloud. They are cancelled when it no longer does.

@@ -207,6 +207,12 @@ planted! {
     SignerSetsNotSentOn, Simulation, "node/src/federation/serve.rs", "a cloud does not give its signer sets to the others";
     NextKeyNotStored, Node, "node/src/keys/signing.rs", "a node switches to its next signing key in memory only";
     NewerSignersIgnored, Node, "node/src/federation/peer_status.rs", "a restored disk does not recognise the notes of a later signer set as its own";
+    // ---- limits of accounts ----
+    ExpiredChangeBlocksLink, Core, "state-machine/src/register/expiry.rs", "a cloud at which a change has expired stops before the link that names it";
+    ForeignTierUsable, Core, "state-machine/src/register/tiers.rs", "a tenant puts a service on another customer's tier, and reads its price";
+    ChangeStoredUnjudged, Node, "node/src/http/resources/objects/admit.rs", "a change is stored before its author's rights are checked";
+    LaggingCloudRefuses, Node, "node/src/http/resources/objects/admit.rs", "a cloud that has not heard of a grant refuses a change for good";
+    ClaimedAddressVerified, Node, "node/src/device_addresses.rs", "the address that a device claims counts as an administrator's";
     // ---- erasure ----
     ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";
     ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";

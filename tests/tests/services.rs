@@ -158,7 +158,7 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
             ),
         )
         .ok();
-        apply(by, &format!("[[device]]\nname = '{name}'\naddress = '127.9.{at}.1'")).ok();
+        apply(&cli, &format!("[[device]]\nname = '{name}'\naddress = '127.9.{at}.1'")).ok();
         by.run(&["device", "attest", name, "--test-key", &path("lab.key"), "--vendor", vendor]).ok();
     }
     let is_green_on = |wanted: [&str; 3]| {

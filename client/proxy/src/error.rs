@@ -8,6 +8,7 @@ use tercet::Error;
 use tercet::context::ContextError;
 use tercet_api::problem::{MEDIA_TYPE, Outcome, Problem};
 use tercet_core::ids::InvalidId;
+use tercet_core::quote::abridge;
 use tercet_core::rejection::Code;
 
 #[derive(Debug, Clone, Serialize)]
@@ -20,7 +21,7 @@ impl Failure {
             title: code.title().to_owned(),
             status: code.status(),
             code: code.as_str().to_owned(),
-            detail: detail.to_string(),
+            detail: abridge(detail.to_string()),
             retryable: code.retryable(),
             outcome: if code.has_no_side_effects() { Outcome::None } else { Outcome::Unknown },
             extra: serde_json::Map::new(),

@@ -2,6 +2,7 @@
 //! works offline. A missing or invalid input leaves facts about a device unknown, and never stops the controller.
 
 use super::{Controller, Desired, Reconciling, Round};
+use crate::device_addresses;
 use crate::fleet::spec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,8 +16,8 @@ use tercet_core::records::Broken;
 use tercet_core::register;
 use tercet_core::services::kind::{ATTESTATION, DEVICE, HARDWARE_ROOT, NETWORK, SURVEY};
 use tercet_core::services::{
-    ATTESTATION_LIFE_MS, AttestationSpec, DeviceId, Field, Finding, Hardware, HardwareRootSpec, NetworkSpec, Range,
-    SurveySpec, challenge, state_code,
+    ATTESTATION_LIFE_MS, AttestationSpec, DeviceDefinition, DeviceId, Field, Finding, Hardware, HardwareRootSpec,
+    NetworkSpec, Range, SurveySpec, challenge, state_code,
 };
 use tercet_core::time::WallMillis;
 use tercet_survey::addresses::{self, Databases, Found};
@@ -45,6 +46,8 @@ pub struct Survey {
     /// What was found, where the register says something else. They take turns, behind the one that came last.
     differing: BTreeMap<DeviceId, SurveySpec>,
     last: Option<DeviceId>,
+    /// The addresses that devices claim themselves, each with what heartbeats showed when it was last surveyed.
+    claimed: BTreeMap<DeviceId, (IpAddr, Option<bool>)>,
 }
 
 impl Controller for Survey {
@@ -74,6 +77,7 @@ impl Survey {
             }
             tokio::task::yield_now().await;
         }
+        round.is_active |= !self.claimed.is_empty();
         let behind = self.differing.range((self.last.take().map_or(Unbounded, Excluded), Unbounded));
         for (device, found) in behind.chain(&self.differing).take(SLICE.min(self.differing.len())) {
             self.last = Some(device.clone());
@@ -92,6 +96,10 @@ impl Survey {
         let fleet = &round.objects.fleet;
         let of_device = round.changed.iter().filter(|id| [DEVICE, ATTESTATION, SURVEY].contains(&id.kind.as_str()));
         self.due.extend(of_device.filter_map(|id| DeviceId::new(&id.name).ok()));
+        let observed = &round.federation.shared.domains.addresses;
+        observed.retain(|device| self.claimed.contains_key(device));
+        let news = self.claimed.iter().filter(|(device, (address, was))| observed.confirms(device, *address) != *was);
+        self.due.extend(news.map(|(device, _)| device.clone()));
         let mut all = round.changed.iter().any(|id| id.kind == NETWORK || id.kind == HARDWARE_ROOT);
         if all {
             self.read_declared(round)?;
@@ -136,15 +144,38 @@ impl Survey {
         true
     }
 
-    fn survey(&self, round: &Round<'_>, device: &DeviceId) -> Result<SurveySpec, Broken> {
+    fn survey(&mut self, round: &Round<'_>, device: &DeviceId) -> Result<SurveySpec, Broken> {
+        self.claimed.remove(device);
         let Some(declared) = round.objects.fleet.declared.get(device) else { return Ok(SurveySpec::default()) };
         let address = declared.address.as_ref().and_then(|address| address.trim().parse().ok());
-        let found = address.map(|address| self.look_up(address)).unwrap_or_default();
+        let mut found = address.map(|address| self.look_up(address)).unwrap_or_default();
+        if let Some(address) = address.filter(|_| !found.is_empty())
+            && !self.counts(round, device, address)?
+        {
+            found.clear();
+        }
         let (hardware, refused) = match self.attest(round, device)?.transpose() {
             Ok(hardware) => (hardware, None),
             Err(why) => (None, Some(why)),
         };
         Ok(SurveySpec { address: declared.address.clone().filter(|_| !found.is_empty()), found, hardware, refused })
+    }
+
+    /// Whether this cloud takes the address for the device's own. Without a heartbeat, as after an election, the survey stays as it is.
+    fn counts(&mut self, round: &Round<'_>, device: &DeviceId, address: IpAddr) -> Result<bool, Broken> {
+        let id = ObjectId::new(DEVICE, device.as_str());
+        let (stored, claimed) = round.replica.read(|view| {
+            Ok((spec::<DeviceDefinition>(view.records, &id)?, device_addresses::claimed(view.records, device)?))
+        })?;
+        let fleet = &round.objects.fleet;
+        let declared = fleet.declared.get(device).and_then(|declared| declared.address.as_ref());
+        // The device may have changed since this round began, and `claimed` is then about another address.
+        if claimed.is_none() && stored.and_then(|stored| stored.address).as_ref() == declared {
+            return Ok(true);
+        }
+        let is_confirmed = round.federation.shared.domains.addresses.confirms(device, address);
+        self.claimed.insert(device.clone(), (address, is_confirmed));
+        Ok(is_confirmed.unwrap_or_else(|| fleet.surveys.get(device).is_some_and(|it| it.address.as_ref() == declared)))
     }
 
     fn look_up(&self, address: IpAddr) -> BTreeMap<Field, Finding> {

@@ -13,6 +13,7 @@ use tercet_core::canonical::JsonError;
 use tercet_core::cloudevents::EventError;
 use tercet_core::content::ContentError;
 use tercet_core::ids::{InvalidId, NodeId};
+use tercet_core::quote::abridge;
 use tercet_core::records::Broken;
 use tercet_core::rejection::{Code, Rejection};
 
@@ -36,7 +37,7 @@ pub struct Problem {
 
 impl Problem {
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), extra: Map::new(), has_started: false }
+        Self { code, detail: abridge(detail.into()), extra: Map::new(), has_started: false }
     }
 
     /// The same refusal for a request that was cut short.
@@ -106,7 +107,8 @@ impl From<Problem> for tercet_api::Problem {
             title: code.title().to_owned(),
             status: code.status(),
             code: code.as_str().to_owned(),
-            detail,
+            // A handler may have added to it.
+            detail: abridge(detail),
             retryable: code.retryable(),
             outcome: if code.has_no_side_effects() && !has_started { Outcome::None } else { Outcome::Unknown },
             extra,

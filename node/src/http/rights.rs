@@ -16,7 +16,7 @@ use tercet_core::ids::{Hash, TenantId};
 use tercet_core::register;
 use tercet_core::register::roots::Pass;
 use tercet_core::rejection::Code;
-use tercet_core::services::kind;
+use tercet_core::services::{Device, kind};
 use tercet_core::wire::sha256;
 
 /// Who asks.
@@ -210,6 +210,12 @@ impl Caller {
             "tenant" => TenantId::new(&id.name).is_ok_and(|tenant| self.may(&tenant, Right::Viewer)),
             _ => id.in_tenant().is_ok_and(|(tenant, _)| self.may(&tenant, Right::Viewer)),
         }
+    }
+
+    /// A device's facts as this caller may read them. Its cost is for administrators, and others get 0.
+    pub fn device_facts(&self, device: &Device) -> Device {
+        let cost_milli = if matches!(self, Self::Administrator(_)) { device.cost_milli } else { 0 };
+        Device { cost_milli, ..device.clone() }
     }
 
     /// Whether this is the device that its account is enrolled for, or that device's attestation.

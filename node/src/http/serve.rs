@@ -184,6 +184,10 @@ impl Places {
     }
 }
 
+/// The address from which a request's connection came.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Source(pub IpAddr);
+
 /// What every connection needs.
 #[derive(Clone)]
 struct Connection {
@@ -195,7 +199,11 @@ struct Connection {
 impl Connection {
     async fn serve(self, stream: TcpStream, guest: Arc<Guest>, _place: Place) {
         let (routers, stopping, asking) = (self.routers, self.stopping.clone(), guest.clone());
+        let source = stream.peer_addr().ok().map(|address| Source(address.ip()));
         let service = service_fn(move |mut request: Request<Incoming>| {
+            if let Some(source) = source {
+                request.extensions_mut().insert(source);
+            }
             let asks = asking.asks();
             request.extensions_mut().insert(stopping.clone());
             request.extensions_mut().insert(asking.clone());

@@ -1,6 +1,8 @@
 //! Behaviours of the API, tried with real requests through the router.
 
 mod access;
+mod addresses;
+mod admitting;
 mod agents;
 mod audit_log;
 mod changes;
@@ -10,6 +12,7 @@ mod dashboard;
 mod declaring;
 mod deployments;
 mod device_status;
+mod disclosure;
 mod dry_runs;
 mod erasure;
 mod fixture;

@@ -83,10 +83,14 @@ pub enum Method {
     Erasure = 30,
     /// A node that was stopped for long asks another member whether the cloud is known not to be a copy.
     NotACopy = 16,
+    /// A follower asks the leader how far the other clouds have executed the register.
+    Heights = 40,
+    /// A follower tells the leader whether a device's heartbeat came from the address that it claims.
+    DeviceAddress = 41,
 }
 
 impl Method {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 20] = [
         Self::RaftAppend,
         Self::RaftVote,
         Self::RaftPreVote,
@@ -105,6 +109,8 @@ impl Method {
         Self::NextKey,
         Self::Erasure,
         Self::NotACopy,
+        Self::Heights,
+        Self::DeviceAddress,
     ];
 
     pub fn from_byte(byte: u8) -> Option<Self> {
@@ -131,7 +137,7 @@ impl Slots {
     fn of(&self, method: Method) -> Arc<Semaphore> {
         let slots = match method {
             Method::Propose => &self.proposals,
-            Method::Queue => &self.forwarded,
+            Method::Queue | Method::Heights | Method::DeviceAddress => &self.forwarded,
             Method::RaftSnapshot => &self.snapshots,
             _ => &self.others,
         };

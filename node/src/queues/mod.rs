@@ -12,7 +12,7 @@ mod upkeep;
 pub(crate) use copies::Copies;
 use leader::QueueLeader;
 pub(crate) use leader::{WhileLeading, lead};
-pub(crate) use upkeep::ReadClock;
+pub(crate) use upkeep::{ReadClock, ask_others};
 
 use crate::federation::frames::{Answer, Question};
 use crate::federation::requests::CloudRequest;

@@ -142,7 +142,7 @@ async fn drop_removed_targets(shared: &Shared, leader: &QueueLeader) -> Result<(
 }
 
 /// The wall clock and register height of each connected cloud that is upgraded and not convicted.
-async fn ask_others(shared: &Shared) -> Vec<(CloudId, WallMillis, u64)> {
+pub(crate) async fn ask_others(shared: &Shared) -> Vec<(CloudId, WallMillis, u64)> {
     let answers = honest_clouds(shared).into_iter().map(|cloud| async move {
         let (wall, height) = shared.request(&cloud, ReadClock, PROBE_TIMEOUT).await?.ok()?;
         Some((cloud, wall, height))

@@ -39,6 +39,21 @@ pub fn shown(text: &str) -> String {
     out
 }
 
+/// The most bytes of a refusal's text, however much input it quotes.
+pub const MAX_REFUSAL_BYTES: usize = 2_048;
+
+/// Cuts the middle out of a refusal's text if it is longer than [`MAX_REFUSAL_BYTES`]. Its start names the fault, and its end the remedy.
+pub fn abridge(text: String) -> String {
+    const GAP: &str = " [...] ";
+    if text.len() <= MAX_REFUSAL_BYTES {
+        return text;
+    }
+    let kept = (MAX_REFUSAL_BYTES - GAP.len()) / 2;
+    let head = (0..=kept).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let tail = (text.len() - kept..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    [&text[..head], GAP, &text[tail..]].concat()
+}
+
 /// Text for one line of a terminal or a log. Control characters and bidirectional controls become escapes such as `\n` and `\u001b`,
 /// which mean the same inside a JSON string. Escaping twice changes nothing more.
 pub fn escape(text: &str) -> Cow<'_, str> {
@@ -126,6 +141,17 @@ mod tests {
         let hidden = [&b"a\nb"[..], b"\x1b[2Jgone", b"\xff'\\ 7", "abc\u{202e}def".as_bytes()];
         let read = read_by("bash", &hidden.map(|bytes| word(OsStr::from_bytes(bytes))));
         assert_eq!(read[..hidden.len()], hidden);
+    }
+
+    #[test]
+    fn a_long_refusal_keeps_its_start_and_its_end() {
+        let fits = "x".repeat(MAX_REFUSAL_BYTES);
+        assert_eq!(abridge(fits.clone()), fits);
+        for start in ["", "a", "ab", "abc"] {
+            let cut = abridge(format!("{start}{} is no name; use{start}", "😀".repeat(100_000)));
+            assert!(cut.len() <= MAX_REFUSAL_BYTES && cut.starts_with(&format!("{start}😀")), "{}", cut.len());
+            assert!(cut.contains("😀 [...] 😀") && cut.ends_with(&format!("is no name; use{start}")));
+        }
     }
 
     #[test]

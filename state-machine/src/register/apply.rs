@@ -6,7 +6,7 @@ use super::objects::{LINKS as WRITTEN, OUTCOMES, Written, key_of_link};
 use super::order::{self, Known};
 use super::{
     CHANGES, Command, Fact, Kinds, LINKS, MAX_CHANGES, MAX_JUMP, MOTIONS, SECRETS, SYSTEM, Stateful, VALIDATED_SINCE,
-    motion, rules, values,
+    expiry, motion, rules, values,
 };
 use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
@@ -146,6 +146,11 @@ impl Register {
     /// How many changes wait.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// The ids of the changes and motions that wait.
+    pub fn waiting_ids(&self) -> impl Iterator<Item = &Hash> {
+        self.waiting.keys()
     }
 
     pub fn is_waiting(&self, change: &Hash) -> bool {
@@ -387,19 +392,22 @@ impl Register {
         is_in_force: bool,
     ) -> Result<bool, Broken> {
         for change in &link.changes {
-            let Some(waiting) = self.waiting.get(change) else {
+            let waiting = self.waiting.get(change);
+            if waiting.is_none() {
                 if OUTCOMES.get(tx.records, &change.0)?.is_some()
                     || (is_in_force && motion::held(tx, change)?.is_some())
                 {
                     continue;
                 }
-                return Ok(false);
-            };
+                if !expiry::has_expired(tx, change)? {
+                    return Ok(false);
+                }
+            }
             if !is_in_force && !values::are_held(tx, change, link.rules)? {
                 return Ok(false);
             }
             // Under the link's older rules the change may name fewer secrets, and older programs do not wait for the others.
-            if !has_secrets(tx, &waiting.secrets)?
+            if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
             {
                 return Ok(false);

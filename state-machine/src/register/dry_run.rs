@@ -32,6 +32,11 @@ impl DryRun {
         Self { kinds, genesis, link: Link { changes: Vec::new(), height, parent, results, rules, sealed, time } }
     }
 
+    /// The hashes of the tenants' and agents' secrets that a change names. No link lists the change until a cloud holds them all.
+    pub fn secrets(&self, change: &Change) -> Vec<Hash> {
+        rules::secrets_of(self.kinds, change, self.link.rules)
+    }
+
     /// The refusal of each change, or `None` if it would be accepted. A change sees the accepted ones before it. Specs must be
     /// canonical, as [`Change::read`] returns them.
     pub fn refusals(&self, records: &dyn Records, changes: &[Change]) -> Result<Vec<Option<Rejection>>, Broken> {

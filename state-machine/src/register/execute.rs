@@ -7,7 +7,7 @@ use super::link::Link;
 use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::rights::Author;
-use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, values};
+use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, values};
 use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash};
@@ -131,7 +131,7 @@ pub(super) fn execute(records: &mut dyn RecordsMut, listed: &Listed, at: &Contex
         }
     }
     for (id, new) in &staged {
-        check_references(records, id, new, &staged, &author, at.kinds)?;
+        check_references(records, id, new, &staged, &author, at)?;
     }
     let is_motion = matches!(listed, Listed::Motion(_));
     let after = After { records: &*records, staged: &staged, rules: at.rules, time: at.link.time, is_motion };
@@ -250,14 +250,16 @@ fn check_references(
     new: &Staged,
     staged: &BTreeMap<ObjectId, Staged>,
     author: &Author,
-    kinds: &dyn Kinds,
+    at: &Context<'_>,
 ) -> Answer {
     for needed in &new.needs.objects {
         let there = match staged.get(needed) {
             Some(staged) => staged.object.spec.clone(),
             None => OBJECTS.get(records, &key(needed))?.and_then(|object| object.spec),
         };
-        let Some(spec) = there else {
+        let is_new = !author.sees(needed) && !new.needed_before.objects.contains(needed);
+        let is_hidden = is_new && tiers::is_hidden(records, needed, new.needs.tenant.as_ref(), at.rules)?;
+        let Some(spec) = there.filter(|_| !is_hidden) else {
             let advice = match needed.kind == crate::domains::secrets::SECRET {
                 true => format!("set it first with `tercet secret set {} --file -`", needed.name),
                 false => "declare it first or in the same file".into(),
@@ -265,7 +267,7 @@ fn check_references(
             return refuse(Code::MissingReference, format!("{id} names {needed}, which does not exist; {advice}"));
         };
         let is_ledger = new.needs.ledgers.iter().any(|ledger| ledger.as_str() == needed.name);
-        if is_ledger && !kinds.is_unsigned(needed, &spec) {
+        if is_ledger && !at.kinds.is_unsigned(needed, &spec) {
             let why = format!("{id} names {needed} as its ledger, which must be declared with `unsigned = true`");
             return refuse(
                 Code::InvalidRequest,

@@ -19,6 +19,7 @@ pub mod change;
 mod credentials;
 mod dry_run;
 mod execute;
+mod expiry;
 mod limits;
 pub mod link;
 pub mod motion;
@@ -30,6 +31,7 @@ pub mod roots;
 mod round;
 mod rules;
 mod stateful;
+mod tiers;
 mod turn;
 pub mod values;
 
@@ -42,10 +44,11 @@ pub use read::{
     written,
 };
 pub(crate) use read::{held_since, is_sealed};
-pub use rights::delegates;
+pub use rights::{delegates, has_root_quorum};
 pub(crate) use round::Round;
 pub(crate) use rules::unlearnt;
 pub(crate) use stateful::Stateful;
+pub use tiers::TierUsers;
 
 use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Edit, Needs, ObjectId, Objects, Others};
@@ -91,6 +94,8 @@ pub const MAX_AGE: u64 = 10_000;
 pub const MAX_JUMP: u64 = 256;
 /// The most changes that may wait in one cloud.
 pub const MAX_WAITING: u64 = 4_096;
+/// The longest time that a change waits for a secret or a value that it names.
+pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -10,7 +10,7 @@ use super::objects::{OBJECTS, key};
 use super::roots::reach_quorum;
 use super::{motion, needing, rules};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers};
-use crate::base::genesis::Genesis;
+use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{FedId, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code};
@@ -21,6 +21,10 @@ use crate::domains::traffic::{ROUTE, grants};
 use std::collections::BTreeSet;
 
 const ADMINISTRATOR: &str = "a cluster administrator";
+/// Every account may change itself, and changes are kept for ever. From these rules on, the free text of such a change is bounded.
+const BOUNDED_SINCE: u32 = 9;
+const MAX_WHY_BYTES: usize = 4_096;
+const MAX_TOKEN_NAME_BYTES: usize = 255;
 
 /// The author of a change or motion.
 #[derive(Default)]
@@ -43,6 +47,11 @@ impl Author {
         if account.is_none() && !administrates {
             let detail = format!("key {} belongs to no account, or was removed; sign with a current key", change.key);
             return refuse(Code::Forbidden, detail);
+        }
+        let is_padded = change.why.len() > MAX_WHY_BYTES || change.roots.len() > CLOUDS;
+        if is_padded && !administrates && at.rules >= BOUNDED_SINCE {
+            let most = format!("{MAX_WHY_BYTES} bytes of `why` and {CLOUDS} root signatures");
+            return refuse(Code::TooLarge, format!("a change may have at most {most}; shorten it"));
         }
         Ok(Self { administrates, is_new: is_named && !counts, account, is_clouds: false })
     }
@@ -92,6 +101,13 @@ impl Author {
             && let Err(what) = at.kinds.check_delegated(id, edit.before, edit.after)
         {
             return refuse(Code::Forbidden, format!("{id}: only {ADMINISTRATOR} may {what}; ask one to apply this"));
+        }
+        if let Some(own) = self.own_account(id).filter(|_| at.rules >= BOUNDED_SINCE)
+            && let Some(new) = edit.after.and_then(|spec| read::<Account>(spec).ok())
+            && new.tokens.keys().any(|name| name.len() > MAX_TOKEN_NAME_BYTES && !own.tokens.contains_key(name))
+        {
+            let detail = format!("{id}: a token's name may have at most {MAX_TOKEN_NAME_BYTES} bytes; shorten it");
+            return refuse(Code::TooLarge, detail);
         }
         // A device runs the services of all tenants, and its agent's secret speaks for it. Only devices need agents.
         if id.kind == AgentSpec::KIND && !needing(records, id, 1)?.is_empty() {
@@ -181,7 +197,7 @@ pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result
 }
 
 /// Whether the root keys of a quorum of clouds signed the change.
-pub(super) fn has_root_quorum(change: &Change, genesis: &Genesis, fed: &FedId) -> bool {
+pub fn has_root_quorum(change: &Change, genesis: &Genesis, fed: &FedId) -> bool {
     !change.roots.is_empty() && reach_quorum(&change.roots, &change.root_message(fed), genesis)
 }
 

@@ -73,10 +73,11 @@ impl<'a> Round<'a> {
     pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
         let Self { register, kinds, changed, .. } = self;
         register.index.news = false;
+        let expiry = register.expire(tx)?;
         let known = register.known(tx)?;
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);
         let behind = (register.index.is_behind || register.has_to_learn(tx.records)?).then_some(tx.ledger.now());
-        register.due = [turn, register.held_back(tx)?, behind].into_iter().flatten().min();
+        register.due = [turn, register.held_back(tx)?, behind, expiry].into_iter().flatten().min();
         changed.into_iter().map(|(id, why)| effect(tx, kinds, facts, id, &why)).collect()
     }
 }

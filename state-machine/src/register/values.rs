@@ -46,7 +46,8 @@ pub fn is_confidential(key: &EventKey) -> bool {
     key.source() == SECRETS || is_value(key)
 }
 
-pub(super) fn is_value(key: &EventKey) -> bool {
+/// Whether an event of the tenant `system` holds the value of a service's secret.
+pub fn is_value(key: &EventKey) -> bool {
     key.source().starts_with(SOURCE)
 }
 

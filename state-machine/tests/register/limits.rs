@@ -50,3 +50,18 @@ fn stored_objects_count_and_can_be_changed_or_deleted_above_the_limit() {
     cluster.must("ann", &[("agent", "shop/a2", Value::Null)]);
     cluster.must("ann", &[("agent", "shop/a0", agent())]);
 }
+
+#[test]
+fn an_account_without_rights_cannot_pad_a_change_of_itself() {
+    let mut cluster = Cluster::upgraded();
+    let own = |token: &str| [("account", "bob", super::cluster::account(&["bob"], &[token], &json!({})))];
+    cluster.refuses("bob", &own(&"t".repeat(256)), Code::TooLarge, "at most 255 bytes");
+    let signature = RootSignature { cloud: id("aws"), signature: key("bob").sign(b"anything") };
+    for (why, roots, code) in [(4_097, 0, Some(Code::TooLarge)), (0, 4, Some(Code::TooLarge)), (4_096, 0, None)] {
+        let mut change = cluster.0.change("bob", "aws", &own("laptop"));
+        (change.why, change.roots) = ("w".repeat(why), vec![signature.clone(); roots]);
+        let change = cluster.0.submit("aws", "bob", &change);
+        cluster.0.settle(&NAMES);
+        assert_eq!(cluster.0.refusal("gcp", &change).map(|refusal| refusal.code()), code);
+    }
+}

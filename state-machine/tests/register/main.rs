@@ -20,8 +20,10 @@ mod replay;
 mod restored;
 mod rights;
 mod secrets;
+mod tiers;
 mod traffic;
 mod upgrade;
+mod waiting;
 mod weights;
 
 use clouds::{Clouds, NAMES, id};

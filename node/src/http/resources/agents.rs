@@ -9,10 +9,11 @@ use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
-use axum::Json;
+use crate::http::serve::Source;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use axum::{Extension, Json};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,6 +153,7 @@ pub async fn list(
 )]
 pub async fn report(
     State(context): State<Arc<Context>>,
+    source: Option<Extension<Source>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<AgentAnswer>, Problem> {
@@ -191,6 +193,10 @@ pub async fn report(
     let command = Command::Agents(Box::new(agents::Command::Report(report)));
     let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
     committed.reply?;
+    if let Some(Extension(Source(source))) = source {
+        let agent = ObjectId::new("agent", format!("{tenant}/{id}"));
+        crate::device_addresses::observe(&context.api.federation.shared, &agent, source).await?;
+    }
     let found = context.api.replica.read(|view| Ok((view.state.agent(view.records, &tenant, &id)?, view.now)))?;
     let (Some(record), now) = found else { return Err(Rejection::UnknownAgent { tenant, agent: id }.into()) };
     Ok(Json(AgentAnswer { agent: view(record, now) }))

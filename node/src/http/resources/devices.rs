@@ -24,7 +24,7 @@ use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT};
 use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS};
-use tercet_core::services::{DeviceId, PlacementSpec, challenge};
+use tercet_core::services::{Device, DeviceId, Field, Fleet, PlacementSpec, Reason, challenge};
 
 const MAX_COUNTS_BYTES: usize = 256 << 10;
 /// So many placements back a device may still tell what it counted then.
@@ -53,7 +53,7 @@ pub async fn get(
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
     let reports = Reports::of(&context.api.replica, &fleet)?;
     let view = DeviceView {
-        reasons: fleet.reasons(&device),
+        reasons: reasons(&context, &fleet, &device)?,
         test_root: fleet.has_test_root(&name),
         status: reports.status(&name),
         challenge: challenge(&context.fed, &name, attestation.map(|latest| latest.change)),
@@ -66,6 +66,20 @@ pub async fn get(
     details.log_requests = context.api.federation.log_requests(&name);
     details.engine_error = reports.cannot_run_containers(&name).map(str::to_owned);
     Ok(Json(details))
+}
+
+/// Why each field is as it is. A claimed address is not even looked up until two clouds confirm it.
+fn reasons(context: &Context, fleet: &Fleet, device: &Device) -> Result<Vec<Reason>, Broken> {
+    let mut reasons = fleet.reasons(device);
+    let surveyed = fleet.surveys.get(&device.id).and_then(|survey| survey.address.as_ref()?.trim().parse().ok());
+    let claimed = context.api.replica.read(|view| crate::device_addresses::claimed(view.records, &device.id))?;
+    if let Some(address) = claimed.filter(|claimed| Some(*claimed) != surveyed) {
+        let is_derived = |field| matches!(field, Field::Vendor | Field::PowerRegion | Field::Interconnection);
+        for reason in reasons.iter_mut().filter(|reason| !is_derived(reason.field)) {
+            reason.why = format!("the device claims {address}; two clouds must see it there, and find that address");
+        }
+    }
+    Ok(reasons)
 }
 
 /// Records a device's probe counts for its services. The device sends them to each cloud separately.

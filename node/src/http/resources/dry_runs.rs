@@ -137,7 +137,8 @@ fn event(key: PublicKey, after: u64, operations: Vec<Operation>) -> Result<Conte
     Ok(content)
 }
 
-fn execute(
+/// The refusal of each change by this node's state, or `None` if it would be accepted.
+pub(super) fn execute(
     replica: &Replica,
     changes: &[Change],
     rules: u32,

@@ -1,6 +1,8 @@
 //! The routes of the register: objects, their history, and changes. A node reads from its own cloud's copy, which may be stale. A caller
 //! gets the same answer for an object or change that it may not see as for one that does not exist.
 
+pub mod admit;
+
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::metrics::{Measure, Number};
 use super::traffic::own_route_versions;
@@ -199,31 +201,40 @@ pub async fn submit_with(
         return Err(Problem::invalid(format!("a change may carry at most {MAX_SECRETS} secrets; split it")));
     }
     let change = read_change(request.change)?;
-    super::secrets::expect_values(context, &change, value.as_ref().map(|(value, _)| &value.key))?;
     let content = change.content();
+    // Reading it back makes each spec canonical, as the register sees it.
+    let change = Change::read(&content).map_err(Problem::invalid)?;
     let id: Hash = content.key.id().parse().map_err(Problem::from)?;
     let secrets = request.secrets.iter().map(|it| (secret_content(&it.secret.0), it.signature.clone()));
     let all = secrets.chain(value).chain([(content, request.signature)]);
     let mut items = Vec::new();
     for (content, signature) in all {
-        context
+        content.check().map_err(|error| Problem::invalid(error.to_string()))?;
+        let admitted = context
             .api
             .replica
-            .read(|view| register::admits(view.records, view.state.genesis(), &content, signature.key()))??;
+            .read(|view| register::admits(view.records, view.state.genesis(), &content, signature.key()))?;
+        // A key that is unknown here may be new. Admission decides that.
+        admitted.or_else(|refusal| if refusal.code() == Code::Forbidden { Ok(()) } else { Err(refusal) })?;
         signature.verify(&context.fed, &content.hash()).map_err(|_| {
             Problem::new(
                 Code::BadSignature,
                 "the signature does not match the change; check how the client computes it",
             )
         })?;
-        if !context.api.federation.knows_rules_of(&content).await? {
+        items.push(Submission { content, signature: Some(signature) });
+    }
+    let mut submitted = admit::Submitted { id, change, items };
+    let _slot = submitted.admit(context).await?;
+    let items = submitted.items;
+    for item in &items {
+        if !context.api.federation.knows_rules_of(&item.content).await? {
             let detail = format!(
                 "cloud {} has no leader, or a node that is too old for this change or has just stopped; retry, or finish the upgrade",
                 context.cloud
             );
             return Err(Problem::new(Code::NoLeader, detail));
         }
-        items.push(Submission { content, signature: Some(signature) });
     }
     let receipts = context.submits.submit_alone(None, items).await.map_err(|error| context.refused(error))?;
     receipts.into_iter().collect::<Result<Vec<_>, _>>()?;

@@ -21,10 +21,12 @@ use tercet_api::services::{
     Compliance, ComplianceWindow, DiversityScore, ProvisionDetails, ProvisionRequest, Provisioned, Service,
     ServiceDetails, ServiceList, ServiceReplica, TierList, Tiers,
 };
+use tercet_core::accounts::Right;
 use tercet_core::agents::Status;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::records::Broken;
+use tercet_core::register::TierUsers;
 use tercet_core::rejection::Code;
 use tercet_core::services::kind::{SERVICE, TIER};
 use tercet_core::services::measured::{Course, DAY_MS, Sum};
@@ -56,7 +58,8 @@ pub async fn list(
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<ServiceList>, Problem> {
     let (names, next) = search.page(&context, SERVICE, |id| caller.sees(id))?;
-    let services = names.iter().filter_map(|name| view(&context, name).transpose()).collect::<Result<_, _>>()?;
+    let shown = names.iter().filter_map(|name| view(&context, &caller, name).transpose());
+    let services = shown.collect::<Result<_, _>>()?;
     Ok(Json(ServiceList::new(services, next)))
 }
 
@@ -68,9 +71,10 @@ pub async fn list(
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
+    caller: Caller,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<ServiceDetails>, Problem> {
-    known(&context, &named).map(Json)
+    known(&context, &caller, &named).map(Json)
 }
 
 /// Returns a service's latency, uptime, error rate and diversity, compared with its tier.
@@ -81,9 +85,10 @@ pub async fn get(
 )]
 pub async fn compliance(
     State(context): State<Arc<Context>>,
+    caller: Caller,
     Params(named): Params<(TenantId, HolderId)>,
 ) -> Result<Json<Compliance>, Problem> {
-    let ServiceDetails { summary, unmet, .. } = known(&context, &named)?;
+    let ServiceDetails { summary, unmet, .. } = known(&context, &caller, &named)?;
     let Service { name, guarantees, judgement, devices, .. } = summary;
     let end = WallMillis(context.api.env.wall.now().0.saturating_sub(LAG_MS));
     let month_ago = WallMillis(end.0.saturating_sub(30 * DAY_MS));
@@ -121,6 +126,7 @@ pub async fn compliance(
 )]
 pub async fn provision(
     State(context): State<Arc<Context>>,
+    caller: Caller,
     stopping: Stopping,
     Params(named): Params<(TenantId, HolderId)>,
     Search(search): Search<TimeSearch>,
@@ -138,7 +144,7 @@ pub async fn provision(
         }
     }
     loop {
-        let answer = provisioned(known(&context, &named)?);
+        let answer = provisioned(known(&context, &caller, &named)?);
         let has_news = !answer.summary.success
             && tokio::select! {
                 changed = timeout_at(deadline, agreed.changed()) => matches!(changed, Ok(Ok(()))),
@@ -150,13 +156,19 @@ pub async fn provision(
     }
 }
 
-/// Lists the SLA targets of the three built-in tiers and of custom tiers.
+/// Lists the SLA targets of the three built-in tiers and of custom tiers. An account gets only the custom tiers that its
+/// tenants' services or customers use.
 #[utoipa::path(get, path = "/v1/tiers", tag = "services", params(AfterSearch), responses((status = 200, body = TierList)))]
 pub async fn tiers(
     State(context): State<Arc<Context>>,
+    caller: Caller,
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<TierList>, Problem> {
-    let (own, next) = search.page(&context, TIER, |_| true)?;
+    let is_used = |tier: &ObjectId| {
+        let users = context.api.replica.read(|view| TierUsers::of(view.records, tier));
+        users.is_ok_and(|users| users.tenants.iter().any(|tenant| caller.may(tenant, Right::Viewer)))
+    };
+    let (own, next) = search.page(&context, TIER, |tier| caller.sees(tier) || is_used(tier))?;
     let (mut tiers, mut constraints) = (BTreeMap::new(), BTreeMap::new());
     for name in ["bronze", "silver", "gold"].map(String::from).into_iter().chain(own) {
         let own = context.api.replica.read(|view| spec::<TierDefinition>(view.records, &ObjectId::new(TIER, &name)))?;
@@ -185,19 +197,19 @@ fn provisioned(ServiceDetails { summary, cloud_losses, unmet, .. }: ServiceDetai
     ProvisionDetails::new(summary, cloud_losses)
 }
 
-fn known(context: &Context, (tenant, name): &(TenantId, HolderId)) -> Result<ServiceDetails, Problem> {
+fn known(context: &Context, caller: &Caller, (tenant, name): &(TenantId, HolderId)) -> Result<ServiceDetails, Problem> {
     let id = ObjectId::new(SERVICE, format!("{tenant}/{name}"));
-    view(context, &id.name)?.ok_or_else(|| unknown(&id))
+    view(context, caller, &id.name)?.ok_or_else(|| unknown(&id))
 }
 
-fn view(context: &Context, name: &str) -> Result<Option<ServiceDetails>, Broken> {
+fn view(context: &Context, caller: &Caller, name: &str) -> Result<Option<ServiceDetails>, Broken> {
     let fleet = context.api.replica.read(|view| around_service(view.records, name))?;
     let Some(service) = fleet.services.get(name) else { return Ok(None) };
     let reports = Reports::of(&context.api.replica, &fleet)?;
     let replica = |device: &Device| ServiceReplica {
         device: device.id.clone(),
         state: reports.state(&device.id, name, service).to_string(),
-        facts: device.clone(),
+        facts: caller.device_facts(device),
         test_root: fleet.has_test_root(&device.id),
     };
     let replicas = |devices: &BTreeSet<DeviceId>| fleet.named(devices).into_iter().map(replica).collect();

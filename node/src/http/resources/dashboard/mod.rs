@@ -109,7 +109,7 @@ pub async fn devices(
     let shown = |(row, services): (&DeviceRow, u64)| {
         let mut row = match caller {
             Caller::Administrator(_) => row.clone(),
-            Caller::Account(_) => DeviceRow::new(row.facts.clone(), row.health),
+            Caller::Account(_) => DeviceRow::new(caller.device_facts(&row.facts), row.health),
         };
         row.services = services;
         row

@@ -24,7 +24,7 @@ use tercet_core::content::Content;
 use tercet_core::genesis::CloudSet;
 use tercet_core::queues::route::HOPS;
 use tercet_core::queues::{MAX_BATCH, MAX_BATCH_BYTES, QueueName, Request};
-use tercet_core::quote::shown;
+use tercet_core::quote::{abridge, shown};
 use tercet_core::rejection::Code;
 use tercet_core::wire::sha256;
 use utoipa::IntoParams;
@@ -158,7 +158,7 @@ fn read(context: &Context, name: &QueueName, headers: &HeaderMap, body: &[u8]) -
         let id = json.as_ref().ok().and_then(id_of);
         json.and_then(|json| name.read(json, default_id)).map_err(|why| {
             let why = if is_batch { format!("messages[{at}]: {why}") } else { why };
-            (id.unwrap_or_default(), Problem::invalid(why))
+            (abridge(id.unwrap_or_default()), Problem::invalid(why))
         })
     });
     Ok(Read { messages: messages.collect(), signature, is_batch })

@@ -1,0 +1,54 @@
+//! Who may know a custom tier. A tier has a price, so one that a customer names is a term of that customer's contract, and other tenants
+//! must not learn it, not even by putting a service on it.
+
+use super::execute::read;
+use super::needing;
+use super::objects::{OBJECTS, key};
+use crate::base::declared::ObjectId;
+use crate::base::ids::TenantId;
+use crate::base::records::{Broken, Records};
+use crate::domains::services::kind::TIER;
+use std::collections::BTreeSet;
+
+const SINCE: u32 = 9;
+/// The kind belongs to billing, which is a layer above the register.
+const CUSTOMER: &str = "customer";
+
+/// The users of a custom tier.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct TierUsers {
+    /// The tenants whose customer or services name the tier.
+    pub tenants: BTreeSet<TenantId>,
+    has_customer: bool,
+}
+
+impl TierUsers {
+    pub fn of(records: &dyn Records, tier: &ObjectId) -> Result<Self, Broken> {
+        let mut users = Self::default();
+        for user in needing(records, tier, usize::MAX)? {
+            if user.kind != CUSTOMER {
+                users.tenants.extend(user.in_tenant().ok().map(|(tenant, _)| tenant));
+                continue;
+            }
+            let spec = OBJECTS.get(records, &key(&user))?.and_then(|it| read::<serde_json::Value>(&it.spec?).ok());
+            users.tenants.extend(spec.and_then(|spec| TenantId::new(spec["tenant"].as_str()?).ok()));
+            users.has_customer = true;
+        }
+        Ok(users)
+    }
+}
+
+/// Whether `needed` is the tier of other tenants' customers, which only a cluster administrator may give to this tenant.
+pub(super) fn is_hidden(
+    records: &dyn Records,
+    needed: &ObjectId,
+    tenant: Option<&TenantId>,
+    rules: u32,
+) -> Result<bool, Broken> {
+    if needed.kind != TIER || rules < SINCE || mutant!(ForeignTierUsable) {
+        return Ok(false);
+    }
+    let users = TierUsers::of(records, needed)?;
+    Ok(users.has_customer && !tenant.is_some_and(|tenant| users.tenants.contains(tenant)))
+}
