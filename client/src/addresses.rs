@@ -9,12 +9,13 @@ use crate::error::Error;
 use crate::files::{Readers, replace};
 use crate::http::Call;
 use crate::lock;
+use reqwest::Url;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use tercet_api::members::{LISTS_FILE, MemberLists, parse_versions};
 use tercet_core::genesis::{CLOUDS, Genesis};
-use tercet_core::ids::CloudId;
+use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList, owner_of_name};
 
 /// How long a node may take to send its lists. The call that prompted the request waits meanwhile.
@@ -65,6 +66,18 @@ impl Addresses {
     pub fn cloud_of(&self, node: &str) -> Option<&CloudId> {
         let mut clouds = self.generations().flat_map(|generation| &generation.clouds);
         clouds.find(|cloud| cloud.nodes.iter().any(|it| it.id.as_str() == node)).map(|cloud| &cloud.name)
+    }
+
+    /// The cloud whose bearer value goes to this address. An address gets a cloud's value only if the context, that cloud's own list or
+    /// the caller puts a node of that cloud there. So a cloud gains nothing by listing another's names or addresses.
+    pub fn cloud_at(&self, node: &str, url: &Url) -> Option<&CloudId> {
+        let with = |is_it: &dyn Fn(&Node) -> bool| {
+            let mut clouds = self.generations().flat_map(|generation| &generation.clouds);
+            clouds.find(|cloud| cloud.nodes.iter().any(is_it)).map(|cloud| &cloud.name)
+        };
+        let listed = with(&|it| it.id.as_str() == node && it.url == *url).or_else(|| with(&|it| it.url == *url));
+        // A node that is about to join is in no list yet.
+        listed.or_else(|| owner_of_name(&NodeId::new(node).ok()?, self.clouds().iter().map(|cloud| &cloud.name)))
     }
 
     /// Adopts the lists that any program has stored beside the context. Returns whether one was newer.
@@ -179,7 +192,6 @@ mod tests {
     use std::path::Path;
     use tercet_core::certificate::TrustBundle;
     use tercet_core::genesis::{Genesis, Voter};
-    use tercet_core::ids::NodeId;
     use tercet_core::signature::SigningKey;
 
     fn cloud(name: &str) -> CloudId {
@@ -238,6 +250,23 @@ mod tests {
             assert_eq!(addresses.cloud_of("aws-1"), Some(&cloud("aws")), "an answer may still be on its way");
             assert!(!addresses.lacks("aws=0.2") && addresses.lacks("aws=0.2, gcp=0.1") && addresses.lacks("aws=1.0"));
         }
+    }
+
+    #[test]
+    fn a_cloud_gets_no_bearer_value_of_another_by_listing_its_names_or_addresses() {
+        let folder = tempfile::tempdir().unwrap();
+        let addresses = Addresses::new(&context(folder.path(), true)).unwrap();
+        let nodes = [("aws-2", "gcp.example:1"), ("aws-3", "liar:1"), ("gcp-1", "liar:1"), ("gcp-2", "liar:1")];
+        let nodes = nodes.map(|(name, address)| ListedNode::new(NodeId::new(name).unwrap(), "peer:1", address));
+        let list = MemberList::unsigned(cloud("aws"), 0, 1, nodes.into());
+        addresses.take(vec![list.signed_by(&genesis().fed_id(), &root("aws"))], &cloud("aws"));
+        assert_eq!(aws(&addresses), ["aws-1 aws.example:1", "aws-2 gcp.example:1", "aws-3 liar:1"]);
+        let at = |node, host| addresses.cloud_at(node, &format!("https://{host}:1").parse().unwrap()).cloned();
+        for node in ["aws-3", "gcp-1", "gcp-2", ""] {
+            assert_eq!(at(node, "liar"), Some(cloud("aws")), "{node}");
+        }
+        assert_eq!([at("gcp-1", "gcp.example"), at("", "gcp.example")], [Some(cloud("gcp")), Some(cloud("gcp"))]);
+        assert_eq!([at("gcp-2", "joining"), at("", "stranger")], [Some(cloud("gcp")), None]);
     }
 
     #[test]

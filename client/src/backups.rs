@@ -47,7 +47,7 @@ impl Client {
             }
             let (mut refusal, mut silence) = (None, None);
             for node in self.order(route)?.into_iter().flat_map(|cloud| &cloud.nodes) {
-                match self.transport().open(&node.url, &call, OPEN_TIMEOUT).await {
+                match self.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await {
                     Ok(response) => return Ok(Download(response)),
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));

@@ -5,7 +5,7 @@
 use crate::addresses::Addresses;
 use crate::backpressure::Backpressure;
 use crate::context::{CloudAddress, Context};
-use crate::credentials::Files;
+use crate::credentials::{Files, bearer};
 use crate::error::{Error, Outcome, Problem, follows_a_lost_attempt};
 use crate::events::Lanes;
 use crate::http::{Answer, Call, Failure, Missed, Transport};
@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::register::roots::Pass;
+use tercet_core::signature::SigningKey;
 use tokio::time::{Instant, timeout};
 
 /// The first and the longest pause between rounds over the clouds.
@@ -140,10 +142,24 @@ impl Client {
         Self::connect(Files { context: context.clone(), token: false }, token, preferred, patience)
     }
 
+    /// Like `new`, but authenticated by the root keys of a quorum of clouds, for five minutes. Each cloud gets a pass that opens no other.
+    pub fn with_root_keys(
+        context: &Context,
+        roots: &[(CloudId, SigningKey)],
+        preferred: Option<&CloudId>,
+        patience: Patience,
+    ) -> Result<Self, Error> {
+        let (fed, now) = (context.trust_bundle()?.genesis.fed_id(), crate::clock::now());
+        let pass = |cloud: &CloudId| Ok((cloud.clone(), bearer(&Pass::sign_for(&fed, cloud, now, roots).to_text())?));
+        let client = Self::with_token(context, "", preferred, patience)?;
+        client.transport.bind(context.clouds.iter().map(|cloud| pass(&cloud.name)).collect::<Result<_, Error>>()?);
+        Ok(client)
+    }
+
     fn connect(files: Files, token: &str, preferred: Option<&CloudId>, patience: Patience) -> Result<Self, Error> {
         let addresses = Arc::new(Addresses::new(&files.context)?);
         let clouds = addresses.clouds();
-        let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?;
+        let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
         let start = match preferred {
             None => 0,
             Some(name) => {

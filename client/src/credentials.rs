@@ -1,15 +1,26 @@
 //! The bearer token and the certificate authority of a client. Both come from files that can be replaced while a program runs, so
 //! they are read again after a node refuses the token or presents an untrusted certificate. A file that cannot be read changes nothing.
+//!
+//! A token that can be bound never leaves this program: each cloud gets the value that is bound to it, whatever a node answers.
 
 use crate::context::Context;
 use crate::error::Error;
 use reqwest::Certificate;
 use reqwest::header::HeaderValue;
+use std::collections::BTreeMap;
+use tercet_core::ids::CloudId;
+use tercet_core::register::tokens::{self, BoundValue, SecretToken};
+
+/// The `Authorization` header for each cloud.
+pub(crate) type Bound = BTreeMap<CloudId, HeaderValue>;
 
 pub(crate) struct Credentials {
     ca_pem: Vec<u8>,
     pub authorities: Vec<Certificate>,
+    /// The token as it was given.
     pub bearer: HeaderValue,
+    /// What is sent in its place; `None` for an unbound token.
+    pub bound: Option<Bound>,
     /// Counts replacements, so that a request can tell whether it was sent with the current credentials.
     pub generation: u64,
     files: Option<Files>,
@@ -28,15 +39,24 @@ impl Credentials {
             ca_pem: ca_pem.into(),
             authorities: authorities(ca_pem)?,
             bearer: bearer(token)?,
+            bound: files.as_ref().map_or(Ok(None), |files| bound(token, &files.context))?,
             generation: 0,
             files,
         })
     }
 
+    /// The `Authorization` header for a node of this cloud. A bound token has none for a node whose cloud is not known.
+    pub fn bearer_for(&self, cloud: Option<&CloudId>) -> Option<HeaderValue> {
+        self.bound.as_ref().map_or(Some(&self.bearer), |bound| bound.get(cloud?)).cloned()
+    }
+
     pub fn reload_token(&mut self) {
-        let token = self.files.as_ref().filter(|files| files.token).and_then(|files| files.context.token().ok());
-        if let Some(new) = token.and_then(|token| bearer(&token).ok()).filter(|new| *new != self.bearer) {
-            (self.bearer, self.generation) = (new, self.generation + 1);
+        let Some(Files { context, token: true }) = &self.files else { return };
+        if let Ok(token) = context.token()
+            && let Some(new) = bearer(&token).ok().filter(|new| *new != self.bearer)
+            && let Ok(bound) = bound(&token, context)
+        {
+            (self.bearer, self.bound, self.generation) = (new, bound, self.generation + 1);
         }
     }
 
@@ -62,7 +82,21 @@ fn authorities(pem: &[u8]) -> Result<Vec<Certificate>, Error> {
     })
 }
 
-fn bearer(token: &str) -> Result<HeaderValue, Error> {
+fn bound(token: &str, context: &Context) -> Result<Option<Bound>, Error> {
+    if let Some(value) = BoundValue::read(token) {
+        return Ok(Some([(value.cloud().clone(), bearer(token)?)].into()));
+    }
+    // Even a damaged token holds most of its key.
+    if !token.contains(tokens::PREFIX) {
+        return Ok(None);
+    }
+    let damaged = || Error::Invalid("the token is incomplete or damaged; copy it into the token file again".into());
+    let token = SecretToken::read(token).ok_or_else(damaged)?;
+    let of = |cloud: &CloudId| Ok((cloud.clone(), bearer(&token.bind(cloud).to_text())?));
+    context.clouds.iter().map(|cloud| of(&cloud.name)).collect::<Result<_, _>>().map(Some)
+}
+
+pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let mut bearer = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| {
         Error::Invalid("the token contains characters that an HTTP header cannot carry; check the token file".into())
     })?;
@@ -73,8 +107,10 @@ fn bearer(token: &str) -> Result<HeaderValue, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::addresses::Addresses;
     use crate::client::tests::client_of_played;
     use crate::client::{Patience, Route};
+    use crate::context::{CloudAddress, NodeAddress};
     use crate::events::{Draft, Payload};
     use crate::files::{Readers, replace};
     use crate::http::{Call, Failure, Transport};
@@ -84,7 +120,7 @@ mod tests {
     use std::path::Path;
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
-    use tercet_core::ids::{EventKey, FedId, TenantId};
+    use tercet_core::ids::{EventKey, FedId, NodeId, TenantId};
     use tercet_core::signature::SigningKey;
 
     const PATIENCE: Duration = Duration::from_secs(60);
@@ -152,6 +188,34 @@ mod tests {
         let transport = Transport::plain_with("old", Some(Files { context, token: false }));
         assert!(transport.attempt("node", &url, &Call::get(&["v1"]), PATIENCE).await.is_err());
         assert_eq!(*seen.lock().unwrap(), ["old"]);
+    }
+
+    #[tokio::test]
+    async fn each_cloud_gets_only_its_bound_value_whatever_it_answers() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut context, mut received) = (context(folder.path()), Vec::new());
+        for name in ["aws", "gcp"] {
+            let (url, seen) = node().await;
+            let nodes = vec![NodeAddress { id: NodeId::new(format!("{name}-1")).unwrap(), url: url.to_string() }];
+            context.clouds.push(CloudAddress { name: CloudId::new(name).unwrap(), nodes });
+            received.push((url, seen));
+        }
+        let [first, second] = [1, 2].map(|seed| SecretToken::new(FedId([3; 32]), &[seed; 32]));
+        let files = || Some(Files { context: context.clone(), token: true });
+        for ((url, seen), cloud) in received.iter().zip(&context.clouds) {
+            let transport =
+                Transport::plain_with(&first.to_text(), files()).among(Arc::new(Addresses::new(&context).unwrap()));
+            // Every node refuses every value, so the file is read again each time. A damaged token is not sent.
+            for text in [&format!("\"{}\"", first.to_text())[..], &first.to_text()[..100], &second.to_text()] {
+                write(&context.token_file, text);
+                assert!(transport.open(url, &Call::get(&["v1"]), PATIENCE).await.is_err());
+            }
+            let expected = [&first, &first, &first, &second].map(|token| token.bind(&cloud.name).to_text());
+            assert_eq!(*seen.lock().unwrap(), expected);
+        }
+        let (aws, gcp) = (&context.clouds[0].name, &context.clouds[1].name);
+        let of_aws = Credentials::new(b"", &first.bind(aws).to_text(), files()).unwrap();
+        assert_eq!([Some(aws), Some(gcp), None].map(|cloud| of_aws.bearer_for(cloud).is_some()), [true, false, false]);
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Sends one request to one node over TLS 1.3. It trusts only the context's certificate authority, sends the bearer token, and follows no
-//! redirects or proxies. It repeats a request only once, after the token file or CA file was replaced; `client` decides all other retries.
+//! Sends one request to one node over TLS 1.3. It trusts only the context's certificate authority, sends the bearer value for the node's cloud, and
+//! follows no redirects or proxies. It repeats a request only once, after the token file or CA file was replaced; `client` decides all other retries.
 //! A connection that has gone silent, for example after a NAT dropped its state, is not reused.
 
+use crate::addresses::Addresses;
 use crate::certificates;
-use crate::credentials::{Credentials, Files};
+use crate::credentials::{Bound, Credentials, Files};
 use crate::error::{Error, Outcome, Problem};
 use crate::lock;
 use bytes::Bytes;
@@ -150,6 +151,8 @@ impl Answer {
 #[derive(Debug, Clone)]
 pub struct Transport {
     credentials: Arc<Mutex<Credentials>>,
+    /// Tells which cloud a node belongs to.
+    addresses: Option<Arc<Addresses>>,
     https_only: bool,
     /// By the node's address.
     pools: Arc<Mutex<HashMap<Url, Arc<Pool>>>>,
@@ -177,6 +180,7 @@ struct Pool {
 }
 
 impl Transport {
+    /// Sends `token` as it is to every node, so pass a bound value. The transport of a [`Client`](crate::Client) binds a token itself.
     pub fn new(ca_pem: &[u8], token: &str) -> Result<Self, Error> {
         Self::reloading(ca_pem, token, None)
     }
@@ -185,10 +189,21 @@ impl Transport {
     pub(crate) fn reloading(ca_pem: &[u8], token: &str, files: Option<Files>) -> Result<Self, Error> {
         install_provider();
         let credentials = Arc::new(Mutex::new(Credentials::new(ca_pem, token, files)?));
-        let this = Self { credentials, https_only: true, pools: Arc::default(), on_stale: Arc::default() };
+        let this =
+            Self { credentials, addresses: None, https_only: true, pools: Arc::default(), on_stale: Arc::default() };
         // What is wrong with the authority is told now, and not as a node that does not answer.
         this.client().map_err(|error| Error::Invalid(format!("cannot set up TLS: {}", cause(&error))))?;
         Ok(this)
+    }
+
+    /// The same transport for the nodes of these clouds.
+    pub(crate) fn among(self, addresses: Arc<Addresses>) -> Self {
+        Self { addresses: Some(addresses), ..self }
+    }
+
+    /// Sends these values in place of the token.
+    pub(crate) fn bind(&self, bound: Bound) {
+        lock(&self.credentials).bound = Some(bound);
     }
 
     /// Calls `hook` with the node and the reason whenever a node marks its answer to a read as possibly stale. Clones share the hook, and
@@ -215,7 +230,7 @@ impl Transport {
         Self { https_only: false, ..Self::reloading(b"", token, files).unwrap() }
     }
 
-    /// The `Authorization` header for the token that the token file holds now.
+    /// The token that the token file holds now, as an `Authorization` header. It is for comparing, and must not be sent to a node.
     pub(crate) fn current_bearer(&self) -> HeaderValue {
         let mut credentials = lock(&self.credentials);
         credentials.reload_token();
@@ -283,7 +298,7 @@ impl Transport {
     }
 
     async fn ask(&self, node: &str, base: &Url, call: &Call, timeout: Duration) -> Result<Answer, Missed> {
-        let mut response = self.start(base, call, Some(timeout)).await?;
+        let mut response = self.start(node, base, call, Some(timeout)).await?;
         let status = response.status();
         let headers = std::mem::take(response.headers_mut());
         self.report_stale(node, &headers);
@@ -303,8 +318,19 @@ impl Transport {
 
     /// Opens an endless answer. Only the head is awaited, for at most `timeout`.
     pub async fn open(&self, base: &Url, call: &Call, timeout: Duration) -> Result<reqwest::Response, Failure> {
+        self.open_at("", base, call, timeout).await
+    }
+
+    /// The same for a node whose name is known.
+    pub(crate) async fn open_at(
+        &self,
+        node: &str,
+        base: &Url,
+        call: &Call,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, Failure> {
         let begun = Instant::now();
-        let opened = tokio::time::timeout(timeout, self.start(base, call, None)).await;
+        let opened = tokio::time::timeout(timeout, self.start(node, base, call, None)).await;
         let opened = match opened {
             Ok(opened) => opened.map_err(|missed| missed.failure),
             Err(_) => Err(Failure::Lost("no answer in time".into())),
@@ -324,9 +350,15 @@ impl Transport {
     }
 
     /// Sends the request, and once more if the credentials failed and have been replaced. The first attempt had no effect then.
-    async fn start(&self, base: &Url, call: &Call, timeout: Option<Duration>) -> Result<reqwest::Response, Missed> {
+    async fn start(
+        &self,
+        node: &str,
+        base: &Url,
+        call: &Call,
+        timeout: Option<Duration>,
+    ) -> Result<reqwest::Response, Missed> {
         let (begun, generation) = (Instant::now(), lock(&self.credentials).generation);
-        let first = self.send(base, call, timeout).await;
+        let first = self.send(node, base, call, timeout).await;
         match &first {
             Ok(response) if response.status() == StatusCode::UNAUTHORIZED => lock(&self.credentials).reload_token(),
             Err(Missed { untrusted: true, .. }) => {
@@ -340,14 +372,22 @@ impl Transport {
         if lock(&self.credentials).generation == generation {
             return first;
         }
-        self.send(base, call, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()))).await
+        self.send(node, base, call, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()))).await
     }
 
-    async fn send(&self, base: &Url, call: &Call, timeout: Option<Duration>) -> Result<reqwest::Response, Missed> {
+    async fn send(
+        &self,
+        node: &str,
+        base: &Url,
+        call: &Call,
+        timeout: Option<Duration>,
+    ) -> Result<reqwest::Response, Missed> {
         let pool = self.pool(base)?;
         let mut request = pool.client.request(call.method.clone(), call.url(base));
-        if !call.headers.iter().any(|(name, _)| AUTHORIZATION == *name) {
-            request = request.header(AUTHORIZATION, lock(&self.credentials).bearer.clone());
+        let cloud = self.addresses.as_ref().and_then(|addresses| addresses.cloud_at(node, base));
+        let bearer = lock(&self.credentials).bearer_for(cloud);
+        if let Some(bearer) = bearer.filter(|_| !call.headers.iter().any(|(name, _)| AUTHORIZATION == *name)) {
+            request = request.header(AUTHORIZATION, bearer);
         }
         if let Some(timeout) = timeout {
             request = request.timeout(timeout);

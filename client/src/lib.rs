@@ -63,6 +63,7 @@ mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod terminal;
+pub mod tokens;
 pub mod traffic;
 pub mod verify;
 pub mod watch;

@@ -93,7 +93,7 @@ impl<'a> Watch<'a> {
         }
         for step in 0..cloud.nodes.len() {
             let node = &cloud.nodes[(self.node + step) % cloud.nodes.len()];
-            let opened = self.client.transport().open(&node.url, &call, OPEN_TIMEOUT).await;
+            let opened = self.client.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await;
             self.client.follow_members(cloud, node).await;
             match opened {
                 Ok(stream) => {

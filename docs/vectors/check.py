@@ -836,16 +836,32 @@ def register_content(source, event_id, payload):
     return content_hash({"tenant": tenant, "key": (source, event_id), "payload": payload, **form})
 
 
-def check_pass(token, trust):
+def check_pass(token, trust, at=None):
     """A bearer token that root keys of clouds signed which reach the quorum."""
     word, time, *signed = token.split(".")
-    message = domain(b"root-pass") + trust.fed + u64(int(time))
+    message = (bound_to(b"bound-pass", trust, at) if at else domain(b"root-pass") + trust.fed) + u64(int(time))
     valid = {c for c, s in zip(signed[::2], signed[1::2]) if ed25519_verify(trust.root_keys[c], message, bytes.fromhex(s))}
     require(word == "root" and sum(trust.weights[cloud] for cloud in valid) >= trust.quorum, "a pass of root keys")
     return message
 
 
+def bound_to(name, trust, cloud):
+    return domain(name) + trust.fed + lp(cloud.encode()) + bytes(4)
+
+
+def check_token(case, trust):
+    """A token's bearer value for one cloud."""
+    word, cloud, key, signature = case["boundValue"].split(".")
+    message = bound_to(b"bound-token", trust, cloud)
+    require(case["public"] == {"hash": sha256(case["text"].encode()).hex(), "key": key}, "the public part of a token")
+    require(word == "tercet-bound" and message.hex() == case["message"], "what a token signs")
+    require(ed25519_verify(bytes.fromhex(key), message, bytes.fromhex(signature)), "a bound value")
+
+
 def check_register(vectors, trust):
+    check_token(vectors["token"], trust)
+    bound = vectors["boundPass"]
+    require(check_pass(bound["token"], trust, bound["cloud"]).hex() == bound["message"], "what a bound pass signs")
     require(check_pass(vectors["pass"]["token"], trust).hex() == vectors["pass"]["message"], "what a pass signs")
     case = vectors["change"]
     payload = bytes.fromhex(case["payload"])

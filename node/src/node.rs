@@ -127,7 +127,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let (peer_listener, client_listener) =
         (listen(entry, &peer, "peer_addr").await?, listen(entry, &client, "client_addr").await?);
     let certificates = Certificates::new(&keys.peer, &keys.client)?;
-    let tokens = AdminTokens::new(Hash(keys.token_hash));
+    let tokens = AdminTokens::of_folder(&config.root, Hash(keys.token_hash));
     let credentials =
         Arc::new(Credentials::new(config.root.clone(), config.data_dir.clone(), certificates.clone(), tokens));
     // A rotation may be in progress, with a second authority or token.

@@ -128,6 +128,10 @@ planted! {
     // ---- traffic ----
     DeadCloudsStay, Core, "state-machine/src/domains/traffic/answers.rs", "the endpoints of a cloud that is down stay in the answers";
     ReturnsAtOnce, Core, "state-machine/src/domains/traffic/outage.rs", "a place that failed gets people as soon as it answers";
+    TokenNotBound, Core, "state-machine/src/register/tokens.rs", "a token's bound value is signed without its cloud's name";
+    BoundValueNotVerified, Node, "node/src/http/tokens.rs", "a bound value is accepted by its public key, whatever its signature";
+    DeclaredKeysReplaced, Node, "node/src/http/resources/tenants.rs", "a token alone replaces the keys of a declared tenant at one cloud";
+    PassNotBound, Core, "state-machine/src/register/roots.rs", "a root pass is signed without its cloud's name";
     MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
 
     // ---- queues ----

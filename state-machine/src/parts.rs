@@ -295,6 +295,7 @@ kinds! {
         alerts::AcknowledgementSpec;
         alerts::SilenceSpec;
         sets::SetSpec;
+        register::tokens::AuthenticationSpec;
         traffic::ZoneDefinition;
         traffic::EndpointSpec;
         traffic::RouteDefinition;

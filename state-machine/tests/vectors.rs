@@ -23,6 +23,7 @@ use tercet_core::register::change::{Change, Operation, RootSignature};
 use tercet_core::register::link::{Link, Place, Results};
 use tercet_core::register::objects::Object;
 use tercet_core::register::roots::Pass;
+use tercet_core::register::tokens::{BoundValue, PublicToken, SecretToken};
 use tercet_core::tenants::{TenantSignature, batch_message, single_message};
 use tercet_core::time::WallMillis;
 use tercet_core::transparency::{
@@ -138,7 +139,22 @@ fn register() -> Value {
     assert!(!pass.opens(&federation.genesis, WallMillis(1_766_200_300_001)), "its time is over");
     assert!(!Pass { roots: pass.roots[..1].to_vec(), ..pass.clone() }.opens(&federation.genesis, pass.at));
     assert_eq!(Pass::read(&pass.to_text()), Some(pass.clone()));
+    let (aws, gcp) = (cloud("aws"), cloud("gcp"));
+    let bound_pass = Pass::sign_for(&fed, &aws, pass.at, &roots);
+    assert!(bound_pass.opens_at(&aws, &federation.genesis, pass.at));
+    assert!(
+        !bound_pass.opens_at(&gcp, &federation.genesis, pass.at) && !bound_pass.opens(&federation.genesis, pass.at)
+    );
+    let token = SecretToken::new(fed, &seeded("token").seed());
+    let value = token.bind(&aws).to_text();
+    let is_valid = |text: &str, at| BoundValue::read(text).unwrap().is_valid_at(&fed, at);
+    assert!(is_valid(&value, &aws) && !is_valid(&value, &gcp) && !is_valid(&value.replace(".aws.", ".gcp."), &gcp));
     json!({
+        "boundPass": { "cloud": aws, "token": bound_pass.to_text(), "message": to_hex(Pass::message_for(&fed, &aws, pass.at)) },
+        "token": {
+            "text": token.to_text(), "public": PublicToken::of(&token.to_text()), "boundValue": value,
+            "message": to_hex(BoundValue::message(&fed, &aws)),
+        },
         "pass": { "token": pass.to_text(), "message": to_hex(Pass::message(&fed, pass.at)) },
         "change": { "payload": to_hex(&content.payload), "id": id, "contentHash": content.hash(), "rootMessage": to_hex(message) },
         "link": { "payload": to_hex(&written.payload), "number": 21, "contentHash": written.hash() },

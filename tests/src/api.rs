@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tercet_api::problem::MEDIA_TYPE;
+use tercet_core::ids::CloudId;
+use tercet_core::register::tokens::SecretToken;
 use tokio::runtime::Runtime;
 
 /// How long one request may take.
@@ -17,6 +19,8 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(40);
 pub struct Api {
     client: reqwest::Client,
     token: String,
+    /// The address of each node of the context, and its cloud.
+    clouds: Vec<(String, CloudId)>,
 }
 
 /// What came back.
@@ -37,7 +41,7 @@ pub struct Request<'a> {
 }
 
 impl Api {
-    /// Trusts the cluster's own authority alone, and carries the admin token.
+    /// Trusts the cluster's own authority alone, and carries the admin token, bound to the cloud that it asks.
     pub fn new(data_dir: &Path) -> Self {
         // It fails if another test of this process was first, which chose the same.
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -51,7 +55,14 @@ impl Api {
             .timeout(REQUEST_LIMIT)
             .build()
             .expect("TLS can be set up");
-        Self { client, token: token.trim().to_owned() }
+        let mut clouds = Vec::new();
+        for cloud in context["clouds"].as_array().expect("clouds") {
+            let name = CloudId::new(cloud["name"].as_str().expect("a name")).expect("a cloud's name");
+            let urls =
+                cloud["nodes"].as_array().expect("nodes").iter().map(|node| node["url"].as_str().expect("a URL"));
+            clouds.extend(urls.map(|url| (format!("{url}/"), name.clone())));
+        }
+        Self { client, token: token.trim().to_owned(), clouds }
     }
 
     pub fn get(&self, url: &str) -> Request<'_> {
@@ -64,7 +75,9 @@ impl Api {
 
     pub fn request(&self, method: &str, url: &str) -> Request<'_> {
         let method = reqwest::Method::from_bytes(method.as_bytes()).expect("a method");
-        Request { api: self, builder: self.client.request(method, url), token: Some(self.token.clone()) }
+        let cloud = self.clouds.iter().find(|(node, _)| url.starts_with(node));
+        let bound = SecretToken::read(&self.token).zip(cloud).map(|(token, (_, cloud))| token.bind(cloud).to_text());
+        Request { api: self, builder: self.client.request(method, url), token: bound.or(Some(self.token.clone())) }
     }
 }
 

@@ -32,3 +32,28 @@ pub struct LoadedPlane {
     /// The authority of the certificate that the node presents.
     pub issuer: String,
 }
+
+/// How a node authenticates tokens. A node that does not accept bound values has no such answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct TokenStatus {
+    /// Whether it accepts only bound values.
+    pub refuses_unbound: bool,
+    /// Only administrators get this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_token: Option<ClusterToken>,
+}
+
+/// The cluster token as one node has it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ClusterToken {
+    /// It is an old token, which works at every cloud. During a rotation: one of the two is.
+    pub unbound: bool,
+    /// The node's machine has the token itself (`admin.token`), and not only `admin.pub`.
+    pub on_disk: bool,
+}

@@ -7,6 +7,7 @@ use super::Context;
 use super::error::Problem;
 use super::rights::{Caller, Demand, Shows};
 use super::serve::Guest;
+use super::tokens;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, header};
@@ -17,7 +18,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::rejection::Code;
-use tercet_core::wire::sha256;
 use tokio::time::timeout;
 
 /// How often an open request is checked for an expired token.
@@ -38,7 +38,7 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
         return next.run(Request::from_parts(parts, body)).await;
     };
     let Some(token) = bearer(&parts.headers).map(str::to_owned) else {
-        let detail = "this route needs a token; send \"Authorization: Bearer <token>\" with the token from the context's token_file";
+        let detail = "this route needs a token; send \"Authorization: Bearer <value>\" with the value that `tercet token show --cloud CLOUD` prints";
         return Problem::new(Code::Unauthenticated, detail).into_response();
     };
     let admission = Admission { context, token, demand };
@@ -57,8 +57,7 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
     }
     // Only a rotation revokes the cluster's token. A write that began with it may finish; a read may be an endless stream.
     let is_write = parts.method != Method::GET;
-    let is_final =
-        is_write && matches!(&caller, Caller::Administrator(hash) if admission.context.admin_tokens.accepts(hash));
+    let is_final = is_write && tokens::cluster_token(&admission.context, &admission.token).is_some();
     parts.extensions.insert(caller);
     let request = Request::from_parts(parts, body);
     if is_final { next.run(request).await } else { admission.serve(request, next).await }
@@ -66,19 +65,17 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
 
 impl Admission {
     fn check(&self) -> Result<Caller, Problem> {
-        let detail = "the token is unknown, revoked or expired; use the token from the context's token_file, or get a new one \
-                      with `tercet token create`";
-        let caller = Caller::of(&self.context, &self.token)?;
-        let caller = caller.ok_or_else(|| Problem::new(Code::Unauthenticated, detail))?;
+        let caller = tokens::authenticate(&self.context, &self.token)?;
+        let caller = caller.map_err(|detail| Problem::new(Code::Unauthenticated, detail))?;
         caller.check(&self.demand)?;
         Ok(caller)
     }
 
     /// Resolves with the refusal once the request is no longer authorized.
     async fn revoked(&self) -> Problem {
-        let (mut agreed, hash) = (self.context.api.replica.agreed(), sha256(self.token.as_bytes()));
+        let mut agreed = self.context.api.replica.agreed();
         loop {
-            if self.context.admin_tokens.accepts(&hash) {
+            if let Some(hash) = tokens::cluster_token(&self.context, &self.token) {
                 self.context.admin_tokens.withdrawn(&hash).await;
             } else {
                 // The context keeps the replica, and with it the sender, alive.

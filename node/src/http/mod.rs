@@ -16,6 +16,7 @@ mod serve;
 mod submits;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod waits;
 
 pub(crate) use resources::health::{CUT_OFF, REFUSING, SIGNING};
@@ -101,6 +102,7 @@ pub(crate) struct Context {
     freshness: freshness::Freshness,
     policy: rights::Policy,
     admin_tokens: AdminTokens,
+    tokens: tokens::Tokens,
     credentials: Option<Arc<Credentials>>,
     bodies_kib: Semaphore,
 }
@@ -136,6 +138,7 @@ impl Context {
             admin_tokens: credentials
                 .as_ref()
                 .map_or_else(|| AdminTokens::new(Hash(api.token_hash)), |it| it.tokens.clone()),
+            tokens: tokens::Tokens::new(&api.replica),
             credentials,
             admission: admission::Admission::start(&api.replica, &cloud),
             cloud,

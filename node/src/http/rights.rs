@@ -14,10 +14,8 @@ use tercet_core::accounts::{self, ACCOUNT, ADMINISTRATORS, Account, AccountId, R
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, TenantId};
 use tercet_core::register;
-use tercet_core::register::roots::Pass;
 use tercet_core::rejection::Code;
 use tercet_core::services::{Device, kind};
-use tercet_core::wire::sha256;
 
 /// Who asks.
 #[derive(Debug, Clone)]
@@ -145,26 +143,7 @@ impl Caller {
 
     /// Whoever shows this token; `None` if it is nobody's, or its time is over.
     pub fn of(context: &Context, token: &str) -> Result<Option<Self>, Problem> {
-        let (hash, now) = (sha256(token.as_bytes()), context.api.env.wall.now());
-        if context.admin_tokens.accepts(&hash) {
-            return Ok(Some(Self::Administrator(hash)));
-        }
-        if let Some(pass) = Pass::read(token) {
-            return Ok(pass.opens(&context.api.directory.genesis, now).then_some(Self::Administrator(hash)));
-        }
-        let known = context.api.replica.read(|view| {
-            let Some((id, account)) = accounts::by_token(view.records, &hash)? else { return Ok(None) };
-            let all = accounts::administrators(view.records)?.at(view.state.register().sealed());
-            Ok(Some((all.contains(&id), id, account)))
-        })?;
-        let lasts = |account: &Account| {
-            let token = account.tokens.values().find(|token| token.hash == hash);
-            token.is_some_and(|token| token.expires.0 == 0 || now < token.expires)
-        };
-        Ok(known.filter(|(_, _, account)| lasts(account)).map(|(administrates, id, account)| match administrates {
-            true => Self::Administrator(hash),
-            false => Self::Account(Arc::new((id, account))),
-        }))
+        Ok(super::tokens::authenticate(context, token)?.ok())
     }
 
     /// Refuses a request that needs more than this caller's rights.

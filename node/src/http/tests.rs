@@ -35,6 +35,7 @@ mod snapshots;
 mod sockets;
 mod submitting;
 mod tenant_routes;
+mod tokens;
 mod traffic;
 mod watching;
 

@@ -1,6 +1,7 @@
 //! Generates, stores (in mode 0600 files) and loads keys and certificates. A key file that other users can read is
 //! refused, and the error gives the command that fixes it. Key material is never logged.
 
+pub(crate) mod admin_tokens;
 pub mod certificates;
 mod credentials;
 pub mod files;
@@ -8,9 +9,10 @@ mod renewal;
 mod shown;
 mod signing;
 
+pub(crate) use admin_tokens::AdminTokens;
+pub use admin_tokens::{ADMIN_PUBLIC, ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN};
 pub use certificates::{Authority, Pair, Plane};
-pub(crate) use credentials::{AdminTokens, Credentials};
-pub use credentials::{NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN};
+pub(crate) use credentials::Credentials;
 pub use files::{KeyError, make_private_dir, read_private, write_private};
 pub use renewal::follow;
 pub(crate) use renewal::{follow_with_alerts, warning as expiry_warning};
@@ -24,8 +26,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use std::path::Path;
+use tercet_core::ids::FedId;
+use tercet_core::register::tokens::SecretToken;
 use tercet_core::signature::SigningKey;
-use tercet_core::wire::sha256;
 
 /// File names inside a node's data folder.
 pub const SIGNING_KEY: &str = "signing.key";
@@ -36,7 +39,6 @@ pub const CLIENT_KEY: &str = "client.key";
 /// File names beside `cluster.toml`.
 pub const PEER_CA: &str = "ca/peer.pem";
 pub const CLIENT_CA: &str = "ca/client.pem";
-pub const ADMIN_TOKEN: &str = "admin.token";
 
 /// What a node proves itself with, and whom it believes.
 pub struct TlsIdentity {
@@ -68,7 +70,7 @@ impl NodeKeys {
             signing: load_signing_key(&data.join(SIGNING_KEY))?,
             peer,
             client,
-            token_hash: sha256(load_token(&root.join(ADMIN_TOKEN))?.as_bytes()).0,
+            token_hash: admin_tokens::load_current(root)?.hash.0,
         })
     }
 }
@@ -83,6 +85,11 @@ pub fn random(entropy: &dyn Entropy) -> [u8; 32] {
     let mut out = [0; 32];
     entropy.fill(&mut out);
     out
+}
+
+/// Writes a new token of this federation.
+pub(crate) fn make_token(path: &Path, fed: FedId, entropy: &dyn Entropy) -> Result<(), KeyError> {
+    write_private(path, format!("{}\n", SecretToken::new(fed, &random(entropy)).to_text()).as_bytes())
 }
 
 pub fn write_signing_key(path: &Path, key: &SigningKey) -> Result<(), KeyError> {

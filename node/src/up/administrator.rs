@@ -4,18 +4,18 @@
 
 use super::create::ROOTS;
 use crate::env::{Entropy, Os};
-use crate::keys::{self, load_signing_key, load_token, make_signing_key, read_private, write_signing_key};
+use crate::keys::{self, load_signing_key, make_signing_key, read_private, write_signing_key};
 use anyhow::{Context, Result};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use std::path::Path;
-use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, CLUSTER};
+use tercet_core::accounts::{ACCOUNT, ADMINISTRATORS, Account, CLUSTER};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{Hash, RequestId};
 use tercet_core::register::change::{Change, Operation, RootSignature, secret_content};
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::{Tenant, TenantSignature, TenantSpec};
-use tercet_core::wire::sha256;
+use tercet_core::time::WallMillis;
 
 /// The key of the account that the command line uses, beside the context.
 const KEY: &str = "account.key";
@@ -31,8 +31,9 @@ pub fn first(dir: &Path, genesis: &Genesis) -> Result<Option<Value>> {
             key
         }
     };
-    let token = sha256(load_token(&dir.join(keys::ADMIN_TOKEN))?.as_bytes());
-    let account = json!({ "keys": [key.public()], "tokens": { "first": { "hash": token } } });
+    let mut account = Account::default();
+    account.add_token("first", &keys::admin_tokens::load_current(dir)?, WallMillis(0));
+    let account = json!({ "keys": [key.public()], "tokens": account.tokens });
     let puts = [(ACCOUNT, NAME, account), (ADMINISTRATORS, CLUSTER, json!({ "accounts": [NAME] }))];
     let mut change = change(&key, puts, "the cluster was started")?;
     let message = change.root_message(&genesis.fed_id());

@@ -131,7 +131,8 @@ pub fn create_at(
     genesis.check()?;
     let openings = make_nodes(dir, template, &placed, &genesis, &roots, entropy)?;
     make_tenant(dir, entropy)?;
-    write_private(&dir.join(keys::ADMIN_TOKEN), format!("{}\n", hex::encode(keys::random(entropy))).as_bytes())?;
+    keys::make_token(&dir.join(keys::ADMIN_TOKEN), genesis.fed_id(), entropy)?;
+    keys::admin_tokens::publish(dir)?;
     write_json(&dir.join("genesis.json"), &genesis)?;
     write_json(&dir.join("openings.json"), &openings)?;
     write_json(&dir.join("trust.json"), &TrustBundle { version: TRUST_VERSION, genesis, openings })?;

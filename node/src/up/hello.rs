@@ -22,6 +22,7 @@ use tercet_core::events::Level;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
 use tercet_core::quote::word;
+use tercet_core::register::tokens::SecretToken;
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
@@ -324,6 +325,11 @@ pub(super) fn https_client(dir: &Path) -> Result<Client> {
     Ok(Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?)
 }
 
+/// What a cloud gets in place of a token: its bound value, unless the token is an old one.
+pub(super) fn bearer(token: &str, cloud: &CloudId) -> String {
+    SecretToken::read(token).map_or_else(|| token.to_owned(), |token| token.bind(cloud).to_text())
+}
+
 impl Api {
     fn open(dir: &Path) -> Result<Self> {
         Ok(Self { client: https_client(dir)?, token: keys::load_token(&dir.join(keys::ADMIN_TOKEN))? })
@@ -345,7 +351,9 @@ impl Api {
         for entry in cluster.able() {
             let Some(node) = self.leader(entry).await else { return false };
             let url = format!("https://{}/v1/status", node.client_addr);
-            let Ok(answer) = self.client.get(url).bearer_auth(&self.token).send().await else { return false };
+            let Ok(answer) = self.client.get(url).bearer_auth(bearer(&self.token, &entry.cloud)).send().await else {
+                return false;
+            };
             let Ok(status) = answer.json::<Value>().await else { return false };
             let clouds = status["clouds"].as_array().map_or(&[][..], Vec::as_slice);
             let is_up = |other: &CloudEntry| {
@@ -385,11 +393,13 @@ impl Api {
         loop {
             let error = match self.leader(entry).await {
                 None => anyhow::anyhow!("cloud {} has no leader", entry.cloud),
-                Some(node) => match self.try_once(node, request(format!("https://{}{path}", node.client_addr))).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(Refused { passing: false, error }) => return Err(error),
-                    Err(Refused { error, .. }) => error,
-                },
+                Some(node) => {
+                    match self.try_once(entry, node, request(format!("https://{}{path}", node.client_addr))).await {
+                        Ok(answer) => return Ok(answer),
+                        Err(Refused { passing: false, error }) => return Err(error),
+                        Err(Refused { error, .. }) => error,
+                    }
+                }
             };
             if begun.elapsed() > READY_TIMEOUT {
                 return Err(error);
@@ -398,12 +408,17 @@ impl Api {
         }
     }
 
-    async fn try_once(&self, node: &NodeEntry, request: reqwest::RequestBuilder) -> Result<Value, Refused> {
+    async fn try_once(
+        &self,
+        entry: &CloudEntry,
+        node: &NodeEntry,
+        request: reqwest::RequestBuilder,
+    ) -> Result<Value, Refused> {
         let passing = |e: reqwest::Error| {
             let error = anyhow::Error::new(e).context(format!("{} does not answer", node.node));
             Refused { passing: true, error }
         };
-        let answer = request.bearer_auth(&self.token).send().await.map_err(passing)?;
+        let answer = request.bearer_auth(bearer(&self.token, &entry.cloud)).send().await.map_err(passing)?;
         let status = answer.status();
         if status.is_success() {
             return answer.json().await.map_err(passing);

@@ -9,6 +9,7 @@ use crate::config::{
     Address, ClusterFile, Config, Host, IDENTITY_FILE, Identity, JOIN_FILE, Joined, node_dir, read_json, read_lists,
 };
 use crate::env::Entropy;
+use crate::keys::admin_tokens;
 use crate::keys::certificates::{TLS_KEY_BYTES, make_tls_key, tls_public_key};
 use crate::keys::{self, files, make_private_dir, make_signing_key, read_private, write_private, write_signing_key};
 use anyhow::{Context, Result, bail, ensure};
@@ -23,6 +24,7 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::owner_of_name;
 use tercet_core::quote::word;
+use tercet_core::register::tokens::PublicToken;
 
 /// The largest request or approval, in bytes.
 const MAX_INPUT_BYTES: u64 = 4 << 20;
@@ -42,7 +44,7 @@ struct Request {
     client_key: String,
 }
 
-/// The node's certificates, and the files that all nodes share. It holds the cluster's token.
+/// The node's certificates, and the files that all nodes share. It holds the cluster's token only if that is an unbound one.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Approval {
@@ -56,7 +58,10 @@ struct Approval {
     members: MemberLists,
     peer_ca: String,
     client_ca: String,
-    token: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    public_token: Option<PublicToken>,
 }
 
 /// Generates a node's keys below `root`, unless it has them, and returns its request as JSON.
@@ -185,6 +190,10 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
     let keys_of_node = [key(&request.peer_key)?, key(&request.client_key)?];
     let [peer_certificate, client_certificate] =
         Authorities::renew(root, genesis.fed_id())?.certify_keys(node, request.client_addr.host(), &keys_of_node)?;
+    let (token, public_token) = match admin_tokens::file_for_nodes(root) {
+        keys::ADMIN_TOKEN => (Some(text(read_private(&root.join(keys::ADMIN_TOKEN))?)?), None),
+        _ => (None, Some(admin_tokens::load_current(root)?)),
+    };
     let approval = Approval {
         cloud,
         peer_certificate,
@@ -195,7 +204,8 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
         members,
         peer_ca: text(files::read(&root.join(keys::PEER_CA))?)?,
         client_ca: text(files::read(&root.join(keys::CLIENT_CA))?)?,
-        token: text(read_private(&root.join(keys::ADMIN_TOKEN))?)?,
+        token,
+        public_token,
         request,
     };
     make_private_dir(&dir)?;
@@ -226,11 +236,20 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
     for (path, text) in [
         (root.join(keys::PEER_CA), &approval.peer_ca),
         (root.join(keys::CLIENT_CA), &approval.client_ca),
-        (root.join(keys::ADMIN_TOKEN), &approval.token),
         (dir.join(keys::PEER_CERT), &approval.peer_certificate),
         (dir.join(keys::CLIENT_CERT), &approval.client_certificate),
     ] {
         write_private(&path, text.as_bytes())?;
+    }
+    if let Some(token) = &approval.token {
+        write_private(&root.join(keys::ADMIN_TOKEN), token.as_bytes())?;
+    }
+    if let Some(public) = &approval.public_token {
+        admin_tokens::write_public(&root.join(keys::ADMIN_PUBLIC), public)?;
+        // The node would prefer a former token to it.
+        if admin_tokens::load_current(root).ok() != Some(*public) {
+            files::remove(&root.join(keys::ADMIN_TOKEN))?;
+        }
     }
     if is_new {
         write_private(config, approval.cluster_toml.as_bytes())?;

@@ -3,7 +3,7 @@
 use super::create::{Addresses, Template, create_at};
 use crate::config::{ClusterFile, Host, NodeSection};
 use crate::env::Entropy;
-use crate::keys::{ADMIN_TOKEN, CLIENT_CA, CLIENT_CERT, CLIENT_KEY, PEER_CA, PEER_CERT, PEER_KEY};
+use crate::keys::{CLIENT_CA, CLIENT_CERT, CLIENT_KEY, PEER_CA, PEER_CERT, PEER_KEY, admin_tokens};
 use anyhow::{Result, bail};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -43,7 +43,7 @@ Once the nodes are running, run this here:
   tercet event submit --id hello --payload '{{}}' --wait sealed
 
 Back up {dir} and keep it secret: anyone with its root keys and CA keys (roots, ca/*.key) can create nodes, \
-and `tercetd renew` needs them.",
+and `tercetd renew` needs them. Copy admin.token to no node: it opens every cloud.",
         count = addresses.len(),
         roots = file.clouds.iter().take(2).map(|cloud| format!(" --root-key {dir}/roots/{}.key", cloud.name)).collect::<String>(),
     ))
@@ -52,6 +52,7 @@ and `tercetd renew` needs them.",
 /// The command that brings a node's files from the folder where they were made to its machine. What the node had there
 /// before this `renewal` is moved aside.
 pub(super) fn copying(dir: &Path, node: &NodeSection, renewal: Option<&str>) -> String {
+    let token = admin_tokens::file_for_nodes(dir);
     let (dir, id, host) = (word(dir), node.id.get_ref(), node.peer_addr.get_ref().host());
     // Repeated, it must not move what the node has made since.
     let aside = renewal.map_or_else(String::new, |epoch| {
@@ -59,7 +60,7 @@ pub(super) fn copying(dir: &Path, node: &NodeSection, renewal: Option<&str>) -> 
         format!("{{ [ ! -e nodes/{id} ] || [ -e {former} ] || mv nodes/{id} {former}; }} && ")
     });
     format!(
-        "  tar -C {dir} -c cluster.toml genesis.json openings.json {ADMIN_TOKEN} {PEER_CA} {CLIENT_CA} nodes/{id} | \\
+        "  tar -C {dir} -c cluster.toml genesis.json openings.json {token} {PEER_CA} {CLIENT_CA} nodes/{id} | \\
     ssh {host} 'mkdir -p /etc/tercet && cd /etc/tercet && {{ {aside}tar --no-same-owner -xp; }}'"
     )
 }

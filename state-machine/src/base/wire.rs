@@ -32,6 +32,8 @@ pub mod domain {
     pub const RESULTS: &str = "tercet/v1/results";
     pub const ROOT_CHANGE: &str = "tercet/v1/root-change";
     pub const ROOT_PASS: &str = "tercet/v1/root-pass";
+    pub const BOUND_PASS: &str = "tercet/v1/bound-pass";
+    pub const BOUND_TOKEN: &str = "tercet/v1/bound-token";
     pub const CHALLENGE: &str = "tercet/v1/challenge";
     pub const DEVICE_REQUEST: &str = "tercet/v1/device-request";
     pub const SNAPSHOT: &str = "tercet/v1/snapshot";

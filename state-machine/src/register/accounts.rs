@@ -1,6 +1,7 @@
 //! Accounts: the people and programs that may change objects, with their keys, tokens and rights. Accounts exist only in the register, so
 //! all clouds have the same ones, and a grant or revocation takes effect at its position in the log.
 
+use super::tokens::{self, PublicToken};
 use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::{Hash, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -16,6 +17,8 @@ pub const MAX_CREDENTIALS: usize = 64;
 pub const MAX_RIGHTS: usize = 1_000;
 /// The most administrators.
 pub const MAX_ADMINISTRATORS: usize = 64;
+/// Begins the name of the entry in [`Account::tokens`] that holds a token's public key. The token's hash follows.
+pub const KEY_OF: &str = "key-of-";
 /// In place of a tenant: all of them.
 pub const ALL_TENANTS: &str = "*";
 
@@ -70,7 +73,8 @@ pub struct Account {
     pub keys: BTreeSet<PublicKey>,
     /// By tenant, or [`ALL_TENANTS`].
     pub rights: BTreeMap<String, Right>,
-    /// By the name that their owner gave them.
+    /// By the name that their owner gave them. A token that can be bound has a second entry, named [`KEY_OF`] and its hash, whose `hash`
+    /// is its public key: older programs refuse an account with a new field. That entry counts only while the token's own is there.
     pub tokens: BTreeMap<String, Token>,
 }
 
@@ -105,8 +109,46 @@ impl Account {
         self.rights.get(tenant.as_str()).max(self.rights.get(ALL_TENANTS)).copied()
     }
 
+    /// The tokens by name, without the entries of their public keys.
+    pub fn named_tokens(&self) -> impl Iterator<Item = (&String, &Token)> {
+        self.tokens.iter().filter(|(name, _)| token_of_key_entry(name).is_none())
+    }
+
+    /// Whether the account has the public key of this token, so that it accepts bound values.
+    pub fn has_key_of(&self, token: &Token) -> bool {
+        self.tokens.contains_key(&key_entry(&token.hash))
+    }
+
+    /// The hash of the token that has this public key.
+    pub fn token_with_key(&self, key: &[u8; 32]) -> Option<Hash> {
+        let mut hashes = self
+            .tokens
+            .iter()
+            .filter(|(_, entry)| entry.hash.0 == *key)
+            .filter_map(|(name, _)| token_of_key_entry(name));
+        hashes.find(|hash| self.named_tokens().any(|(_, token)| token.hash == *hash))
+    }
+
+    /// Adds a token, in place of any with the same name.
+    pub fn add_token(&mut self, name: &str, token: &PublicToken, expires: WallMillis) {
+        self.remove_token(name);
+        self.tokens.insert(name.to_owned(), Token { hash: token.hash, expires });
+        if let Some(key) = token.key {
+            self.tokens.insert(key_entry(&token.hash), Token { hash: Hash(key.to_bytes()), expires: WallMillis(0) });
+        }
+    }
+
+    /// Removes a token, and all public keys that have no token. Returns whether the token existed.
+    pub fn remove_token(&mut self, name: &str) -> bool {
+        let existed = self.tokens.remove(name).is_some();
+        let left: BTreeSet<Hash> = self.named_tokens().map(|(_, token)| token.hash).collect();
+        self.tokens.retain(|name, _| token_of_key_entry(name).is_none_or(|hash| left.contains(&hash)));
+        existed
+    }
+
     pub(super) fn needs(&self) -> Result<Needs, String> {
-        if self.keys.len().max(self.tokens.len()) > MAX_CREDENTIALS {
+        let named = self.named_tokens().count();
+        if self.keys.len().max(named).max(self.tokens.len() - named) > MAX_CREDENTIALS {
             return Err(format!(
                 "an account may have at most {MAX_CREDENTIALS} keys and {MAX_CREDENTIALS} tokens; remove some"
             ));
@@ -116,8 +158,19 @@ impl Account {
         }
         let tenants = self.rights.keys().filter(|tenant| *tenant != ALL_TENANTS);
         let objects = tenants.map(|tenant| ObjectId::new("tenant", tenant)).collect();
-        Ok(Needs { objects, ..Needs::default() })
+        // Older programs count the entries of public keys as tokens.
+        let since = if self.tokens.len() > MAX_CREDENTIALS { tokens::SINCE } else { 0 };
+        Ok(Needs { objects, since, ..Needs::default() })
     }
+}
+
+fn key_entry(token: &Hash) -> String {
+    format!("{KEY_OF}{token}")
+}
+
+/// The hash of the token whose public key is in the entry of this name; `None` if the entry is a token.
+pub fn token_of_key_entry(name: &str) -> Option<Hash> {
+    name.strip_prefix(KEY_OF)?.parse().ok()
 }
 
 impl Named {
@@ -162,6 +215,11 @@ pub fn by_key(records: &dyn Records, key: &PublicKey) -> Result<Option<(AccountI
 pub fn by_token(records: &dyn Records, hash: &Hash) -> Result<Option<(AccountId, Account)>, Broken> {
     let has = |account: &Account| account.tokens.values().any(|token| token.hash == *hash);
     Ok(owner(records, &hash.0)?.filter(|(_, account)| has(account)))
+}
+
+/// The hash of the token that has this public key, and its account.
+pub fn by_token_key(records: &dyn Records, key: &[u8; 32]) -> Result<Option<(Hash, AccountId, Account)>, Broken> {
+    Ok(owner(records, key)?.and_then(|(id, account)| Some((account.token_with_key(key)?, id, account))))
 }
 
 /// Whether a key is an account's, or was: what it signed then may still be on its way.

@@ -32,6 +32,7 @@ mod round;
 mod rules;
 mod stateful;
 mod tiers;
+pub mod tokens;
 mod turn;
 pub mod values;
 

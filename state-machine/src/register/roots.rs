@@ -2,6 +2,7 @@
 //! short-lived pass that authenticates API requests.
 
 use super::change::RootSignature;
+use super::tokens::REPLACEMENTS;
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId};
 use crate::base::signature::{Signature, SigningKey};
@@ -34,16 +35,38 @@ pub(super) fn reach_quorum(roots: &[RootSignature], message: &[u8], genesis: &Ge
 }
 
 impl Pass {
+    /// A pass that opens only this cloud.
+    pub fn sign_for<'a>(
+        fed: &FedId,
+        cloud: &CloudId,
+        at: WallMillis,
+        keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>,
+    ) -> Self {
+        Self::of_message(&Self::message_for(fed, cloud, at), at, keys)
+    }
+
+    /// An unbound pass, which any cloud that receives it can replay at the others. Prefer [`Self::sign_for`].
     pub fn sign<'a>(fed: &FedId, at: WallMillis, keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>) -> Self {
-        let message = Self::message(fed, at);
-        let sign = |(cloud, key): &(CloudId, SigningKey)| RootSignature {
-            cloud: cloud.clone(),
-            signature: key.sign(&message),
-        };
+        Self::of_message(&Self::message(fed, at), at, keys)
+    }
+
+    fn of_message<'a>(
+        message: &[u8],
+        at: WallMillis,
+        keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>,
+    ) -> Self {
+        let sign =
+            |(cloud, key): &(CloudId, SigningKey)| RootSignature { cloud: cloud.clone(), signature: key.sign(message) };
         Self { at, roots: keys.into_iter().map(sign).collect() }
     }
 
-    /// What root keys sign.
+    /// What root keys sign for one cloud.
+    pub fn message_for(fed: &FedId, cloud: &CloudId, at: WallMillis) -> Vec<u8> {
+        let name = if mutant!(PassNotBound) { "" } else { cloud.as_str() };
+        Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).u64(at.0).finish()
+    }
+
+    /// What root keys sign for an unbound pass.
     pub fn message(fed: &FedId, at: WallMillis) -> Vec<u8> {
         Writer::new(domain::ROOT_PASS).raw(&fed.0).u64(at.0).finish()
     }
@@ -67,9 +90,17 @@ impl Pass {
         Some(Self { at, roots })
     }
 
-    /// Whether it opens the API now.
+    /// Whether it was signed for this cloud, and opens its API now.
+    pub fn opens_at(&self, cloud: &CloudId, genesis: &Genesis, now: WallMillis) -> bool {
+        self.is_fresh(now) && reach_quorum(&self.roots, &Self::message_for(&genesis.fed_id(), cloud, self.at), genesis)
+    }
+
+    /// Whether it is an unbound pass that opens the API now.
     pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
-        let is_fresh = self.at.0.abs_diff(now.0) <= PASS_WINDOW_MS;
-        is_fresh && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
+        self.is_fresh(now) && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
+    }
+
+    fn is_fresh(&self, now: WallMillis) -> bool {
+        self.at.0.abs_diff(now.0) <= PASS_WINDOW_MS
     }
 }

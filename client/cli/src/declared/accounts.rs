@@ -11,17 +11,11 @@ use tercet_api::objects::{ChangeAnswer, Object};
 use tercet_core::accounts::{Account, AccountId, Named};
 use tercet_core::declared::ObjectId;
 use tercet_core::register::change::Operation;
+use tercet_core::register::tokens::PublicToken;
 use tercet_core::signature::PublicKey;
 
 /// Two programs that make tokens of one account at once meet a few times at most.
 const ATTEMPTS: usize = 5;
-
-/// A new token, which nobody can guess.
-pub fn new_token() -> String {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the operating system has random bytes");
-    hex::encode(bytes)
-}
 
 /// An account with its name.
 pub struct Known {
@@ -31,6 +25,13 @@ pub struct Known {
 }
 
 impl Cluster<'_> {
+    /// A new token's text, and what the clouds store of it.
+    pub async fn new_token(&self) -> Result<(String, PublicToken), Failure> {
+        let text = self.client.new_token(self.context.trust_bundle()?.genesis.fed_id()).await?;
+        let public = PublicToken::of(&text);
+        Ok((text, public))
+    }
+
     pub async fn accounts(&self) -> Result<Vec<Known>, Failure> {
         let found = self.client.objects(&self.globals.reading(), Some(ACCOUNT), false).await?;
         found.objects.into_iter().map(known).collect()

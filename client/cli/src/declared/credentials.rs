@@ -7,7 +7,7 @@ use super::{Cluster, Plan, sources};
 use crate::exit::{Failure, REFUSED};
 use serde_json::{Value, json};
 use tercet_api::objects::{MAX_OBJECTS, Object};
-use tercet_core::accounts::{Account, Token};
+use tercet_core::accounts::{Account, Token, token_of_key_entry};
 
 /// The spec that rolls an account back to the version `wanted`, without the credentials that were taken away since. `versions` begins
 /// with the latest one.
@@ -20,6 +20,7 @@ pub fn rolled_back(wanted: &Object, versions: &[Object]) -> Result<Option<Spec>,
         // The current entry has the current expiry.
         match valid.tokens.iter().find(|(_, valid)| valid.hash == token.hash) {
             Some((name, token)) => drop(account.tokens.insert(name.clone(), token.clone())),
+            None if token_of_key_entry(&name).is_some() => {}
             None => tercet::tell!("token {name:?} was revoked and stays revoked"),
         }
     }
@@ -58,7 +59,7 @@ fn restored(after: &Account, versions: &[Object], may_restore_keys: bool) -> Res
     let valid = still_valid(versions)?;
     for version in versions.iter().filter(|version| version.spec.is_some()) {
         let then: Account = read(version)?;
-        if let Some((name, _)) = after.tokens.iter().find(|(_, token)| has(&then, token) && !has(&valid, token)) {
+        if let Some((name, _)) = after.named_tokens().find(|(_, token)| has(&then, token) && !has(&valid, token)) {
             return Ok(Some(format!("token {name:?} was revoked; remove it from the file")));
         }
         let removed = after.keys.intersection(&then.keys).find(|key| !valid.keys.contains(*key));

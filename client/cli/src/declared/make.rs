@@ -120,7 +120,8 @@ pub fn with_placeholders(context: &Context, step: &Step) -> Result<Step, Failure
         AGENT => HolderId::new(step.id.in_tenant().map_err(Failure::usage)?.1).map(|_| None)?,
         _ => None,
     };
-    let stand_in = sha256(format!("{} {}", step.id, super::accounts::new_token()).as_bytes());
+    let stand_in =
+        sha256(format!("{} {}", step.id, tercet::tokens::new_token(tercet_core::ids::FedId([0; 32]))).as_bytes());
     // An existing key is reused, and may belong to another account.
     let existing = key_file.filter(|path| step.makes.contains(&"keys") && path.exists());
     let key = existing.map_or_else(|| Ok(SigningKey::from_seed(&stand_in.0)), |path| read_or_make_key(&path))?;

@@ -152,6 +152,7 @@ fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
         }
         "malformed" | "paused" | "snapshot-late" => ("to find the cause", "usage status".into()),
         "unpriced" => ("declare the missing price or customer; this names them", "invoice list".into()),
+        "exposed" => ("replace that token; this lists the tokens", "token list".into()),
         "held-twice" | "convicted" => ("to read the proof", "evidence list".into()),
         _ => ("do what the alert says, then", "doctor".into()),
     };

@@ -3,6 +3,7 @@
 
 mod bundle;
 mod cluster;
+mod credentials;
 mod failures;
 mod nodes;
 mod observe;
@@ -75,6 +76,7 @@ impl Report {
             cluster::backups(seen),
             cluster::dns(seen),
             cluster::anchors(seen),
+            credentials::credentials(seen),
             cluster::alerts(seen),
             failures::redundancy(seen),
         ];

@@ -48,7 +48,7 @@ fn by_days(days: i64) -> Option<Status> {
 }
 
 /// Nodes of `tercetd up` run on this machine, without systemd.
-fn is_local(seen: &Observed, node: &NodeLine) -> bool {
+pub(super) fn is_local(seen: &Observed, node: &NodeLine) -> bool {
     seen.config.is_some() && node.address.starts_with("https://127.")
 }
 

@@ -1,6 +1,7 @@
 //! Asks every node and cloud once, all at the same time. What does not answer is recorded as missing, with the reason.
 
 use super::Fix;
+use super::credentials::Declared;
 use crate::session::{Globals, TenantArgs};
 use futures::future::join_all;
 use serde::Serialize;
@@ -15,6 +16,7 @@ use tercet::{Client, Context, Error};
 use tercet_api::alerts::Alert;
 use tercet_api::anchors::Anchors;
 use tercet_api::backups::Backups;
+use tercet_api::credentials::TokenStatus;
 use tercet_api::diagnostics::Diagnostics;
 use tercet_api::queues::QueueStats;
 use tercet_api::services::Service;
@@ -44,6 +46,9 @@ pub struct Observed {
     pub status: ClusterStatus,
     pub versions: BTreeMap<NodeId, Seen<String>>,
     pub diagnostics: BTreeMap<NodeId, Seen<Diagnostics>>,
+    pub tokens: BTreeMap<NodeId, Seen<TokenStatus>>,
+    #[serde(skip)]
+    pub credentials: Seen<Declared>,
     pub backups: BTreeMap<CloudId, Seen<Backups>>,
     pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
     pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
@@ -81,11 +86,17 @@ impl Observed {
             ((node.id.clone(), version.map(|it| it.version)), (node.id.clone(), diagnostics))
         }));
         let of_clouds = join_all(status.clouds.iter().map(|cloud| of_cloud(client, cloud)));
-        let (of_nodes, of_clouds, workloads) = tokio::join!(of_nodes, of_clouds, workloads(client, &status));
+        let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
+        let tokens =
+            join_all(nodes.map(async |node| (node.id.clone(), from_node(client, node, &["v1", "credentials"]).await)));
+        let (of_nodes, of_clouds, workloads, tokens, credentials) =
+            tokio::join!(of_nodes, of_clouds, workloads(client, &status), tokens, credentials(client, &status));
         let (versions, diagnostics) = of_nodes.into_iter().unzip();
         let mut seen = Self {
             versions,
             diagnostics,
+            tokens: tokens.into_iter().collect(),
+            credentials,
             backups: BTreeMap::new(),
             anchors: BTreeMap::new(),
             alerts: BTreeMap::new(),
@@ -102,7 +113,7 @@ impl Observed {
             // Lists hide what an account may not see, so for anybody but an administrator an empty one proves nothing.
             let is_partial = anchors.as_ref().err() == Some(&Missing::Forbidden);
             if is_partial {
-                seen.workloads = Err(Missing::Forbidden);
+                (seen.workloads, seen.credentials) = (Err(Missing::Forbidden), Err(Missing::Forbidden));
             }
             seen.alerts.insert(cloud.cloud.clone(), if is_partial { Err(Missing::Forbidden) } else { alerts });
             seen.backups.insert(cloud.cloud.clone(), backups);
@@ -167,6 +178,14 @@ async fn workloads(client: &Client, status: &ClusterStatus) -> Seen<Workloads> {
         .filter_map(|role| Some((role.name, serde_json::from_value(role.spec?["scope"].take()).ok()?)));
     let zones = zones.objects.into_iter().map(|zone| zone.name).collect();
     Ok(Workloads { services, queues, roles: roles.collect(), zones, hosts: routes.hosts })
+}
+
+async fn credentials(client: &Client, status: &ClusterStatus) -> Seen<Declared> {
+    // A cloud that hangs must not be waited for again.
+    if !client.is_quorum(status.clouds.iter().filter(|cloud| best_node(cloud).is_some()).map(|cloud| &cloud.cloud)) {
+        return Err(Missing::NoAnswer);
+    }
+    Ok(Declared::read(client).await?)
 }
 
 async fn from_node<T: DeserializeOwned>(client: &Client, node: &NodeLine, path: &[&str]) -> Seen<T> {

@@ -80,6 +80,8 @@ fn healthy() -> Observed {
         status: ClusterStatus { fed_id: None, clouds: clouds.into(), counts: BTreeMap::new(), clock: Some(Clock::OWN) },
         versions: nodes.iter().map(|node| (node.clone(), Ok("0.2.10".into()))).collect(),
         diagnostics: nodes.iter().map(|node| (node.clone(), diagnostics(Growth::new(HOUR_MS, 1 << 20, 0)))).collect(),
+        tokens: nodes.iter().map(|node| (node.clone(), Ok(Default::default()))).collect(),
+        credentials: Ok(Default::default()),
         backups: CLOUDS.map(|name| (cloud(name), Ok(from(backup((name == "aws").then_some(HOUR_MS)))))).into(),
         anchors: CLOUDS.map(|name| (cloud(name), Ok(Default::default()))).into(),
         alerts: CLOUDS.map(|name| (cloud(name), Ok(Vec::new()))).into(),
@@ -183,6 +185,9 @@ const FAULTS: &[Fault] = &[
     (|seen| raise(seen, "anchor.bitcoin.overdue"), "anchors", Status::Problem, "audit anchor"),
     (|seen| anchor(seen, &["line 3"], None), "anchors", Status::Problem, "line 3"),
     (|seen| anchor(seen, &[], Some("refused")), "anchors", Status::Warning, "--to rfc3161"),
+    (|seen| cluster_token(seen, true), "credentials", Status::Warning, "tercetd rotate token begin"),
+    (|seen| cluster_token(seen, false), "credentials", Status::Warning, "is on the machine of aws-2"),
+    (|seen| raise(seen, "token.ann.laptop.exposed"), "alerts", Status::Problem, "token list"),
     (|seen| raise(seen, "albany.silent"), "alerts", Status::Problem, "device drain albany"),
     (|seen| raise(seen, "shop/web.rollout"), "alerts", Status::Problem, "rollback service shop/web"),
     (|seen| raise(seen, "shop/web.failing"), "alerts", Status::Problem, "service logs shop/web"),
@@ -195,6 +200,11 @@ const FAULTS: &[Fault] = &[
     (|seen| seen.workloads = Err(Missing::Forbidden), "dns", Status::Unknown, "administrator"),
 ];
 
+fn cluster_token(seen: &mut Observed, unbound: bool) {
+    let status = json!({ "refusesUnbound": false, "clusterToken": { "unbound": unbound, "onDisk": true } });
+    seen.tokens.insert(node("aws-2"), Ok(from(status)));
+}
+
 fn grow(seen: &mut Observed, growth: Growth) {
     seen.diagnostics.insert(node("aws-2"), diagnostics(growth));
 }
@@ -202,7 +212,7 @@ fn grow(seen: &mut Observed, growth: Growth) {
 #[test]
 fn a_healthy_cluster_passes_every_check() {
     let report = Report::of(&healthy());
-    assert!(report.status == Status::Ok && report.findings.len() == 12, "{report:#?}");
+    assert!(report.status == Status::Ok && report.findings.len() == 13, "{report:#?}");
 }
 
 #[test]
@@ -237,10 +247,10 @@ fn no_check_passes_without_answers() {
         seen.anchors.insert(name.clone(), Err(Missing::NoAnswer));
         seen.alerts.insert(name, Err(Missing::NoAnswer));
     }
-    seen.workloads = Err(Missing::NoAnswer);
+    (seen.workloads, seen.credentials) = (Err(Missing::NoAnswer), Err(Missing::NoAnswer));
     let report = Report::of(&seen);
     assert!(report.findings.iter().all(|finding| finding.status != Status::Ok), "{report:#?}");
-    assert_eq!(report.findings.iter().map(|finding| finding.check).collect::<BTreeSet<_>>().len(), 12);
+    assert_eq!(report.findings.iter().map(|finding| finding.check).collect::<BTreeSet<_>>().len(), 13);
 }
 
 #[test]

@@ -63,6 +63,7 @@ pub const GUIDE: &[&str] = &[
     "register.stopped",
     "signing.failing",
     "signing.refused",
+    "token.NAME.exposed",
 ];
 
 /// The most specific heading that matches an alert's name, such as `SERVICE.uptime` for `shop/web.uptime`.

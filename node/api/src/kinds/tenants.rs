@@ -6,11 +6,12 @@ use serde_json::{Value, json};
 use tercet_core::accounts::{self, Account, Named};
 use tercet_core::agents::AgentSpec;
 use tercet_core::leases::RoleSpec;
+use tercet_core::register::tokens::{self, AuthenticationSpec};
 use tercet_core::secrets::SecretSpec;
 use tercet_core::tenants::TenantSpec;
 
 pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT, SECRET];
-pub const ADMINISTRATION: &[Kind] = &[ADMINISTRATORS];
+pub const ADMINISTRATION: &[Kind] = &[AUTHENTICATION, ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
 const HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -52,7 +53,9 @@ const ACCOUNT: Kind =
         .on_change(account_effects);
 
 const TOKEN: &[Field] = &[
-    Field::new("hash", Text, "The SHA-256 of the token.").required().example(HASH),
+    Field::new("hash", Text, "The SHA-256 of the token. In an entry named key-of-HASH, the public key of that token.")
+        .required()
+        .example(HASH),
     Field::new("expires", Time, "When it stops working. Without it, the token works until it is revoked."),
 ];
 
@@ -86,6 +89,16 @@ const SECRET: Kind = Kind::of::<SecretSpec>(
     .required()
     .example(HASH)])
 .on_delete("every cloud erases all of its values; this cannot be undone");
+
+const AUTHENTICATION: Kind = Kind::of::<AuthenticationSpec>(
+    tokens::AUTHENTICATION,
+    Scope::Single(accounts::CLUSTER),
+    "Which tokens the clouds accept.",
+)
+.fields(&[Field::new("refuse_unbound_tokens", Bool, "Accept only values that are bound to the receiving cloud.")
+    .default("false")])
+.on_delete("the clouds accept unbound tokens again")
+.on_change(authentication_effects);
 
 const ADMINISTRATORS: Kind =
     Kind::of::<Named>(accounts::ADMINISTRATORS, Scope::Single(accounts::CLUSTER), "The cluster administrators.")
@@ -121,7 +134,20 @@ fn account_effects(change: &Transition<'_>) -> Vec<String> {
         return Vec::new();
     }
     let keys = change.removed("keys").into_iter().map(|key| format!("key {key} stops working"));
-    keys.chain(change.removed("tokens").into_iter().map(|token| format!("token {token} stops working"))).collect()
+    let tokens = change.removed("tokens").into_iter().filter_map(|name| {
+        let Some(hash) = accounts::token_of_key_entry(&name) else {
+            return Some(format!("token {name} stops working"));
+        };
+        let (kept, _) = change.after?.get("tokens")?.as_object()?.iter().find(|(_, it)| it["hash"] == json!(hash))?;
+        Some(format!("token {kept} loses its public key, and stops working with current clients"))
+    });
+    keys.chain(tokens).collect()
+}
+
+fn authentication_effects(change: &Transition<'_>) -> Vec<String> {
+    let refuses = change.after.is_some_and(|spec| spec.get("refuseUnboundTokens") == Some(&Value::Bool(true)));
+    let effect = "the old tokens that `tercet doctor` lists stop working, and so do programs that send a token itself";
+    refuses.then(|| effect.to_owned()).into_iter().collect()
 }
 
 fn administrators_effects(change: &Transition<'_>) -> Vec<String> {

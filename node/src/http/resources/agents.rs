@@ -80,7 +80,8 @@ fn view(record: AgentRecord, now: Millis) -> Agent {
     }
 }
 
-/// Registers an agent on this cloud, or changes its secret, weight, witness flag and stale time.
+/// Registers an agent on this cloud, or changes its secret, weight, witness flag and stale time. The secret of a declared agent changes
+/// only by a signed change.
 #[utoipa::path(
     put, path = "/v1/tenants/{tenant}/agents/{agent}", tag = "agents",
     params(("tenant" = Name, Path), ("agent" = Name, Path), ("Idempotency-Key" = Option<IdempotencyKey>, Header)),
@@ -106,6 +107,7 @@ pub async fn put(
         return Err(Problem::new(Code::Forbidden, detail));
     }
     let agent = request.agent(tenant.clone(), id.clone());
+    keeps_declared_secret(&context, &declared, &agent)?;
     let request_id = context.request_id(&headers, ("agent", &tenant, &id), &agent)?;
     let command = Command::Agents(Box::new(agents::Command::Put(agent)));
     let committed = context.submits.propose(request_id, command).await.map_err(|error| context.refused(error))?;
@@ -114,6 +116,19 @@ pub async fn put(
     let found = context.api.replica.read(|view| Ok((view.state.agent(view.records, &tenant, &id)?, view.now)))?;
     let (Some(record), now) = found else { return Err(Rejection::UnknownAgent { tenant, agent: id }.into()) };
     Ok(Json(AgentAnswer { agent: view(record, now) }))
+}
+
+/// A token alone must not decide who speaks for a declared agent.
+fn keeps_declared_secret(context: &Context, id: &ObjectId, new: &agents::Agent) -> Result<(), Problem> {
+    let declared = context.api.replica.read(|view| register::object(view.records, id))?;
+    let spec = declared.and_then(|object| serde_json::from_slice::<serde_json::Value>(&object.spec?).ok());
+    if spec.is_none_or(|spec| spec["secret"] == register::change::secret_content(&new.secret.0).key.id()) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{id} is declared, so only a signed change can replace its secret; use `tercet agent create` with an account's key"
+    );
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Lists a tenant's agents with the latest reports that this node has applied.

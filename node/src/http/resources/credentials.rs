@@ -10,11 +10,21 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use std::sync::Arc;
-use tercet_api::credentials::{LoadedCredentials, LoadedPlane};
+use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, TokenStatus};
 use tercet_core::rejection::Code;
 
 pub fn routes() -> Routes {
-    routes![reload(Account): [Forbidden, NotFound]]
+    routes![status(Account, LocalState), reload(Account): [Forbidden, NotFound]]
+}
+
+/// Returns how this node authenticates tokens. An older node, which accepts no bound values, answers 404.
+#[utoipa::path(get, path = "/v1/credentials", tag = "credentials", responses((status = 200, body = TokenStatus)))]
+pub async fn status(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<TokenStatus>, Problem> {
+    let (mut status, mut token) = (TokenStatus::default(), ClusterToken::default());
+    status.refuses_unbound = context.tokens.refuses_unbound(&context.api.replica)?;
+    (token.unbound, token.on_disk) = (context.admin_tokens.is_any_unbound(), context.admin_tokens.is_on_disk());
+    status.cluster_token = matches!(caller, Caller::Administrator(_)).then_some(token);
+    Ok(Json(status))
 }
 
 /// Makes this node read its TLS authorities, certificates and cluster tokens again, and returns what it uses. For administrators.

@@ -9,13 +9,18 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tercet_api::schemas::{IdempotencyKey, Name};
 use tercet_api::tenants::{Tenant as View, TenantAnswer, TenantRequest, Tenants};
 use tercet_core::accounts::Right;
 use tercet_core::command::Command;
+use tercet_core::declared::ObjectId;
 use tercet_core::ids::TenantId;
-use tercet_core::tenants::{self, Tenant};
+use tercet_core::mutant;
+use tercet_core::register::{self, change::secret_content};
+use tercet_core::rejection::Code;
+use tercet_core::tenants::{self, Tenant, TenantSpec};
 
 /// The largest body: sixteen keys and everything else take a few KiB.
 pub const MAX_TENANT_BODY_BYTES: usize = 16 << 10;
@@ -34,7 +39,7 @@ fn view(tenant: &Tenant) -> View {
     }
 }
 
-/// Creates a tenant on this cloud, or changes its policy, quota and keys.
+/// Creates a tenant on this cloud, or changes its policy, quota and keys. The keys of a declared tenant change only by a signed change.
 #[utoipa::path(
     put, path = "/v1/tenants/{tenant}", tag = "tenants",
     params(("tenant" = Name, Path), ("Idempotency-Key" = Option<IdempotencyKey>, Header)),
@@ -60,6 +65,7 @@ pub async fn put(
         None => context.tenant(&id).await?.secret,
     };
     let tenant = Tenant { id, secret, confirm, keys, unsigned, max_pending };
+    keeps_declared_keys(&context, &tenant)?;
     let request_id = context.request_id(&headers, ("tenant", &tenant.id), &tenant)?;
     let view = view(&tenant);
     let command = Command::Tenants(tenants::Command::Put(tenant));
@@ -68,6 +74,34 @@ pub async fn put(
     // The client's next request to this node is to find the tenant.
     context.applied_up_to(committed.index).await;
     Ok(Json(TenantAnswer { tenant: view }))
+}
+
+/// A token alone must not decide who signs a declared tenant's events. Repeating the declared keys, or this cloud's, changes nothing.
+fn keeps_declared_keys(context: &Context, new: &Tenant) -> Result<(), Problem> {
+    let id = ObjectId::new("tenant", new.id.as_str());
+    let (declared, held) = context.api.replica.read(|view| {
+        Ok((register::object(view.records, &id)?.and_then(|object| object.spec), view.state.tenant(&new.id).cloned()))
+    })?;
+    let Some(declared) = declared.and_then(|spec| serde_json::from_slice::<TenantSpec>(&spec).ok()) else {
+        return Ok(());
+    };
+    let has = |keys: &[_]| BTreeSet::from_iter(keys) == BTreeSet::from_iter(&new.keys);
+    let is_kept = match held {
+        // The state machine refuses another secret, and a change between signed and unsigned.
+        Some(held) => has(&held.keys) || has(&declared.keys),
+        None => {
+            let has_secret = secret_content(&new.secret.0).key.id() == declared.secret.to_string();
+            has(&declared.keys) && has_secret && new.unsigned == declared.unsigned
+        }
+    };
+    if is_kept || mutant!(DeclaredKeysReplaced) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{id} is declared, so only a signed change can replace its keys or its secret; use `tercet tenant create` or `tercet rotate \
+         tenant-key` with an account's key"
+    );
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 /// Lists the tenants of this cloud that the caller may read.

@@ -6,16 +6,17 @@
 mod tls;
 mod token;
 
-use super::hello::https_client;
+use super::hello::{bearer, https_client};
 use super::machines::is_local;
-use crate::config::{ClusterFile, NodeSection};
+use crate::config::{ClusterFile, NodeSection, read_json};
 use crate::env::Entropy;
-use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, load_token};
+use crate::keys::{ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, admin_tokens, load_token};
 use anyhow::{Result, bail};
 use futures::future::join_all;
 use reqwest::{Client, StatusCode};
 use std::path::{Path, PathBuf};
 use tercet_api::credentials::LoadedCredentials;
+use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::{escape, word};
 
@@ -64,7 +65,7 @@ impl Step {
 pub struct Rotate {
     /// What to replace
     subject: Subject,
-    /// The step to take; without one, shows the state of each node and the next step, and changes no file
+    /// The step to take; without one, shows the state of each node and the next step, and changes no credential
     step: Option<Step>,
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
@@ -103,6 +104,8 @@ struct Answer {
     loaded: LoadedCredentials,
     /// The token files next to `cluster.toml` whose token it accepts.
     accepts: Vec<&'static str>,
+    /// Whether its program knows bound values.
+    accepts_bound: bool,
     /// The account that also has the token in `admin.token.previous`.
     previous_account: Option<String>,
 }
@@ -113,7 +116,12 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
     let nodes = args.nodes(&file)?;
     let rotation: Box<dyn Rotation> = match args.subject {
         Subject::Tls => Box::new(tls::Tls::open(&file)?),
-        Subject::Token => Box::new(token::Token(file.root())),
+        Subject::Token => {
+            let genesis: Genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
+            // The printed commands copy these files, and an older program wrote none.
+            admin_tokens::publish(file.root())?;
+            Box::new(token::Token(file.root(), genesis.fed_id()))
+        }
     };
     let (rotation, done) = (&*rotation, rotation.done()?);
     let Some(step) = args.step else {
@@ -152,16 +160,16 @@ pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
 }
 
 impl Rotate {
-    fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<&'a NodeSection>> {
+    fn nodes<'a>(&self, file: &'a ClusterFile) -> Result<Vec<(&'a CloudId, &'a NodeSection)>> {
         if self.cloud.is_some() && self.subject == Subject::Tls {
             bail!("all clouds share the certificate authorities; leave out --cloud");
         }
         let clouds = file.clouds.iter().filter(|cloud| self.cloud.as_ref().is_none_or(|only| *only == cloud.name));
-        let nodes: Vec<_> = clouds.flat_map(|cloud| &cloud.nodes).collect();
+        let nodes: Vec<_> = clouds.flat_map(|cloud| cloud.nodes.iter().map(|node| (&cloud.name, node))).collect();
         if let Some(cloud) = self.cloud.as_ref().filter(|_| nodes.is_empty()) {
             bail!("{}: there is no cloud named {cloud}; check --cloud", self.config.display());
         }
-        if let Some(unknown) = self.skip.iter().find(|id| nodes.iter().all(|node| node.id.get_ref() != *id)) {
+        if let Some(unknown) = self.skip.iter().find(|id| nodes.iter().all(|(_, node)| node.id.get_ref() != *id)) {
             bail!("{}: there is no node named {unknown}; check --skip", self.config.display());
         }
         Ok(nodes)
@@ -180,7 +188,7 @@ impl Rotate {
     async fn check(
         &self,
         root: &Path,
-        nodes: &[&NodeSection],
+        nodes: &[(&CloudId, &NodeSection)],
         rotation: &dyn Rotation,
         step: Step,
     ) -> Result<(String, bool)> {
@@ -195,10 +203,10 @@ impl Rotate {
                 tokens.push((file, load_token(&root.join(file))?));
             }
         }
-        let answers = join_all(nodes.iter().map(|node| ask(&client, node, &tokens))).await;
-        let width = nodes.iter().map(|node| node.id.get_ref().as_str().len()).max().unwrap_or(0);
+        let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&client, cloud, node, &tokens))).await;
+        let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
         let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
-        for (node, answer) in nodes.iter().zip(answers) {
+        for ((_, node), answer) in nodes.iter().zip(answers) {
             let lacks = match answer {
                 Ok(Answer { loaded: LoadedCredentials { error: Some(error), .. }, .. }) => Some(error),
                 Ok(answer) => rotation.lacks(step, &answer)?,
@@ -219,16 +227,24 @@ impl Rotate {
 }
 
 /// Asks a node to reload, once with each token.
-async fn ask(client: &Client, node: &NodeSection, tokens: &[(&'static str, String)]) -> Result<Answer, String> {
-    let url = format!("https://{}/v1/credentials/reload", node.client_addr.get_ref());
+async fn ask(
+    client: &Client,
+    cloud: &CloudId,
+    node: &NodeSection,
+    tokens: &[(&'static str, String)],
+) -> Result<Answer, String> {
+    let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
+    let mut accepts_bound = true;
     let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
     for (file, token) in tokens {
-        let answer = client.post(&url).bearer_auth(token).send().await;
+        let answer = client.post(format!("{url}/reload")).bearer_auth(bearer(token, cloud)).send().await;
         let answer = answer.map_err(|error| format!("does not answer: {}", anyhow::Error::new(error).root_cause()))?;
         match answer.status() {
             StatusCode::OK => {
                 loaded = Some(answer.json().await.map_err(|error| format!("its answer cannot be read: {error}"))?);
                 accepts.push(*file);
+                let status = client.get(&url).bearer_auth(bearer(token, cloud)).send().await;
+                accepts_bound &= !status.is_ok_and(|status| status.status() == StatusCode::NOT_FOUND);
                 if *file == PREVIOUS_ADMIN_TOKEN {
                     previous_account = loaded.as_ref().and_then(|loaded| loaded.account.clone());
                 }
@@ -239,5 +255,5 @@ async fn ask(client: &Client, node: &NodeSection, tokens: &[(&'static str, Strin
         }
     }
     let refused = "accepts none of the tokens here; pass an administrator's with --token-file";
-    Ok(Answer { loaded: loaded.ok_or(refused)?, accepts, previous_account })
+    Ok(Answer { loaded: loaded.ok_or(refused)?, accepts, accepts_bound, previous_account })
 }

@@ -1,15 +1,18 @@
 //! The files of a token rotation. The new token is `admin.token.next`, then `admin.token`; the old one ends as `admin.token.previous`.
+//! Nodes get only the public part of each, in `admin.pub*`, and lose any token files that they had.
 
 use super::{Answer, Rotation, Step};
 use crate::config::NodeSection;
 use crate::env::Entropy;
+use crate::keys::admin_tokens::{self, PUBLIC_FILES, TOKEN_FILES};
 use crate::keys::{self, ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, files, read_private, write_private};
 use crate::up::machines::copying_files;
 use anyhow::Result;
 use std::path::Path;
+use tercet_core::ids::FedId;
 
-/// The folder of `cluster.toml`.
-pub(super) struct Token<'a>(pub &'a Path);
+/// The folder of `cluster.toml`, and its federation.
+pub(super) struct Token<'a>(pub &'a Path, pub FedId);
 
 impl Rotation for Token<'_> {
     fn done(&self) -> Result<Step> {
@@ -25,7 +28,9 @@ impl Rotation for Token<'_> {
             [NEXT_ADMIN_TOKEN, ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN].map(|file| self.0.join(file));
         match step {
             Step::Begin if !next.exists() => {
-                write_private(&next, format!("{}\n", hex::encode(keys::random(entropy))).as_bytes())?;
+                // Without it, the public files cannot be written, and `switch` has no token to replace.
+                keys::load_token(&current)?;
+                keys::make_token(&next, self.1, entropy)?;
             }
             Step::Switch if next.exists() => {
                 write_private(&previous, &read_private(&current)?)?;
@@ -34,12 +39,14 @@ impl Rotation for Token<'_> {
             Step::Finish => files::remove(&previous)?,
             Step::Begin | Step::Switch => {}
         }
-        Ok(())
+        Ok(admin_tokens::publish(self.0)?)
     }
 
     fn lacks(&self, step: Step, node: &Answer) -> Result<Option<String>> {
         let needed = if step == Step::Begin { NEXT_ADMIN_TOKEN } else { ADMIN_TOKEN };
-        Ok(if !node.accepts.contains(&needed) {
+        Ok(if !node.accepts_bound {
+            Some("runs a version without bound tokens; upgrade it first".into())
+        } else if !node.accepts.contains(&needed) {
             Some(format!("does not accept {needed}"))
         } else if let Some(account) = &node.previous_account {
             // `tercetd up` gives the first cluster token to the account admin, under the name `first`.
@@ -52,16 +59,13 @@ impl Rotation for Token<'_> {
     }
 
     fn copying(&self, step: Step, node: &NodeSection) -> String {
-        match step {
-            Step::Begin => copying_files(self.0, node, &format!("{ADMIN_TOKEN} {NEXT_ADMIN_TOKEN}"), ""),
-            Step::Switch => copying_files(self.0, node, &format!("{PREVIOUS_ADMIN_TOKEN} {ADMIN_TOKEN}"), ""),
-            Step::Finish => copying_files(
-                self.0,
-                node,
-                ADMIN_TOKEN,
-                &format!(" && rm -f {NEXT_ADMIN_TOKEN} {PREVIOUS_ADMIN_TOKEN}"),
-            ),
-        }
+        let [next, current, previous] = PUBLIC_FILES;
+        let (files, gone) = match step {
+            Step::Begin => (format!("{current} {next}"), previous.to_owned()),
+            Step::Switch => (format!("{previous} {current}"), next.to_owned()),
+            Step::Finish => (current.to_owned(), format!("{next} {previous}")),
+        };
+        copying_files(self.0, node, &files, &format!(" && rm -f {} {gone}", TOKEN_FILES.join(" ")))
     }
 
     fn describe(&self, step: Step) -> (&'static str, &'static str) {

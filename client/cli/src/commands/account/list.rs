@@ -21,13 +21,13 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     if globals.is_json() {
         let shown = |Known { id, account, .. }: &Known| {
             json!({ "account": id, "administrator": administrators.contains(id), "rights": account.rights,
-                "keys": account.keys, "tokens": account.tokens.keys().collect::<Vec<_>>() })
+                "keys": account.keys, "tokens": account.named_tokens().map(|(name, _)| name).collect::<Vec<_>>() })
         };
         return output::json(&json!({ "accounts": accounts.iter().map(shown).collect::<Vec<Value>>() }));
     }
     let rows = accounts.iter().map(|Known { id, account, .. }| {
         let rights = rights(account, administrators.contains(id));
-        vec![id.to_string(), rights, account.keys.len().to_string(), account.tokens.len().to_string()]
+        vec![id.to_string(), rights, account.keys.len().to_string(), account.named_tokens().count().to_string()]
     });
     output::print(&output::table(&["account", "rights", "keys", "tokens"], rows))
 }

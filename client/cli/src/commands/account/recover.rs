@@ -2,7 +2,6 @@
 
 use super::parse_account;
 use crate::declared::Cluster;
-use crate::declared::accounts::new_token;
 use crate::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER, Spec};
 use crate::declared::one::put;
 use crate::declared::plan::spec_of;
@@ -15,17 +14,15 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tercet::client::{Client, Patience};
-use tercet::clock;
 use tercet::context::{Context, read_signing_key};
 use tercet::objects::{Author, KEY_FILE};
 use tercet::tenants::{read_or_make_key, write_secret};
-use tercet_core::accounts::AccountId;
+use tercet_core::accounts::{Account, AccountId};
 use tercet_core::declared::ObjectId;
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::CloudId;
-use tercet_core::register::roots::Pass;
 use tercet_core::signature::SigningKey;
-use tercet_core::wire::sha256;
+use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -53,8 +50,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     let genesis = context.trust_bundle()?.genesis;
     let (fed, roots) = (genesis.fed_id(), root_keys(&genesis, &command.root_keys)?);
     let patience = Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-    let pass = Pass::sign(&fed, clock::now(), &roots).to_text();
-    let client = Arc::new(Client::with_token(&context, &pass, globals.cloud.as_ref(), patience)?);
+    let client = Arc::new(Client::with_root_keys(&context, &roots, globals.cloud.as_ref(), patience)?);
     let cluster = Cluster { globals, context, client };
     let context = &cluster.context;
 
@@ -71,10 +67,12 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
         }
     };
     add(&mut spec, "keys", json!(key.public()));
-    let token = (!context.token_file.exists()).then(new_token);
-    if let Some(token) = &token {
-        let hash = sha256(token.as_bytes());
-        spec.entry("tokens").or_insert_with(|| json!({}))[TOKEN] = json!({ "hash": hash, "expires": 0 });
+    let token = if context.token_file.exists() { None } else { Some(cluster.new_token().await?) };
+    if let Some((_, token)) = &token {
+        let mut account: Account = serde_json::from_value(Value::Object(spec.clone()))
+            .map_err(|error| Failure::usage(format!("cannot parse {id} ({error}); upgrade this program")))?;
+        account.add_token(TOKEN, token, WallMillis(0));
+        spec.insert("tokens".into(), json!(account.tokens));
     }
     let mut steps = put(id, spec, there, &[])?;
     let all = ObjectId::new(ADMINISTRATORS, CLUSTER);
@@ -93,7 +91,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     {
         return done;
     }
-    if let Some(token) = &token {
+    if let Some((token, _)) = &token {
         write(&context.token_file, token)?;
     }
     if !own.exists() {
@@ -169,7 +167,6 @@ fn refused(failure: Failure) -> Failure {
     if !failure.is("unauthenticated") {
         return failure;
     }
-    let why = "the clouds refused these root keys; check the clock of this machine, and that the nodes run a version that supports \
-               `tercet account recover`";
+    let why = "the clouds refused these root keys; check the clock of this machine, and that the nodes are not older than this program";
     Failure::new(REFUSED, why)
 }

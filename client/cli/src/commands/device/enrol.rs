@@ -1,6 +1,5 @@
 //! `tercet device enrol`.
 
-use crate::declared::accounts::new_token;
 use crate::declared::kinds::{ACCOUNT, AGENT, DEVICE};
 use crate::declared::{ChangeArgs, Cluster};
 use crate::exit::{Failure, REFUSED, WAITING};
@@ -11,11 +10,12 @@ use std::path::{Path, PathBuf};
 use tercet::Context;
 use tercet::agent::AgentKey;
 use tercet::files::{self, Readers};
+use tercet_core::accounts::Account;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, HolderId};
 use tercet_core::quote::option;
 use tercet_core::services::kind::ENROLMENT;
-use tercet_core::wire::sha256;
+use tercet_core::time::WallMillis;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -54,14 +54,16 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
         return Err(Failure::new(REFUSED, format!("{} already exists; name a new folder", out.display())));
     }
     let tenant = tenant.tenant(&cluster.context)?;
-    let (account, agent, token) = (format!("device-{device}"), format!("{tenant}/{device}"), new_token());
+    let (account, agent) = (format!("device-{device}"), format!("{tenant}/{device}"));
     check_names(&cluster, device, &account, &agent).await?;
+    let ((token, public), mut holder) = (cluster.new_token().await?, Account::default());
+    holder.add_token("device", &public, WallMillis(0));
     let mut machine = json!({ "cloud": home, "agent": agent });
     for (field, value) in [("memory", memory), ("cpu", cpu)] {
         value.iter().for_each(|value| machine[field] = json!(value));
     }
     let objects = [
-        (ObjectId::new(ACCOUNT, &account), json!({ "tokens": { "device": { "hash": sha256(token.as_bytes()) } } })),
+        (ObjectId::new(ACCOUNT, &account), json!({ "tokens": holder.tokens })),
         (ObjectId::new(AGENT, &agent), json!({ "witness": true })),
         (ObjectId::new(DEVICE, device.as_str()), machine),
         (ObjectId::new(ENROLMENT, device.as_str()), json!({ "account": account })),

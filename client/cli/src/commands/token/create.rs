@@ -1,7 +1,6 @@
 //! `tercet token create`.
 
 use super::OfAccount;
-use crate::declared::accounts::new_token;
 use crate::declared::{AccountArgs, Cluster, in_force};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
@@ -10,9 +9,8 @@ use clap::Args;
 use serde_json::json;
 use std::time::Duration;
 use tercet::clock;
-use tercet_core::accounts::Token;
+use tercet_core::accounts::KEY_OF;
 use tercet_core::time::WallMillis;
-use tercet_core::wire::sha256;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -20,8 +18,8 @@ use tercet_core::wire::sha256;
   tercet token create ci --expires 30d > ci.token
   tercet token create report --account auditor
 
-The token is printed once; the clouds store only its SHA-256. It authenticates API requests with the rights of its account. Put it in the \
-file that `token_file` in context.toml names, or send it as `Authorization: Bearer TOKEN`.")]
+The token is printed once; the clouds store only its hash and its public key. It authenticates API requests with the rights of its account. Put it in the \
+file that `token_file` in context.toml names. For curl or Prometheus, `tercet token show --cloud CLOUD` prints the value to send.")]
 pub struct Create {
     /// The token's name, for `token list` and `token revoke`
     #[arg(value_name = "NAME")]
@@ -36,24 +34,26 @@ pub struct Create {
 }
 
 pub async fn run(globals: &Globals, command: &Create) -> Result<(), Failure> {
+    if command.name.starts_with(KEY_OF) {
+        return Err(Failure::usage(format!("names that begin with {KEY_OF} are reserved; choose another name")));
+    }
     let cluster = Cluster::of(globals)?;
     let author = command.key.author(&cluster.context)?;
     let account = cluster.account(command.of.account.as_ref(), &author).await?.id;
-    let text = new_token();
+    let (text, token) = cluster.new_token().await?;
     let until = |valid: Duration| clock::now().0.saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX));
-    let expires = command.expires.map_or(0, until);
-    let token = Token { hash: sha256(text.as_bytes()), expires: WallMillis(expires) };
+    let expires = WallMillis(command.expires.map_or(0, until));
     let add = |account: &mut tercet_core::accounts::Account| {
         if account.tokens.contains_key(&command.name) {
             let why = format!("token {:?} already exists; revoke it first, or choose another name", command.name);
             return Err(Failure::new(REFUSED, why));
         }
-        account.tokens.insert(command.name.clone(), token.clone());
+        account.add_token(&command.name, &token, expires);
         Ok(())
     };
     let answer = cluster.change_account(&account, &author, &format!("token {}", command.name), add).await?;
     if globals.is_json() {
-        let expires = command.expires.map(|_| token.expires);
+        let expires = command.expires.map(|_| expires);
         output::json(&json!({ "token": text, "name": command.name, "account": account, "expires": expires }))?;
     } else {
         output::print(&text)?;

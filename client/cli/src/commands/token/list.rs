@@ -27,18 +27,18 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let tokens: Vec<_> = accounts
         .iter()
         .filter(wanted)
-        .flat_map(|known| known.account.tokens.iter().map(|it| (&known.id, it)))
+        .flat_map(|known| known.account.named_tokens().map(|it| (&known.id, it, known.account.has_key_of(it.1))))
         .collect();
     if globals.is_json() {
-        let shown = tokens.iter().map(|(account, (name, token))| {
+        let shown = tokens.iter().map(|(account, (name, token), is_bound)| {
             let expires = Some(token.expires).filter(|expires| *expires != WallMillis(0));
-            json!({ "name": name, "account": account, "expires": expires })
+            json!({ "name": name, "account": account, "expires": expires, "bound": is_bound })
         });
         return output::json(&json!({ "tokens": shown.collect::<Vec<_>>() }));
     }
-    let rows = tokens.iter().map(|(account, (name, token))| {
+    let rows = tokens.iter().map(|(account, (name, token), is_bound)| {
         let expires = if token.expires == WallMillis(0) { "never".into() } else { token.expires.to_rfc3339() };
-        vec![(*name).clone(), account.to_string(), expires]
+        vec![(*name).clone(), account.to_string(), expires, if *is_bound { "yes" } else { "no" }.into()]
     });
-    output::print(&output::table(&["token", "account", "expires"], rows))
+    output::print(&output::table(&["token", "account", "expires", "bound"], rows))
 }

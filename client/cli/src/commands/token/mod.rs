@@ -3,6 +3,7 @@
 mod create;
 mod list;
 mod revoke;
+mod show;
 
 use super::account::parse_account;
 use crate::exit::Failure;
@@ -19,6 +20,8 @@ pub enum Command {
     List(list::List),
     /// Revoke a token on every cloud
     Revoke(revoke::Revoke),
+    /// Print a token's bearer value for one cloud, for curl and Prometheus
+    Show(show::Show),
 }
 
 #[derive(Debug, Args)]
@@ -33,5 +36,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Create(command) => create::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
         Command::Revoke(command) => revoke::run(globals, &command).await,
+        Command::Show(command) => show::run(globals, &command),
     }
 }

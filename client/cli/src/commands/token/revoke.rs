@@ -33,8 +33,9 @@ pub async fn run(globals: &Globals, command: &Revoke) -> Result<(), Failure> {
         Failure::new(REFUSED, why)
     };
     let why = format!("token {} revoked", command.name);
-    let remove =
-        |known: &mut tercet_core::accounts::Account| known.tokens.remove(&command.name).map(drop).ok_or_else(missing);
+    let remove = |known: &mut tercet_core::accounts::Account| {
+        known.remove_token(&command.name).then_some(()).ok_or_else(missing)
+    };
     let answer = cluster.change_account(&account, &author, &why, remove).await?;
     if globals.is_json() {
         output::json(&json!({ "revoked": command.name, "account": account, "change": answer }))?;

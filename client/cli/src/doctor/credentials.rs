@@ -1,0 +1,106 @@
+//! The check for old credentials: those that let one cloud act at the others. Each comes with the next command that replaces it, and no
+//! command revokes a credential before its successor exists.
+
+use super::nodes::{answered, is_local};
+use super::{Check, Finding, Fix, Observed, Status, count, named};
+use std::collections::BTreeMap;
+use tercet::Client;
+use tercet::agreed::Agreed;
+use tercet_core::accounts::{ACCOUNT, Account, Token};
+use tercet_core::ids::NodeId;
+use tercet_core::quote::{shown, word};
+use tercet_core::time::WallMillis;
+
+/// The most credentials that are listed at once.
+const MAX_LISTED: usize = 100;
+/// Ends the name of a token that replaces an old one.
+const SUCCESSOR: &str = "-bound";
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// The credentials in the register, as two clouds report them.
+#[derive(Debug, Default)]
+pub struct Declared {
+    pub accounts: BTreeMap<String, Account>,
+    pub now: WallMillis,
+}
+
+impl Declared {
+    pub async fn read(client: &Client) -> Result<Self, tercet::Error> {
+        let accounts = client.agreed_objects(ACCOUNT, false).await?.into_iter().map(Agreed::into_inner);
+        let accounts = accounts.filter_map(|object| Some((object.name, serde_json::from_value(object.spec?).ok()?)));
+        Ok(Self { accounts: accounts.collect(), now: tercet::clock::now() })
+    }
+}
+
+pub(super) fn credentials(seen: &Observed) -> Vec<Finding> {
+    let mut check = Check::new("credentials");
+    let mut old = Vec::from_iter(cluster_token(&mut check, seen));
+    match &seen.credentials {
+        Ok(declared) => old.extend(tokens(seen, declared)),
+        Err(why) => check.unknown(seen, [("the accounts".to_owned(), why.clone())]),
+    }
+    let more = old.len().saturating_sub(MAX_LISTED);
+    for (summary, fix) in old.into_iter().take(MAX_LISTED) {
+        check.add(Status::Warning, summary, fix);
+    }
+    if more > 0 {
+        let fix = Fix::new("replace those above, then", seen.tercet("doctor"));
+        check.add(Status::Warning, count(more as u64, "more old credential"), fix);
+    }
+    check.or_passed("no old credential lets one cloud act at the others")
+}
+
+fn cluster_token(check: &mut Check, seen: &Observed) -> Option<(String, Fix)> {
+    let answers = answered(check, seen, &seen.tokens);
+    let tokens = || answers.iter().filter_map(|(node, status)| Some((*node, status.cluster_token?)));
+    // The nodes of `tercetd up` share the administrator's folder.
+    let is_remote = |node: &NodeId| seen.nodes().any(|line| line.id == *node && !is_local(seen, line));
+    let holders: Vec<_> =
+        tokens().filter(|(node, token)| token.on_disk && is_remote(node)).map(|(node, _)| node).collect();
+    let summary = if tokens().any(|(_, token)| token.unbound) {
+        "the cluster token is an old one, which any cloud can use at the others".to_owned()
+    } else if !holders.is_empty() {
+        format!("admin.token, which opens every cloud, is on the machine of {}", named(&holders))
+    } else {
+        return None;
+    };
+    let has = |file: &str| seen.config.as_ref().is_some_and(|config| config.with_file_name(file).exists());
+    let step = match (has("admin.token.next"), has("admin.token.previous")) {
+        (true, _) => "switch",
+        (false, true) => "finish",
+        (false, false) => "begin",
+    };
+    let how = "where the cluster was created, run this and do what it prints";
+    Some((summary, Fix::new(how, seen.tercetd(&format!("rotate token {step}")))))
+}
+
+fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
+    let mut old = Vec::new();
+    for (id, account) in &declared.accounts {
+        let is_valid = |token: &Token| token.expires.0 == 0 || declared.now < token.expires;
+        for (name, token) in account.named_tokens().filter(|(_, token)| is_valid(token) && !account.has_key_of(token)) {
+            let summary =
+                format!("token {} of account {id} is an old one, which any cloud can use at the others", shown(name));
+            // An account chooses its tokens' names, so they must not become options or paths.
+            let plain: String =
+                name.chars().map(|char| if char.is_ascii_alphanumeric() { char } else { '-' }).collect();
+            let successor =
+                format!("{}{SUCCESSOR}", if plain.starts_with('-') { format!("token{plain}") } else { plain });
+            let (file, of) = (format!("{id}-{successor}.token"), format!("--account {}", word(id)));
+            let fix = if account.tokens.contains_key(&successor) {
+                let revoke = format!("{} -- {}", seen.tercet(&format!("token revoke {of}")), word(name));
+                Fix::new(format!("once its users have the token {successor}"), revoke)
+            } else {
+                let days = token.expires.0.saturating_sub(declared.now.0).div_ceil(DAY_MS);
+                let expires = if days == 0 { String::new() } else { format!(" --expires {days}d") };
+                let create = seen.tercet(&format!("token create {successor} {of}{expires}"));
+                Fix::new(
+                    "create its successor, and give that file to its users",
+                    format!("(umask 077; {create} > {})", word(&file)),
+                )
+            };
+            old.push((summary, fix));
+        }
+    }
+    old
+}

@@ -1,0 +1,42 @@
+//! Creates API tokens. A new token works at one cloud at a time: this client sends each cloud only the value that is bound to it.
+
+use crate::client::{Client, Route};
+use crate::error::Error;
+use crate::http::Call;
+use tercet_api::credentials::TokenStatus;
+use tercet_core::ids::FedId;
+use tercet_core::register::tokens::SecretToken;
+
+/// A new token, which nobody can guess.
+pub fn new_token(fed: FedId) -> String {
+    SecretToken::new(fed, &random()).to_text()
+}
+
+impl Client {
+    /// How a cloud authenticates tokens; `None` if it is too old to accept bound values.
+    pub async fn token_status(&self, route: &Route) -> Result<Option<TokenStatus>, Error> {
+        match self.send(route, &Call::get(&["v1", "credentials"])).await {
+            Err(error) if error.code() == Some("not_found") => Ok(None),
+            answer => answer?.json().map(Some),
+        }
+    }
+
+    /// A new token for this cluster. It is an unbound one only if two clouds say that they accept no other, so that no single cloud can
+    /// obtain a token that works at the others.
+    pub async fn new_token(&self, fed: FedId) -> Result<String, Error> {
+        let accepts_bound = |route: Route| async move { Ok(self.token_status(&route).await?.is_some()) };
+        if *self.agreed("whether they accept bound tokens", accepts_bound).await? {
+            return Ok(new_token(fed));
+        }
+        crate::tell!(
+            "warning: the clouds are too old for bound tokens, so any one of them can use this token at the others"
+        );
+        Ok(hex::encode(random()))
+    }
+}
+
+fn random() -> [u8; 32] {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).expect("the operating system has random bytes");
+    bytes
+}

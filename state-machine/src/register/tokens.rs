@@ -1,0 +1,153 @@
+//! Tokens that work at one cloud. A token is the seed of an Ed25519 key, and stays with its owner. Each cloud receives a *bound value*: a
+//! signature that names that cloud, so the cloud cannot use it at the others. The value is constant, which lets `curl` send it.
+//!
+//! Tokens without the prefix [`PREFIX`] are older ones. They are *unbound*: every cloud receives and accepts the same text.
+
+use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::ids::{CloudId, FedId, Hash};
+use crate::base::records::{Broken, Records};
+use crate::base::signature::{PublicKey, Signature, SigningKey};
+use crate::base::wire::{Writer, domain, sha256};
+use serde::{Deserialize, Serialize};
+
+/// How a token begins. `FED_ID.SEED` follows, both in hexadecimal.
+pub const PREFIX: &str = "tercet-token.";
+/// How a bound value begins. `CLOUD.KEY.SIGNATURE` follows.
+const BOUND_PREFIX: &str = "tercet-bound.";
+/// How often a cloud was replaced by a successor with the same name. No cloud can be replaced yet.
+pub(super) const REPLACEMENTS: u32 = 0;
+/// The rules that brought the kind [`AUTHENTICATION`], and room for the public keys of 64 tokens in an account.
+pub(super) const SINCE: u32 = 9;
+
+/// The kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
+pub const AUTHENTICATION: &str = "authentication";
+
+/// A token, as its owner holds it. It names its federation, so a client needs no trust bundle to bind it.
+#[derive(Debug, Clone)]
+pub struct SecretToken {
+    fed: FedId,
+    key: SigningKey,
+}
+
+/// What the clouds know of a token. It is no secret, and is the content of `admin.pub`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PublicToken {
+    /// SHA-256 of the token's text.
+    pub hash: Hash,
+    /// `None` for an unbound token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PublicKey>,
+}
+
+/// The bearer value of a token for one cloud.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BoundValue {
+    cloud: CloudId,
+    /// Not yet known to be a point of the curve: that check is too costly for every request.
+    key: [u8; 32],
+    signature: Signature,
+}
+
+/// The cluster's settings for tokens.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct AuthenticationSpec {
+    /// Nodes accept only bound values, and passes that name their cloud.
+    pub refuse_unbound_tokens: bool,
+}
+
+impl SecretToken {
+    /// From 32 bytes of a cryptographic random source.
+    pub fn new(fed: FedId, seed: &[u8; 32]) -> Self {
+        Self { fed, key: SigningKey::from_seed(seed) }
+    }
+
+    /// `None` for an unbound token, and for any other text.
+    pub fn read(text: &str) -> Option<Self> {
+        let (fed, seed) = text.strip_prefix(PREFIX)?.split_once('.')?;
+        Some(Self::new(FedId(from_hex(fed)?), &from_hex(seed)?))
+    }
+
+    pub fn to_text(&self) -> String {
+        format!("{PREFIX}{}.{}", self.fed, hex::encode(self.key.seed()))
+    }
+
+    pub fn bind(&self, cloud: &CloudId) -> BoundValue {
+        let signature = self.key.sign(&BoundValue::message(&self.fed, cloud));
+        BoundValue { cloud: cloud.clone(), key: self.key.public().to_bytes(), signature }
+    }
+}
+
+impl PublicToken {
+    /// The public part of a token of either kind.
+    pub fn of(token: &str) -> Self {
+        Self { hash: sha256(token.as_bytes()), key: SecretToken::read(token).map(|token| token.key.public()) }
+    }
+
+    /// An unbound token that is known by its hash.
+    pub fn unbound(hash: Hash) -> Self {
+        Self { hash, key: None }
+    }
+}
+
+impl BoundValue {
+    /// What a token's key signs.
+    pub fn message(fed: &FedId, cloud: &CloudId) -> Vec<u8> {
+        let name = if mutant!(TokenNotBound) { "" } else { cloud.as_str() };
+        Writer::new(domain::BOUND_TOKEN).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).finish()
+    }
+
+    /// `None` for any other text. The signature is not verified.
+    pub fn read(text: &str) -> Option<Self> {
+        let (cloud, rest) = text.strip_prefix(BOUND_PREFIX)?.split_once('.')?;
+        let (key, signature) = rest.split_once('.')?;
+        Some(Self { cloud: CloudId::new(cloud).ok()?, key: from_hex(key)?, signature: Signature(from_hex(signature)?) })
+    }
+
+    pub fn to_text(&self) -> String {
+        format!("{BOUND_PREFIX}{}.{}.{}", self.cloud, hex::encode(self.key), hex::encode(self.signature.0))
+    }
+
+    /// The cloud that the value claims to be for.
+    pub fn cloud(&self) -> &CloudId {
+        &self.cloud
+    }
+
+    /// The public key of its token.
+    pub fn key(&self) -> &[u8; 32] {
+        &self.key
+    }
+
+    /// Whether the token's key signed it for this cloud.
+    pub fn is_valid_at(&self, fed: &FedId, cloud: &CloudId) -> bool {
+        let verify = |key: PublicKey| key.verify(&Self::message(fed, cloud), &self.signature);
+        self.cloud == *cloud && PublicKey::from_bytes(&self.key).and_then(verify).is_ok()
+    }
+}
+
+impl AuthenticationSpec {
+    /// The settings in force.
+    pub fn current(records: &dyn Records) -> Result<Self, Broken> {
+        let object = super::object(records, &ObjectId::new(AUTHENTICATION, super::accounts::CLUSTER))?;
+        Ok(object.and_then(|object| serde_json::from_slice(&object.spec?).ok()).unwrap_or_default())
+    }
+}
+
+impl Declared for AuthenticationSpec {
+    const KIND: &'static str = AUTHENTICATION;
+    const SINCE: u32 = SINCE;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        match id.name.as_str() {
+            super::accounts::CLUSTER => Ok(Needs::default()),
+            _ => Err(format!("there is only one {AUTHENTICATION} object; name it {}", super::accounts::CLUSTER)),
+        }
+    }
+}
+
+fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    hex::decode_to_slice(text, &mut bytes).ok().map(|()| bytes)
+}

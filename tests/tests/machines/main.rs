@@ -1,0 +1,111 @@
+//! `tercetd create`: a cluster whose nodes share nothing except the files copied to their machines.
+
+mod tokens;
+
+use std::net::{IpAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tercet_tests::config::{address, free_addresses, set};
+use tercet_tests::process::{Process, Reaper};
+use tercet_tests::{CLOUDS, Cli, eventually, programs, slots};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn create(config: &Path, dir: &Path) -> (bool, String) {
+    let mut command = Command::new(programs::tercetd());
+    let done = command.arg("create").arg("--config").arg(config).arg("--data-dir").arg(dir).output().unwrap();
+    let text = [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat();
+    (done.status.success(), text)
+}
+
+/// Three nodes that run from the files which `tercetd create` says to copy.
+struct Machines {
+    _nodes: [Process; 3],
+    _reaper: Reaper,
+    root: tempfile::TempDir,
+    /// The cluster folder.
+    dir: PathBuf,
+    config: toml::Table,
+    /// What `tercetd create` printed.
+    text: String,
+    _slot: slots::Slot,
+}
+
+impl Machines {
+    /// `prepare` gets the cluster folder, and each machine's before its node starts.
+    fn start(prepare: impl Fn(&Path)) -> Self {
+        let _slot = slots::small();
+        let root = tempfile::tempdir().unwrap();
+        let _reaper = Reaper::of(root.path());
+        let (file, dir) = (root.path().join("wanted.toml"), root.path().join("made"));
+        let mut config: toml::Table = include_str!("../../../cluster.toml").parse().unwrap();
+        for (at, cloud) in CLOUDS.iter().enumerate() {
+            config["clouds"][at]["nodes"].as_array_mut().unwrap().truncate(1);
+            let [peer, client] = free_addresses(IpAddr::from([127, 0, at as u8 + 1, 1]));
+            set(&mut config, &format!("{cloud}-1"), "peer_addr", &peer.to_string());
+            set(&mut config, &format!("{cloud}-1"), "client_addr", &client.to_string());
+        }
+        set(&mut config, "gcp-1", "listen", "0.0.0.0");
+        std::fs::write(&file, config.to_string()).unwrap();
+        let (made, text) = create(&file, &dir);
+        assert!(made, "{text}");
+        let pack = text.lines().find(|line| line.trim().starts_with("tar ")).and_then(|line| line.split(" |").next());
+        let pack = pack.unwrap_or_else(|| panic!("it does not say what a machine needs: {text}"));
+        let _nodes = CLOUDS.map(|cloud| {
+            let (node, machine) = (format!("{cloud}-1"), root.path().join(cloud));
+            std::fs::create_dir(&machine).unwrap();
+            let copy = format!("{} | tar -C {} -xp", pack.replace("aws-1", &node), machine.display());
+            assert!(Command::new("sh").arg("-c").arg(copy).status().unwrap().success());
+            prepare(&machine);
+            let mut command = Command::new(programs::tercetd());
+            command.arg("run").arg("--config").arg(machine.join("cluster.toml")).arg("--node").arg(&node);
+            Process::start(command)
+        });
+        prepare(&dir);
+        Self { _nodes, _reaper, root, dir, config, text, _slot }
+    }
+
+    fn folder(&self, cloud: &str) -> PathBuf {
+        self.root.path().join(cloud)
+    }
+
+    /// Creates the administrator and the tenant `default`.
+    fn administer(&self) -> Cli {
+        let cli = Cli::new(&self.dir);
+        eventually("the tenant is known everywhere", LIMIT, || {
+            let done = cli.run(&["tenant", "create", "default"]);
+            if done.code == 0 { Ok(()) } else { Err(done.stderr) }
+        });
+        self.recover(&cli);
+        cli.run(&["tenant", "create", "default"]).ok();
+        cli
+    }
+
+    fn recover(&self, cli: &Cli) {
+        let first = self.text.lines().find_map(|line| line.trim().strip_prefix("tercet account"));
+        let words = first.expect("it says how to begin").split_whitespace();
+        cli.run(&["account"].into_iter().chain(words).collect::<Vec<_>>()).ok();
+    }
+}
+
+#[test]
+fn nodes_that_got_the_files_they_are_said_to_need_seal_an_event() {
+    let machines = Machines::start(|_| {});
+    let (cli, file, Machines { dir, config, .. }) =
+        (machines.administer(), machines.root.path().join("wanted.toml"), &machines);
+    cli.run(&["get", "tenant", "default"]).ok();
+    cli.run(&["event", "submit", "--id", "hello", "--payload", "{}", "--wait", "sealed"]).ok();
+    // An address that only a node has which listens on all.
+    let port = address(config, "gcp-1", "client_addr").port();
+    assert!(TcpStream::connect((IpAddr::from([127, 0, 9, 9]), port)).is_ok());
+
+    let root = || std::fs::read(dir.join("roots/aws.key")).unwrap();
+    let key = root();
+    let (made_again, text) = create(&file, dir);
+    assert!(!made_again && text.contains("a cluster already exists here"), "{text}");
+    std::fs::remove_file(dir.join("cluster.toml")).unwrap();
+    let (made_again, text) = create(&file, dir);
+    assert!(!made_again && text.contains("no cluster.toml"), "{text}");
+    assert_eq!(root(), key, "nothing can replace it");
+}
