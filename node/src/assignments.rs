@@ -5,7 +5,7 @@ use crate::fleet::spec;
 use std::collections::BTreeMap;
 use tercet_core::declared::ObjectId;
 use tercet_core::records::{Broken, Records};
-use tercet_core::secrets::SECRET;
+use tercet_core::secrets::{SECRET, SecretSpec};
 use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, ROLLOUT, SERVICE};
 use tercet_core::services::rollout::{RevisionRef, RolloutSpec};
 use tercet_core::services::{Assignment, DeviceId, Revision, ServiceDefinition};
@@ -33,9 +33,30 @@ pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<
                 revision(records, &service, run)?.map(|run| Assignment::new(run, prepare))
             }
         };
-        all.extend(assignment.map(|assignment| (service, assignment)));
+        let Some(mut assignment) = assignment else { continue };
+        for revision in assignment.revisions_mut() {
+            for (name, version) in &revision.secrets {
+                let spec = register::version(records, &secret(&service, name), *version)?.and_then(|it| it.spec);
+                let spec = spec.and_then(|spec| serde_json::from_slice::<SecretSpec>(&spec).ok());
+                revision.value_ids.extend(spec.map(|spec| (name.clone(), spec.value_id)));
+            }
+        }
+        all.insert(service, assignment);
     }
     Ok(all)
+}
+
+/// The height of the latest change to an object that decides whether and how a device runs a service. Deleted objects keep their
+/// heights, so it rises with a removal too.
+pub fn changed(records: &dyn Records, device: &DeviceId, service: &str) -> Result<u64, Broken> {
+    let own = [SERVICE, PLACEMENT, MOVE, ROLLOUT].map(|kind| ObjectId::new(kind, service));
+    let secrets = wanted(records, service)?.into_iter().flat_map(|wanted| wanted.secrets.into_keys());
+    let mut ids = secrets.map(|name| secret(service, &name)).chain(own).chain([ObjectId::new(DEVICE, device.as_str())]);
+    ids.try_fold(0, |height, id| Ok(register::object(records, &id)?.map_or(height, |it| it.height.max(height))))
+}
+
+fn secret(service: &str, name: &str) -> ObjectId {
+    ObjectId::new(SECRET, format!("{}/{name}", service.split('/').next().unwrap_or_default()))
 }
 
 /// A service and its secrets as they are declared now.
@@ -43,10 +64,9 @@ pub fn wanted(records: &dyn Records, service: &str) -> Result<Option<Revision>, 
     let id = ObjectId::new(SERVICE, service);
     let Some(object) = register::object(records, &id)? else { return Ok(None) };
     let Some(definition) = definition(&id, object.spec)? else { return Ok(None) };
-    let (tenant, _) = id.in_tenant().map_err(Broken)?;
     let mut secrets = BTreeMap::new();
     for name in definition.secret_names() {
-        let secret = register::object(records, &ObjectId::new(SECRET, format!("{tenant}/{name}")))?;
+        let secret = register::object(records, &secret(service, name))?;
         secrets.extend(secret.map(|secret| (name.to_owned(), secret.version)));
     }
     Ok(Some(Revision::new(object.version, definition, secrets)))

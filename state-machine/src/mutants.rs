@@ -112,6 +112,9 @@ planted! {
     LeaseSignaturesNotChecked, Core, "state-machine/src/domains/leases/grant.rs", "the signatures of lease votes are not verified";
     ReportMacNotChecked, Core, "state-machine/src/domains/agents/apply.rs", "an agent's report is taken without its MAC";
     ReportsReplayed, Core, "state-machine/src/domains/agents/apply.rs", "an agent's old report is taken again";
+    AgentRequestNamesNoCloud, Core, "state-machine/src/domains/agents/signed.rs", "an agent's signed request is valid at every cloud";
+    SignedReportsShareCounters, Node, "state-machine/src/domains/agents/apply.rs", "a forged report with a high boot locks signed reports out";
+    HmacOutlivesKey, Node, "node/src/http/signed.rs", "an agent that signs can still be impersonated with its HMAC secret";
     StaleAgentsLead, Core, "state-machine/src/domains/agents/mod.rs", "an agent that has not reported for long is still elected";
     LeaseHeldTooLong, Core, "state-machine/src/domains/leases/campaign.rs", "a holder acts on after its time is over";
 
@@ -182,6 +185,8 @@ planted! {
     LastReplicaIsUpdated, Core, "state-machine/src/domains/services/rollout/rule.rs", "a rollout takes the last healthy replica out of service";
     StopsWithinTtl, Core, "state-machine/src/domains/services/rollout/rule.rs", "a replica is stopped as soon as it has left DNS";
     FailedRolloutGoesOn, Core, "state-machine/src/domains/services/rollout/rule.rs", "a crash of the new version does not end its rollout";
+    DeviceBelievesOneCloud, Core, "state-machine/src/domains/services/agreement.rs", "a device acts on one cloud's assignment";
+    DeviceForgetsHeight, Core, "state-machine/src/domains/services/agreement.rs", "a liar and a lagging cloud can roll a device back";
     RolloutIsIgnored, Node, "node/src/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
     // ---- pricing ----

@@ -274,10 +274,11 @@ kinds! {
     {
         Tenants: tenants::TenantSpec;
         Leases: leases::RoleSpec;
-        Agents: agents::AgentSpec;
+        Agents: agents::AgentDefinition;
     }
     // Those that are read from the register alone.
     {
+        agents::SigningSpec;
         services::DeviceDefinition;
         services::TierDefinition;
         services::ServiceDefinition;
@@ -330,7 +331,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: tenants::TenantSpec::KIND, most: tenants::MAX_TENANTS - 2, is_per_tenant: false },
     Limit { kind: leases::RoleSpec::KIND, most: leases::MAX_LEASES, is_per_tenant: true },
     Limit { kind: sets::SET, most: sets::MAX_SETS, is_per_tenant: true },
-    Limit { kind: agents::AgentSpec::KIND, most: agents::MAX_AGENTS, is_per_tenant: true },
+    Limit { kind: agents::AGENT, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: erasure::ERASURE, most: erasure::MAX_ERASURES, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },

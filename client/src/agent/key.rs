@@ -1,19 +1,22 @@
-//! The secret that an agent signs its reports with, and the file that holds it.
+//! An agent's HMAC secret, which every cloud knows, and its signing key, which none does. The key is in a `.key` file next to the secret's.
 //!
 //! The first agent with a given name uses `agents/NAME.json`, and `agents/NAME.tenant` records its tenant. An agent with the same name in
 //! another tenant uses `agents/TENANT/NAME.json`, so two tenants never share a secret. Earlier versions did not record the tenant: such a
 //! file is still read for an existing agent, but never given to a new one.
 
 use crate::client::Client;
-use crate::context::{Context, ContextError};
+use crate::clock;
+use crate::context::{Context, ContextError, read_signing_key};
 use crate::error::Error;
 use crate::files::{self, Readers};
+use crate::http::Call;
 use crate::tenants::write_secret;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use tercet_core::agents::AgentSecret;
-use tercet_core::ids::{HolderId, TenantId};
+use tercet_core::agents::{AgentSecret, Request, RequestSignature};
+use tercet_core::ids::{CloudId, FedId, HolderId, TenantId};
+use tercet_core::signature::SigningKey;
 use tercet_core::text;
 
 /// The key file that `tercet agent create` writes next to the context.
@@ -28,6 +31,11 @@ impl AgentKey {
     /// The key file of the first agent with this name, in any tenant. Prefer [`find`](Self::find).
     pub fn path(context: &Context, agent: &HolderId) -> PathBuf {
         context.folder().join("agents").join(format!("{agent}.json"))
+    }
+
+    /// The file of the signing key that belongs to a key file. It is separate because earlier versions reject unknown fields.
+    pub fn signing_path(key_file: &Path) -> PathBuf {
+        key_file.with_extension("key")
     }
 
     /// The key file of an existing agent. The file may be missing.
@@ -119,14 +127,41 @@ fn path_in(context: &Context, tenant: &TenantId, agent: &HolderId) -> PathBuf {
 #[derive(Clone)]
 pub(super) struct Secret {
     pub key: AgentKey,
-    pub file: Option<PathBuf>,
+    /// `None` for an agent that has only its HMAC secret.
+    pub signing: Option<SigningKey>,
+    file: Option<PathBuf>,
 }
 
 impl Secret {
-    /// Reads the file again after a cloud refused a report. Returns whether it holds another secret for this agent.
+    pub fn new(key: AgentKey, file: Option<PathBuf>) -> Result<Self, ContextError> {
+        let path = file.as_deref().map(AgentKey::signing_path);
+        // The secret's own file may have that extension.
+        let path = path.filter(|path| path.exists() && Some(path) != file.as_ref());
+        Ok(Self { key, signing: path.as_deref().map(read_signing_key).transpose()?, file })
+    }
+
+    /// Reads the files again after a cloud refused a request. Returns whether they hold another secret or key for this agent.
     pub fn reload(&mut self) -> bool {
-        let read = self.file.as_deref().and_then(|file| AgentKey::read(file).ok());
-        read.filter(|new| new.agent == self.key.agent && *new != self.key).map(|new| self.key = new).is_some()
+        let keys = |it: &Self| (it.key.clone(), it.signing.as_ref().map(SigningKey::public));
+        let read = self.file.clone().and_then(|file| Self::new(AgentKey::read(&file).ok()?, Some(file)).ok());
+        read.filter(|new| new.key.agent == self.key.agent && keys(new) != keys(self)).map(|new| *self = new).is_some()
+    }
+
+    /// Starts to use a signing key that was added while the agent ran.
+    pub fn find_signing_key(&mut self) {
+        if self.signing.is_none() {
+            self.signing = Self::new(self.key.clone(), self.file.clone()).ok().and_then(|it| it.signing);
+        }
+    }
+
+    /// Signs a request for one cloud, if the agent has a signing key.
+    pub fn sign(&self, fed: &FedId, cloud: &CloudId, mut call: Call) -> Call {
+        if let (Some(key), Some((_, body))) = (&self.signing, &call.body) {
+            let signed =
+                Request { fed, cloud, path: &format!("/{}", call.path.join("/")), body }.sign(key, clock::now());
+            call.headers.push((RequestSignature::HEADER, signed.to_string()));
+        }
+        call
     }
 }
 

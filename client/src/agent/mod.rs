@@ -189,10 +189,10 @@ pub async fn run(
     token: String,
     stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
-    run_with(client, trust, tenant, Secret { key, file: None }, config, token, stop).await
+    run_with(client, trust, tenant, Secret::new(key, None)?, config, token, stop).await
 }
 
-/// Like [`run`], but reads the key from a file, and again whenever a cloud refuses it.
+/// Like [`run`], but reads the key from a file, and again whenever a cloud refuses it. Only then does the agent find its signing key.
 pub async fn run_with_key_file(
     client: Arc<Client>,
     trust: TrustBundle,
@@ -202,7 +202,7 @@ pub async fn run_with_key_file(
     token: String,
     stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
-    let secret = Secret { key: AgentKey::read(&key_file)?, file: Some(key_file) };
+    let secret = Secret::new(AgentKey::read(&key_file)?, Some(key_file))?;
     run_with(client, trust, tenant, secret, config, token, stop).await
 }
 

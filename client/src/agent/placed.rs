@@ -82,7 +82,8 @@ impl Placed {
         self.run_with_key_file(None, containers, client, trust, stop).await
     }
 
-    /// Like `run_with`, but reads the key again from `key_file` whenever a cloud refuses it.
+    /// Like `run_with`, but reads the key again from `key_file` whenever a cloud refuses it. A device that has a signing key needs
+    /// `key_file`, next to which that key is.
     pub async fn run_with_key_file(
         self,
         key_file: Option<PathBuf>,
@@ -94,7 +95,7 @@ impl Placed {
         let Self { device, tenant, key, engine: socket, state_dir, report_every } = self;
         let id = key.agent.clone();
         let config = Config { id, report_every, state_dir, engine: Some(socket), listen: None, roles: Vec::new() };
-        let shared = Arc::new(Shared::new(client, trust, tenant, Secret { key, file: key_file }, &config).await?);
+        let shared = Arc::new(Shared::new(client, trust, tenant, Secret::new(key, key_file)?, &config).await?);
         let _alone = prepare(&config)?;
         let host = Arc::new(Host::new(shared, device, containers)?);
         let mut replicas =

@@ -61,6 +61,7 @@ async fn send_status(
 ) {
     let (mut boots, mut complained) = (boot.subscribe(), false);
     let mut request = DeviceStatusRequest::new(0, 0, DeviceStatus::default());
+    let mut secret = shared.secret.clone();
     loop {
         let mut status = latest.borrow_and_update().clone();
         status.replicas = status.replicas.into_iter().take(MAX_REPORTED_REPLICAS).collect();
@@ -68,6 +69,7 @@ async fn send_status(
         let sequence = request.sequence + u64::from(status != request.status);
         request = DeviceStatusRequest::new(*boots.borrow_and_update(), sequence, status);
         let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "status"]).json(&request);
+        let call = secret.sign(&shared.fed, cloud, call);
         let answer = shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await;
         let pause = match answer.and_then(|answer| answer.json::<DeviceStatusAnswer>()) {
             Ok(answer) => {
@@ -79,6 +81,7 @@ async fn send_status(
                 complained = false;
                 RESEND
             }
+            Err(error) if error.code() == Some("bad_signature") && secret.reload() => continue,
             // An older node has no such route, and reads the heartbeats instead.
             Err(error) if error.code() == Some("not_found") => RESEND,
             Err(error) => {
@@ -118,7 +121,8 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
             mac: Hash([0; 32]),
         };
         let report = report.sign(&shared.fed, &secret.key.secret);
-        let call = Call::new(Method::POST, &["federation", "consensus"]).json(&report);
+        secret.find_signing_key();
+        let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
         match shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await {
             Ok(answer) => {
                 // Whoever reports less often is stale in between.
@@ -140,6 +144,8 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
                         crate::tell!("another process reports to {cloud} as {}; only one may run", shared.id);
                     }
                     overtaken = true;
+                    // A cloud that always answers so must not keep this agent busy.
+                    tokio::time::sleep(MOST_OFTEN).await;
                     continue;
                 }
             }

@@ -94,6 +94,7 @@ impl Secrets {
         loop {
             let proof = Proof::new(&self.shared.fed, self.device.as_str(), purpose, clock::now(), &key.key.secret.0);
             let call = Call::new(Method::POST, &["v1", "devices", self.device.as_str(), route]).json(&body(proof));
+            let call = key.sign(&self.shared.fed, cloud, call);
             match self.shared.client.send_for(&Route::Only(cloud.clone()), &call, Patience::once(CALL)).await {
                 Err(error) if error.code() == Some("bad_signature") && key.reload() => *lock(&self.key) = key.clone(),
                 answer => return answer,

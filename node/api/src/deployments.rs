@@ -3,7 +3,7 @@
 #[cfg(feature = "schemas")]
 use crate::schemas::{HashHex, Name};
 use serde::{Deserialize, Serialize};
-use tercet_core::agents::Deployment;
+use tercet_core::agents::{Deployment, DeploymentSignature};
 use tercet_core::ids::{Hash, HolderId};
 
 /// It is safe to resend: only a higher `token` and `sequence` replace the stored deployment.
@@ -30,6 +30,10 @@ pub struct DeploymentAnswer {
     /// The latest one that this cloud has; `null` if there is none.
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub deployment: Option<Deployment>,
+    /// The `agent` that sent it, and its `signature`. Absent if that agent has no key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<serde_json::Value>))]
+    pub signed: Option<DeploymentSignature>,
 }
 
 impl DeploymentRequest {
@@ -40,6 +44,6 @@ impl DeploymentRequest {
 
 impl DeploymentAnswer {
     pub fn new(deployment: Option<Deployment>) -> Self {
-        Self { deployment }
+        Self { deployment, signed: None }
     }
 }

@@ -7,8 +7,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tercet_core::agents::Status;
 use tercet_core::ids::Hash;
+use tercet_core::services::agreement::Offer;
 use tercet_core::services::measured::Minute;
 use tercet_core::services::{Assignment, Device, Reason, ServiceSpec};
+
+/// The most services that one request may name in `removed`.
+pub const MAX_REMOVALS: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
@@ -45,6 +49,10 @@ pub struct DeviceDetails {
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = serde_json::Value))]
     pub assignments: BTreeMap<String, Assignment>,
+    /// The height at which the objects behind an assignment last changed, for each service in `assignments` and in the query's
+    /// `removed`. An older node leaves it out.
+    #[serde(default)]
+    pub changed: Option<BTreeMap<String, u64>>,
     /// Its declared address, on which it publishes ports.
     #[serde(default)]
     pub address: Option<String>,
@@ -58,7 +66,12 @@ pub struct DeviceDetails {
 
 impl DeviceDetails {
     pub fn new(view: DeviceView, assignments: BTreeMap<String, Assignment>) -> Self {
-        Self { view, assignments, address: None, engine_error: None, log_requests: Vec::new() }
+        Self { view, assignments, changed: None, address: None, engine_error: None, log_requests: Vec::new() }
+    }
+
+    /// The part that a device compares between clouds.
+    pub fn into_offer(self) -> Offer {
+        Offer { height: self.view.height, address: self.address, assignments: self.assignments, changed: self.changed }
     }
 }
 

@@ -15,6 +15,7 @@ mod probes;
 mod queues;
 mod retention;
 mod rollouts;
+mod signing;
 mod silent_clouds;
 mod snapshots;
 mod survey;
@@ -124,6 +125,7 @@ impl Controllers {
             Box::new(snapshots::Snapshots),
             Box::new(retention::Retention),
             Box::new(pricing::Pricing::default()),
+            Box::new(signing::Signing::default()),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),

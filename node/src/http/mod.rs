@@ -13,6 +13,7 @@ mod resources;
 mod rights;
 mod routes;
 mod serve;
+mod signed;
 mod submits;
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ pub mod domain {
     pub const LEASE_RELEASE: &str = "tercet/v1/lease-release";
     pub const LEASE_VOTE: &str = "tercet/v1/lease-vote";
     pub const AGENT_REPORT: &str = "tercet/v1/agent-report";
+    pub const AGENT_REQUEST: &str = "tercet/v1/agent-request";
     pub const DEPLOYMENT: &str = "tercet/v1/deployment";
     pub const LEASE_GRANT: &str = "tercet/v1/lease-grant";
     pub const CUT: &str = "tercet/v1/cut";

@@ -14,7 +14,7 @@ use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{FedId, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code};
-use crate::domains::agents::AgentSpec;
+use crate::domains::agents::AGENT;
 use crate::domains::services::kind::{ATTESTATION, DEVICE, ENROLMENT};
 use crate::domains::tenants::TenantSpec;
 use crate::domains::traffic::{ROUTE, grants};
@@ -110,7 +110,7 @@ impl Author {
             return refuse(Code::TooLarge, detail);
         }
         // A device runs the services of all tenants, and its agent's secret speaks for it. Only devices need agents.
-        if id.kind == AgentSpec::KIND && !needing(records, id, 1)?.is_empty() {
+        if id.kind == AGENT && !needing(records, id, 1)?.is_empty() {
             return refuse(
                 Code::Forbidden,
                 format!("{id} reports for a device, so only {ADMINISTRATOR} may change it"),

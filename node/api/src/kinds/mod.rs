@@ -204,7 +204,8 @@ impl Kind {
             if let Some(default) = field.default_value() {
                 missing.insert(default);
             } else if field.is_generated && is_new {
-                missing.insert(if matches!(field.ty, Type::List(_)) { json!([]) } else { json!(Hash([0; 32])) });
+                let stand_in = field.example.map_or_else(|| json!(Hash([0; 32])), Value::from);
+                missing.insert(if matches!(field.ty, Type::List(_)) { json!([]) } else { stand_in });
                 to_generate.push(field.name);
             } else if field.is_required {
                 return Err(format!("missing field `{}`; see `tercet explain {}.{0}`", field.name, self.name));

@@ -4,13 +4,13 @@ use super::Type::{Bool, Choice, Duration, Integer, List, Map, Name, Table, Text,
 use super::{Field, Kind, Scope, Spec, Transition};
 use serde_json::{Value, json};
 use tercet_core::accounts::{self, Account, Named};
-use tercet_core::agents::AgentSpec;
+use tercet_core::agents::{self, AgentDefinition, SigningSpec};
 use tercet_core::leases::RoleSpec;
 use tercet_core::register::tokens::{self, AuthenticationSpec};
 use tercet_core::secrets::SecretSpec;
 use tercet_core::tenants::TenantSpec;
 
-pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT, SECRET];
+pub const KINDS: &[Kind] = &[TENANT, ACCOUNT, ROLE, AGENT, SIGNING, SECRET];
 pub const ADMINISTRATION: &[Kind] = &[AUTHENTICATION, ADMINISTRATORS];
 
 const KEY: &str = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -70,15 +70,26 @@ const ROLE: Kind = Kind::of::<RoleSpec>("role", Scope::Tenant, "A leader electio
     .on_delete("it is no longer granted; the current holder keeps it until the lease expires");
 
 const AGENT: Kind =
-    Kind::of::<AgentSpec>("agent", Scope::Tenant, "A process that reports its health, and may hold roles.")
+    Kind::of::<AgentDefinition>("agent", Scope::Tenant, "A process that reports its health, and may hold roles.")
         .fields(&[
             Field::new("weight", Integer, "Among equal candidates, the one with the higher weight leads.").default("1"),
             Field::new("witness", Bool, "It reports, but never leads.").default("false"),
             Field::new("stale", Duration, "After this time without a report it is no candidate.").default("20s"),
-            Field::new("secret", Text, "The hash of the secret that signs its reports.").generated().example(HASH),
+            Field::new("secret", Text, "The hash of its HMAC secret, which every cloud knows.")
+                .generated()
+                .example(HASH),
+            Field::new("key", Text, "The public key that verifies its signatures.").generated().example(KEY),
         ])
         .on_create("agent {name} may report, and lead roles")
         .on_delete("agent {name} can no longer report or lead roles");
+
+const SIGNING: Kind = Kind::of::<SigningSpec>(
+    agents::SIGNING,
+    Scope::Tenant,
+    "An agent that signs its reports, so that its HMAC is refused.",
+)
+.fields(&[Field::new("key", Text, "The key that two clouds saw it use.").required().example(KEY)])
+.by_clouds();
 
 const SECRET: Kind = Kind::of::<SecretSpec>(
     "secret",

@@ -6,10 +6,11 @@ use super::view::timestamp;
 use crate::federation::{LeaseAnswer, LeaseStatus};
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{Params, Search, read_json};
+use crate::http::request::{Params, Search, expect_type, from_json, read_body, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::http::serve::Source;
+use crate::http::signed;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use tercet_api::agents::{Agent, AgentAnswer, AgentRequest, Agents, Leader, LeaderAnswer, Leaders, ListedLeader};
 use tercet_api::schemas::{IdempotencyKey, Name, Report as ReportForm};
 use tercet_core::accounts::Right;
-use tercet_core::agents::{self, AgentRecord, REPORT_WINDOW_MS, Report, Standing};
+use tercet_core::agents::{self, AgentRecord, REPORT_WINDOW_MS, Report, SignedMark, Standing};
 use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
@@ -158,7 +159,8 @@ pub async fn list(
     Ok(Json(Agents { agents }))
 }
 
-/// Accepts an agent's heartbeat report. It needs no token: the MAC authenticates it, and its time and sequence number prevent replays.
+/// Accepts an agent's heartbeat report. It needs no token: the agent's signature in `Tercet-Agent-Signature`, or else its MAC,
+/// authenticates it, and its time and sequence number prevent replays.
 #[utoipa::path(
     post, path = "/federation/consensus", tag = "agents", security(()),
     request_body = ReportForm,
@@ -172,7 +174,9 @@ pub async fn report(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<AgentAnswer>, Problem> {
-    let report: Report = read_json(&headers, body, MAX_AGENT_BODY_BYTES).await?;
+    expect_type(&headers, "application/json")?;
+    let bytes = read_body(&headers, body, MAX_AGENT_BODY_BYTES).await?;
+    let report: Report = from_json(&bytes)?;
     let off_ms = context.api.env.wall.now().0.abs_diff(report.sent_at.0);
     if off_ms > REPORT_WINDOW_MS {
         let detail = format!(
@@ -184,8 +188,15 @@ pub async fn report(
     }
     let (tenant, id) = (report.tenant.clone(), report.agent.clone());
     // Nobody had to show a token so far: what this node can refuse by itself costs no entry.
+    let name = format!("{tenant}/{id}");
+    let signed =
+        context.api.replica.read(|view| signed::agent_key(view.records, &name))?.zip(signed::signature(&headers)?);
+    let is_authentic = |known: &AgentRecord| match &signed {
+        Some((key, signature)) => signed::verifies(&context, "/federation/consensus", &bytes, key, signature),
+        None => report.verifies(&context.fed, &known.agent.secret),
+    };
     let known = match context.api.replica.read(|view| view.state.agent(view.records, &tenant, &id))? {
-        Some(known) if report.verifies(&context.fed, &known.agent.secret) => known,
+        Some(known) if is_authentic(&known) => known,
         known => {
             // Only callers who may read the tenant learn which agents exist.
             let caller = crate::http::auth::optional_caller(&context, &headers)?;
@@ -200,12 +211,22 @@ pub async fn report(
             });
         }
     };
-    let heard = known.heard.map_or((0, 0), |heard| (heard.boot, heard.sequence));
-    if (report.boot, report.sequence) <= heard {
-        let (boot, sequence) = heard;
+    let position = (report.boot, report.sequence);
+    let (mark, command) = match signed {
+        Some((key, _)) => {
+            let mark = context.api.replica.read(|view| SignedMark::of(view.records, &tenant, &id, &key))?;
+            (mark.map(|mark| (mark.boot, mark.sequence)), agents::Command::SignedReport { report, key })
+        }
+        None => {
+            signed::expect_hmac_allowed(&context, &name)?;
+            (known.heard.map(|heard| (heard.boot, heard.sequence)), agents::Command::Report(report))
+        }
+    };
+    let (boot, sequence) = mark.unwrap_or_default();
+    if position <= (boot, sequence) {
         return Err(Rejection::ReplayedReport { agent: id, boot, sequence }.into());
     }
-    let command = Command::Agents(Box::new(agents::Command::Report(report)));
+    let command = Command::Agents(Box::new(command));
     let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
     committed.reply?;
     if let Some(Extension(Source(source))) = source {

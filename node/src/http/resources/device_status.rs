@@ -3,9 +3,10 @@
 use super::objects::{expect_seen, unknown};
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{Params, read_json};
+use crate::http::request::Params;
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::http::signed::read_from_device;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
@@ -26,10 +27,11 @@ const MAX_STATUS_BYTES: usize = 256 << 10;
 const MAX_SERVICE_BYTES: usize = 129;
 
 pub fn routes() -> Routes {
-    routes![status(Account): [NotFound]]
+    routes![status(Account): [BadSignature, NotFound, StaleReport]]
 }
 
-/// Records the status of a device's replicas. The device sends it to each cloud separately, whenever it changes.
+/// Records the status of a device's replicas. The device sends it to each cloud separately, whenever it changes. A device with a key
+/// must sign it.
 #[utoipa::path(
     post, path = "/v1/devices/{name}/status", tag = "devices",
     params(("name" = Name, Path)),
@@ -45,7 +47,8 @@ pub async fn status(
 ) -> Result<Json<DeviceStatusAnswer>, Problem> {
     let replica = &context.api.replica;
     let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
-    let DeviceStatusRequest { boot, sequence, mut status, .. } = read_json(&headers, body, MAX_STATUS_BYTES).await?;
+    let (request, key) = read_from_device(&context, (&device, "status"), &headers, body, MAX_STATUS_BYTES).await?;
+    let DeviceStatusRequest { boot, sequence, mut status, .. } = request;
     replica.read(|view| register::object(view.records, &id))?.and_then(|it| it.spec).ok_or_else(|| unknown(&id))?;
     if status.replicas.len() > MAX_REPORTED_REPLICAS {
         return Err(Problem::invalid(format!("a status may list at most {MAX_REPORTED_REPLICAS} replicas")));
@@ -57,15 +60,18 @@ pub async fn status(
     }
     status.shorten();
     let report = StatusReport::new(boot, sequence, status);
-    if replica.read(|view| report.is_news(view.records, &device))? {
+    let mark = || replica.read(|view| StatusReport::mark(view.records, &device, key.as_ref()));
+    if mark()? < Some((boot, sequence)) {
         if !context.api.federation.all_nodes_know(SINCE).await {
             return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
         }
-        let command = Command::Services(services::Command::Status { device: device.clone(), report });
+        let command = Command::Services(match key {
+            Some(key) => services::Command::SignedStatus { device: device.clone(), report, key },
+            None => services::Command::Status { device: device.clone(), report },
+        });
         let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
         committed.reply?;
         context.applied_up_to(committed.index).await;
     }
-    let stored = replica.read(|view| StatusReport::of(view.records, &device))?;
-    Ok(Json(DeviceStatusAnswer::new(stored.map_or(boot, |stored| stored.boot.max(boot)))))
+    Ok(Json(DeviceStatusAnswer::new(mark()?.map_or(boot, |(stored, _)| stored.max(boot)))))
 }

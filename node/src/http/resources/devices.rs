@@ -1,30 +1,32 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
 use super::objects::{expect_seen, height, unknown};
-use crate::assignments::assignments;
+use crate::assignments::{assignments, changed};
 use crate::fleet::{Reports, around_device};
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{Params, read_json};
+use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use std::collections::BTreeSet;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tercet_api::devices::{CountsAnswer, CountsRequest, DeviceDetails, DeviceView};
+use tercet_api::devices::{CountsAnswer, CountsRequest, DeviceDetails, DeviceView, MAX_REMOVALS};
 use tercet_api::schemas::Name;
 use tercet_core::agents::REPORT_WINDOW_MS;
 use tercet_core::command::Command;
-use tercet_core::declared::ObjectId;
+use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::rejection::Code;
-use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT};
+use tercet_core::services::kind::{ATTESTATION, DEVICE, MOVE, PLACEMENT, SERVICE};
 use tercet_core::services::measured::{self, MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS};
 use tercet_core::services::{Device, DeviceId, Field, Fleet, PlacementSpec, Reason, challenge};
+use utoipa::IntoParams;
 
 const MAX_COUNTS_BYTES: usize = 256 << 10;
 /// So many placements back a device may still tell what it counted then.
@@ -34,21 +36,39 @@ pub fn routes() -> Routes {
     routes![get(Account): [NotFound], counts(Account): [NotFound, StaleReport]]
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DeviceSearch {
+    /// Up to 32 services, separated by commas, that `changed` should list even if the device no longer has them.
+    removed: Option<String>,
+}
+
 /// Returns a device's facts, their sources, and the services placed on it.
 #[utoipa::path(
     get, path = "/v1/devices/{name}", tag = "devices",
-    params(("name" = Name, Path)),
+    params(("name" = Name, Path), DeviceSearch),
     responses((status = 200, body = DeviceDetails)),
 )]
 pub async fn get(
     State(context): State<Arc<Context>>,
     caller: Caller,
     Params(name): Params<DeviceId>,
+    Search(search): Search<DeviceSearch>,
 ) -> Result<Json<DeviceDetails>, Problem> {
     let id = expect_seen(&context, &caller, ObjectId::new(DEVICE, name.as_str()))?;
-    let (fleet, assignments, attestation, height) = context.api.replica.read(|view| {
+    let removed: Vec<&str> = search.removed.iter().flat_map(|list| list.split(',')).collect();
+    let is_service = |name: &&str| name.len() <= MAX_NAME_BYTES && ObjectId::new(SERVICE, *name).in_tenant().is_ok();
+    if removed.len() > MAX_REMOVALS || !removed.iter().all(is_service) {
+        return Err(Problem::invalid(format!("`removed` takes at most {MAX_REMOVALS} services, each as TENANT/NAME")));
+    }
+    let (fleet, assignments, heights, attestation, height) = context.api.replica.read(|view| {
         let attestation = register::object(view.records, &ObjectId::new(ATTESTATION, name.as_str()))?;
-        Ok((around_device(view.records, &name)?, assignments(view.records, &name)?, attestation, height(&view)))
+        let (assignments, mut heights) = (assignments(view.records, &name)?, BTreeMap::new());
+        for service in assignments.keys().map(String::as_str).chain(removed.iter().copied()) {
+            heights.insert(service.to_owned(), changed(view.records, &name, service)?);
+        }
+        Ok((around_device(view.records, &name)?, assignments, heights, attestation, height(&view)))
     })?;
     let device = fleet.devices.get(&name).cloned().ok_or_else(|| unknown(&id))?;
     let reports = Reports::of(&context.api.replica, &fleet)?;
@@ -62,6 +82,7 @@ pub async fn get(
         height,
     };
     let mut details = DeviceDetails::new(view, assignments);
+    details.changed = Some(heights);
     details.address = fleet.declared.get(&name).and_then(|declared| declared.address.clone());
     details.log_requests = context.api.federation.log_requests(&name);
     details.engine_error = reports.cannot_run_containers(&name).map(str::to_owned);

@@ -9,6 +9,7 @@ use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::http::signed::read_from_device;
 use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
@@ -111,8 +112,11 @@ pub async fn upload(
     body: Body,
 ) -> Result<StatusCode, Problem> {
     expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
-    let upload: LogUpload = read_json(&headers, body, MAX_UPLOAD_BYTES).await?;
-    expect_agent(&context, &device, Purpose::Logs(&upload.id), &upload.proof)?;
+    let (upload, key) =
+        read_from_device::<LogUpload>(&context, (&device, "logs"), &headers, body, MAX_UPLOAD_BYTES).await?;
+    if key.is_none() {
+        expect_agent(&context, &device, Purpose::Logs(&upload.id), &upload.proof)?;
+    }
     match context.api.federation.answer_logs(device, upload.id, upload.page).await {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(Problem::new(Code::NotFound, "no log request with this id waits for this device")),

@@ -9,6 +9,7 @@ use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::http::signed::read_from_device;
 use crate::http::{Context, Stopping};
 use axum::Json;
 use axum::body::Body;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use tercet_api::objects::{ChangeAnswer, ChangeRequest};
 use tercet_api::schemas::Name;
 use tercet_api::secrets::{SecretValues, SecretValuesRequest, SetSecretRequest};
-use tercet_core::agents::{AgentSpec, REPORT_WINDOW_MS};
+use tercet_core::agents::{AgentDefinition, REPORT_WINDOW_MS};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{EventKey, HolderId, TenantId};
 use tercet_core::register::change::Change;
@@ -82,8 +83,11 @@ pub async fn fetch(
     body: Body,
 ) -> Result<Json<SecretValues>, Problem> {
     expect_seen(&context, &caller, ObjectId::new(DEVICE, device.as_str()))?;
-    let SecretValuesRequest { service, versions, proof, .. } = read_json(&headers, body, MAX_FETCH_BYTES).await?;
-    expect_agent(&context, &device, Purpose::Secrets(&service), &proof)?;
+    let (request, key) = read_from_device(&context, (&device, "secrets"), &headers, body, MAX_FETCH_BYTES).await?;
+    let SecretValuesRequest { service, versions, proof, .. } = request;
+    if key.is_none() {
+        expect_agent(&context, &device, Purpose::Secrets(&service), &proof)?;
+    }
     let assignment = context.api.replica.read(|view| assignments(view.records, &device))?.remove(&service);
     let revisions: Vec<_> = assignment.into_iter().flat_map(|it| [Some(it.run), it.prepare]).flatten().collect();
     let tenant = service.split('/').next().unwrap_or_default();
@@ -110,7 +114,7 @@ pub fn expect_agent(context: &Context, device: &DeviceId, purpose: Purpose<'_>, 
     let key = context.api.replica.read(|view| {
         let declared: Option<DeviceDefinition> = spec(view.records, &ObjectId::new(DEVICE, device.as_str()))?;
         let Some(agent) = declared.and_then(|device| device.agent) else { return Ok(None) };
-        let agent: Option<AgentSpec> = spec(view.records, &ObjectId::new("agent", agent))?;
+        let agent: Option<AgentDefinition> = spec(view.records, &ObjectId::new("agent", agent))?;
         agent.map_or(Ok(None), |agent| values::declared_key(view.state, view.records, &agent.secret))
     })?;
     if !key.is_some_and(|key| proof.verifies(&context.fed, device.as_str(), purpose, &key)) {

@@ -1,4 +1,4 @@
-//! Applies agent commands. A report is accepted only if its MAC is valid and it is newer than all earlier reports of that agent.
+//! Applies agent commands. A report is accepted only if it is authentic and newer than all earlier reports of that agent.
 
 use super::{
     Agent, AgentRecord, Command, Fact, Heard, MAX_AGENTS, MAX_CONTAINER_BYTES, MAX_STANDING, Report, Standing, Status,
@@ -6,22 +6,55 @@ use super::{
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
+use crate::base::signature::PublicKey;
 use crate::base::table::{Record, Table, named};
 use crate::domains::scope::Scope;
+use serde::{Deserialize, Serialize};
 
 const AGENTS: Table<AgentRecord> = Table::new(b'a');
+const MARKS: Table<SignedMark> = Table::new(b'&');
+
+/// The counters of an agent's latest signed report. They are kept apart from those of reports with a MAC, which any cloud can forge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SignedMark {
+    pub key: PublicKey,
+    pub boot: u64,
+    pub sequence: u64,
+}
 
 impl Record for AgentRecord {}
+impl Record for SignedMark {}
+
+impl SignedMark {
+    /// `None` if this cloud has no report of the agent under this key.
+    pub fn of(
+        records: &dyn Records,
+        tenant: &TenantId,
+        agent: &HolderId,
+        key: &PublicKey,
+    ) -> Result<Option<Self>, Broken> {
+        Ok(MARKS.get(records, &named(tenant, agent.as_str()))?.filter(|mark| mark.key == *key))
+    }
+}
 
 pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     match command {
         Command::Put(agent) => put(scope, agent),
-        Command::Report(report) => take(scope, report),
+        Command::Report(report) => take(scope, report, None),
+        Command::SignedReport { report, key } => take(scope, report, Some(key)),
         Command::Remove { tenant, agent } => {
-            AGENTS.remove(scope.records, &named(tenant, agent.as_str()));
+            let name = named(tenant, agent.as_str());
+            AGENTS.remove(scope.records, &name);
+            if MARKS.get(scope.records, &name)?.is_some() {
+                MARKS.remove(scope.records, &name);
+            }
             Ok(())
         }
-        Command::Deploy { tenant, lease, deployment } => Ok(deployment.store(scope.records, tenant, lease)?),
+        Command::Deploy { tenant, lease, deployment } => Ok(deployment.store(scope.records, tenant, lease, None)?),
+        Command::SignedDeploy { tenant, lease, deployment, signed } => {
+            Ok(deployment.store(scope.records, tenant, lease, Some(signed))?)
+        }
     }
 }
 
@@ -41,12 +74,12 @@ fn put(mut scope: Scope<'_, Fact>, agent: &Agent) -> Answer {
     Ok(())
 }
 
-fn take(mut scope: Scope<'_, Fact>, report: &Report) -> Answer {
+fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) -> Answer {
     let Report { tenant, agent, boot, sequence, sent_at, standing, .. } = report.clone();
     let Some(mut record) = find(scope.records, &tenant, &agent)? else {
         return Err(Rejection::UnknownAgent { tenant, agent }.into());
     };
-    if !report.verifies(scope.cloud.fed, &record.agent.secret) && !mutant!(ReportMacNotChecked) {
+    if key.is_none() && !report.verifies(scope.cloud.fed, &record.agent.secret) && !mutant!(ReportMacNotChecked) {
         return Err(Rejection::ForgedReport(agent).into());
     }
     let sorted = standing.windows(2).all(|pair| pair[0].lease < pair[1].lease);
@@ -57,7 +90,10 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report) -> Answer {
     if standing.iter().any(|standing| container(standing) > MAX_CONTAINER_BYTES) {
         return refuse(format!("the name of a container has at most {MAX_CONTAINER_BYTES} bytes"));
     }
-    let mark = record.heard.as_ref().map(|heard| (heard.boot, heard.sequence));
+    let mark = match key.filter(|_| !mutant!(SignedReportsShareCounters)) {
+        Some(key) => SignedMark::of(scope.records, &tenant, &agent, key)?.map(|mark| (mark.boot, mark.sequence)),
+        None => record.heard.as_ref().map(|heard| (heard.boot, heard.sequence)),
+    };
     if mark.is_some_and(|mark| (boot, sequence) <= mark) && !mutant!(ReportsReplayed) {
         let (boot, sequence) = mark.unwrap_or_default();
         return Err(Rejection::ReplayedReport { agent, boot, sequence }.into());
@@ -66,6 +102,9 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report) -> Answer {
         || record.heard.as_ref().is_none_or(|heard| heard.standing != standing);
     record.heard = Some(Heard { boot, sequence, sent_at, at: scope.now, standing });
     keep(scope.records, &record);
+    if let Some(key) = key {
+        MARKS.put(scope.records, &named(&tenant, agent.as_str()), &SignedMark { key: *key, boot, sequence });
+    }
     if news {
         scope.tell(Fact::AgentHeard { tenant, agent });
     }

@@ -1,11 +1,15 @@
-//! The `agent` kind: an agent declared once for all clouds.
+//! The `agent` kind, an agent declared once for all clouds, and the `signing` kind, by which the clouds record that an agent signs.
 
-use super::{Agent, AgentSecret, Command, DEFAULT_STALE_MS};
-use crate::base::declared::{Declared, Materialized, Needs, ObjectId};
+use super::{Agent, AgentSecret, Command, DEFAULT_STALE_MS, KEYS_SINCE};
+use crate::base::declared::{Declared, Materialized, Needs, ObjectId, Writers, since_unless};
 use crate::base::ids::{Hash, HolderId};
+use crate::base::signature::PublicKey;
 use serde::{Deserialize, Serialize};
 
-/// An agent in the register.
+pub const AGENT: &str = "agent";
+pub const SIGNING: &str = "signing";
+
+/// An agent without a key, as rules before 9 have it. [`AgentDefinition`] reads every agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentSpec {
@@ -22,12 +26,58 @@ pub struct AgentSpec {
     pub witness: bool,
 }
 
+/// An agent in the register.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AgentDefinition {
+    /// The id of the event that holds its HMAC secret.
+    pub secret: Hash,
+    #[serde(default = "default_stale_ms")]
+    pub stale_ms: u64,
+    #[serde(default)]
+    pub weight: u32,
+    #[serde(default)]
+    pub witness: bool,
+    /// Verifies its signatures. Without one, every cloud can speak for the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PublicKey>,
+}
+
+/// Two clouds have received a report that the agent of the same name signed. While it has this key, its HMAC is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SigningSpec {
+    pub key: PublicKey,
+}
+
+impl SigningSpec {
+    pub fn new(key: PublicKey) -> Self {
+        Self { key }
+    }
+}
+
+impl Declared for SigningSpec {
+    const KIND: &'static str = SIGNING;
+    const SINCE: u32 = KEYS_SINCE;
+
+    /// It does not refer to its agent, which may be deleted first.
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        Ok(Needs { tenant: Some(id.in_tenant()?.0), writers: Writers::Clouds, ..Needs::default() })
+    }
+}
+
 fn default_stale_ms() -> u64 {
     DEFAULT_STALE_MS
 }
 
-impl Declared for AgentSpec {
-    const KIND: &'static str = "agent";
+impl Declared for AgentDefinition {
+    const KIND: &'static str = AGENT;
+
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<AgentSpec>(spec, KEYS_SINCE)
+    }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let (tenant, name) = id.in_tenant()?;
@@ -40,7 +90,7 @@ impl Declared for AgentSpec {
     }
 }
 
-impl Materialized for AgentSpec {
+impl Materialized for AgentDefinition {
     type Command = Box<Command>;
 
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command {

@@ -2,13 +2,15 @@
 //! survives a failover.
 
 use super::AgentSecret;
-use crate::base::ids::{FedId, Hash, LeaseId, TenantId};
+use crate::base::ids::{FedId, Hash, HolderId, LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::table::{Record, Table, named};
 use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 
 const DEPLOYMENTS: Table<Deployment> = Table::new(b'Y');
+const SIGNATURES: Table<DeploymentSignature> = Table::new(b'^');
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -22,7 +24,30 @@ pub struct Deployment {
     pub replaces: String,
 }
 
+/// An agent's signature of a deployment. It names no cloud, because the role's other agents verify it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeploymentSignature {
+    pub agent: HolderId,
+    pub signature: Signature,
+}
+
 impl Record for Deployment {}
+impl Record for DeploymentSignature {}
+
+impl DeploymentSignature {
+    /// Carries `signature` in hexadecimal, because older nodes refuse an unknown field.
+    pub const HEADER: &str = "tercet-deployment-signature";
+
+    pub fn new(agent: HolderId, signature: Signature) -> Self {
+        Self { agent, signature }
+    }
+
+    /// The signature of a role's latest deployment, if it has one.
+    pub fn of(records: &dyn Records, tenant: &TenantId, lease: &LeaseId) -> Result<Option<Self>, Broken> {
+        SIGNATURES.get(records, &named(tenant, lease.as_str()))
+    }
+}
 
 impl Deployment {
     /// The register rules of the first program that can store one.
@@ -51,9 +76,36 @@ impl Deployment {
         hmac_sha256_verifies(&secret.0, &self.message(fed, tenant, lease), mac)
     }
 
-    pub(super) fn store(&self, records: &mut dyn RecordsMut, tenant: &TenantId, lease: &LeaseId) -> Result<(), Broken> {
+    pub fn sign(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, key: &SigningKey) -> Signature {
+        key.sign(&self.message(fed, tenant, lease))
+    }
+
+    pub fn is_signed_by(
+        &self,
+        fed: &FedId,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        key: &PublicKey,
+        signature: &Signature,
+    ) -> bool {
+        key.verify(&self.message(fed, tenant, lease), signature).is_ok()
+    }
+
+    pub(super) fn store(
+        &self,
+        records: &mut dyn RecordsMut,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        signed: Option<&DeploymentSignature>,
+    ) -> Result<(), Broken> {
         if self.is_later_than(Self::of(records, tenant, lease)?.as_ref()) {
-            DEPLOYMENTS.put(records, &named(tenant, lease.as_str()), self);
+            let name = named(tenant, lease.as_str());
+            DEPLOYMENTS.put(records, &name, self);
+            match signed {
+                Some(signed) => SIGNATURES.put(records, &name, signed),
+                None if SIGNATURES.get(records, &name)?.is_some() => SIGNATURES.remove(records, &name),
+                None => {}
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Agents: processes outside the clouds that are candidates for leases. Each authenticates its heartbeats with its own secret, so the
+//! Agents: processes outside the clouds that are candidates for leases. Each authenticates its heartbeats with its own key, so the
 //! clouds know which agents are alive and ready, and can offer a free lease to the best one. A heartbeat never decides a vote: the elected
 //! agent must still acquire the lease.
 
@@ -6,14 +6,18 @@ mod apply;
 mod declared;
 mod deployment;
 mod report;
+mod signed;
 
 pub use crate::base::limits::MAX_AGENTS;
+pub use apply::SignedMark;
 pub(crate) use apply::{all, apply, find};
-pub use declared::AgentSpec;
-pub use deployment::Deployment;
+pub use declared::{AGENT, AgentDefinition, AgentSpec, SIGNING, SigningSpec};
+pub use deployment::{Deployment, DeploymentSignature};
 pub use report::{Owned, Report, Standing};
+pub use signed::{KEYS_SINCE, Request, RequestSignature};
 
 use crate::base::ids::{HolderId, LeaseId, TenantId};
+use crate::base::signature::PublicKey;
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +30,7 @@ pub const DEFAULT_STALE_MS: u64 = 300_000;
 /// How far the time in a report may be off when it arrives, in either direction.
 pub const REPORT_WINDOW_MS: u64 = 300_000;
 
-/// The 32 random bytes that an agent signs its reports with.
+/// The 32 random bytes of an agent's HMAC. Every cloud knows them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 
@@ -95,6 +99,18 @@ pub enum Command {
         tenant: TenantId,
         lease: LeaseId,
         deployment: Deployment,
+    },
+    /// A report whose time, and whose signature by this key, the node has verified.
+    SignedReport {
+        report: Report,
+        key: PublicKey,
+    },
+    /// A deployment whose signature the node has verified.
+    SignedDeploy {
+        tenant: TenantId,
+        lease: LeaseId,
+        deployment: Deployment,
+        signed: DeploymentSignature,
     },
 }
 

@@ -10,6 +10,7 @@ use super::status::StatusReport;
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::signature::PublicKey;
 use crate::base::table::{Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
@@ -53,6 +54,8 @@ pub enum Command {
     Status { device: DeviceId, report: StatusReport },
     /// One source of a service served these requests in this minute since 1970.
     Report { service: String, source: HolderId, minute: u32, requests: Requests },
+    /// A status whose signature by this key the node has verified.
+    SignedStatus { device: DeviceId, report: StatusReport, key: PublicKey },
 }
 
 /// Counts are no news. What follows from them is told as alerts.
@@ -148,7 +151,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             forget(&DAYS, records, service)?;
             reported::forget(records, service)?;
         }
-        Command::Status { device, report } => report.store(records, device)?,
+        Command::Status { device, report } => report.store(records, device, None)?,
+        Command::SignedStatus { device, report, key } => report.store(records, device, Some(key))?,
         Command::Report { service, source, minute, requests } => {
             reported::store(records, service, source, *minute, requests)?;
             // The controller finds the rows of a deleted service by its course.

@@ -21,6 +21,7 @@ macro_rules! texts {
     };
 }
 
+pub mod agreement;
 mod atlas;
 mod bounds;
 mod capacity;

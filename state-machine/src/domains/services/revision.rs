@@ -1,6 +1,7 @@
 //! What a device is told to run, and what it reports about each replica.
 
 use super::service::ServiceDefinition;
+use crate::base::ids::Hash;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +17,10 @@ pub struct Revision {
     /// The version of each secret object, by its name within the tenant.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, u64>,
+    /// The `valueId` of each of these versions, against which a device checks the value. Only assignments have them, and a device
+    /// keeps them only if a quorum names the same ones. Older nodes name none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub value_ids: BTreeMap<String, Hash>,
 }
 
 /// Equal for two revisions exactly if one's container can stay in place of the other's.
@@ -24,7 +29,7 @@ pub struct RevisionId(pub u64);
 
 impl Revision {
     pub fn new(version: u64, definition: ServiceDefinition, secrets: BTreeMap<String, u64>) -> Self {
-        Self { version, definition, secrets }
+        Self { version, definition, secrets, value_ids: BTreeMap::new() }
     }
 
     /// Ignores the version, and the fields that only placement and rollouts read. It has 48 bits, so that JSON holds it exactly.
@@ -56,6 +61,10 @@ pub struct Assignment {
 impl Assignment {
     pub fn new(run: Revision, prepare: Option<Revision>) -> Self {
         Self { run, prepare }
+    }
+
+    pub fn revisions_mut(&mut self) -> impl Iterator<Item = &mut Revision> {
+        std::iter::once(&mut self.run).chain(&mut self.prepare)
     }
 }
 

@@ -4,6 +4,7 @@
 use super::device::DeviceId;
 use super::revision::ReplicaStatus;
 use crate::base::records::{Broken, Records, RecordsMut};
+use crate::base::signature::PublicKey;
 use crate::base::table::{Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ pub const MAX_ERROR_BYTES: usize = 2_048;
 /// The limit for all error texts of one report together.
 const MAX_ALL_ERRORS_BYTES: usize = 64 << 10;
 
+/// By device. The counters of signed reports are in a row of their own for each key, so that a forged `boot` cannot lock them out.
 const REPORTS: Table<StatusReport> = Table::new(b'R');
 
 /// The state of a device's container engine and replicas.
@@ -80,12 +82,33 @@ impl StatusReport {
         Ok(Self::of(records, device)?.is_none_or(|known| (known.boot, known.sequence) < (self.boot, self.sequence)))
     }
 
-    pub(super) fn store(&self, records: &mut dyn RecordsMut, device: &DeviceId) -> Result<(), Broken> {
-        if self.is_news(records, device)? {
-            REPORTS.put(records, device.as_str().as_bytes(), self);
+    /// The `boot` and `sequence` that a report must exceed: one signed with this key, or one without a signature.
+    pub fn mark(
+        records: &dyn Records,
+        device: &DeviceId,
+        key: Option<&PublicKey>,
+    ) -> Result<Option<(u64, u64)>, Broken> {
+        Ok(REPORTS.get(records, &row(device, key))?.map(|known| (known.boot, known.sequence)))
+    }
+
+    pub(super) fn store(
+        &self,
+        records: &mut dyn RecordsMut,
+        device: &DeviceId,
+        key: Option<&PublicKey>,
+    ) -> Result<(), Broken> {
+        if Self::mark(records, device, key)? < Some((self.boot, self.sequence)) {
+            REPORTS.put(records, &row(device, None), self);
+            if key.is_some() {
+                REPORTS.put(records, &row(device, key), &Self::new(self.boot, self.sequence, DeviceStatus::default()));
+            }
         }
         Ok(())
     }
+}
+
+fn row(device: &DeviceId, key: Option<&PublicKey>) -> Vec<u8> {
+    key.map_or_else(|| device.to_string(), |key| format!("{device}/{key}")).into_bytes()
 }
 
 #[cfg(test)]

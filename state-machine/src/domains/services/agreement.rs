@@ -1,0 +1,144 @@
+//! The rule by which a device decides what to run from the answers of the clouds. The real device and the simulated one share it.
+//!
+//! Each service is decided alone, and only if a quorum gives the same assignment, or the same removal, with the same height of its last
+//! change. The device remembers that height, and ignores every cloud whose register is below it. So a Byzantine cloud can neither invent
+//! an assignment, nor bring back an earlier one with the help of a cloud that lags, nor raise the height beyond an honest cloud's.
+
+use super::revision::Assignment;
+use crate::base::genesis::Genesis;
+use crate::base::ids::CloudId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most removed services whose heights a device remembers. The earliest removal is forgotten first.
+const MAX_REMOVED: usize = 4_096;
+
+/// One cloud's answer to a device.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Offer {
+    /// The height of that cloud's register.
+    pub height: u64,
+    pub address: Option<String>,
+    pub assignments: BTreeMap<String, Assignment>,
+    /// The height of the last change of each assignment, and of each removal that the device asked about. `None` from an older node.
+    pub changed: Option<BTreeMap<String, u64>>,
+}
+
+/// What a quorum assigned for one service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assigned {
+    pub assignment: Assignment,
+    /// The device's declared address.
+    pub address: Option<String>,
+}
+
+/// The result of one round of answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Agreement {
+    /// By service; `None` for one that must stop.
+    pub decided: BTreeMap<String, Option<Assigned>>,
+    /// The services that stay as they are, because no quorum agrees on them.
+    pub disputed: BTreeSet<String>,
+}
+
+/// For each service, the height of the latest assignment or removal that the device accepted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Heights {
+    assigned: BTreeMap<String, u64>,
+    removed: BTreeMap<String, u64>,
+}
+
+/// What one cloud says about one service.
+struct Claim<'a> {
+    cloud: &'a CloudId,
+    height: u64,
+    /// `None` from an older node.
+    changed: Option<u64>,
+    value: Option<Assigned>,
+    /// `value` without the ids of secret values, as an older node gives it.
+    plain: Option<Assigned>,
+}
+
+impl Heights {
+    /// The services that were assigned when a quorum last agreed on them.
+    pub fn assigned(&self) -> impl Iterator<Item = &String> {
+        self.assigned.keys()
+    }
+
+    /// Decides each service that a cloud assigns or that is `held` by the device, and raises the heights.
+    pub fn agree(&mut self, genesis: &Genesis, offers: &[(CloudId, Offer)], held: &BTreeSet<String>) -> Agreement {
+        let offered = offers.iter().flat_map(|(_, offer)| offer.assignments.keys());
+        let mut agreement = Agreement::default();
+        for service in offered.chain(held).collect::<BTreeSet<_>>() {
+            let without = offers.iter().filter(|(_, offer)| !offer.assignments.contains_key(service));
+            if !held.contains(service) && is_quorum(genesis, without.map(|(cloud, _)| cloud)) {
+                continue;
+            }
+            let known = self.assigned.get(service).or(self.removed.get(service)).copied().unwrap_or(0);
+            let known = if mutant!(DeviceForgetsHeight) { 0 } else { known };
+            let claims = offers.iter().filter_map(|(cloud, offer)| Claim::of(cloud, offer, service));
+            // The register's height counts, not that of the change: after a rollback of the register, honest clouds name a lower one.
+            let claims: Vec<Claim<'_>> = claims.filter(|claim| claim.height >= known).collect();
+            let supported = claims.iter().filter_map(|claim| claim.supported(genesis, &claims));
+            match supported.max_by_key(|(is_exact, height, _)| (*is_exact, *height)) {
+                Some((_, height, value)) => {
+                    self.remember(service, height.max(known), value.is_some());
+                    agreement.decided.insert(service.clone(), value);
+                }
+                None => drop(agreement.disputed.insert(service.clone())),
+            }
+        }
+        agreement
+    }
+
+    fn remember(&mut self, service: &str, height: u64, is_assigned: bool) {
+        let Self { assigned, removed } = self;
+        let (now, before) = if is_assigned { (assigned, removed) } else { (removed, assigned) };
+        before.remove(service);
+        now.insert(service.to_owned(), height);
+        if self.removed.len() > MAX_REMOVED {
+            let earliest = self.removed.iter().min_by_key(|(_, height)| **height).map(|(name, _)| name.clone());
+            self.removed.remove(&earliest.unwrap_or_default());
+        }
+    }
+}
+
+impl<'a> Claim<'a> {
+    /// `None` if the cloud was not asked about this removal.
+    fn of(cloud: &'a CloudId, offer: &Offer, service: &str) -> Option<Self> {
+        let changed = match &offer.changed {
+            Some(changed) => Some(*changed.get(service)?),
+            None => None,
+        };
+        let assigned = |it: &Assignment| Assigned { assignment: it.clone(), address: offer.address.clone() };
+        let value = offer.assignments.get(service).map(assigned);
+        let mut plain = value.clone();
+        if let Some(Assigned { assignment, .. }) = &mut plain {
+            assignment.revisions_mut().for_each(|revision| revision.value_ids.clear());
+        }
+        Some(Self { cloud, height: offer.height, changed, value, plain })
+    }
+
+    /// If a quorum supports this claim: whether all of it was confirmed, the height to remember, and the confirmed value.
+    fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(bool, u64, Option<Assigned>)> {
+        let is_exact =
+            |other: &&Self| self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.value);
+        if is_quorum(genesis, claims.iter().filter(is_exact).map(|it| it.cloud)) {
+            return Some((true, self.changed?, self.value.clone()));
+        }
+        // An older node confirms the rest of the assignment, and that its register has reached the change.
+        let is_older = |other: &&Self| other.changed.is_none() && other.plain == self.plain;
+        let supporters = claims.iter().filter(|it| is_exact(it) || is_older(it) && Some(it.height) >= self.changed);
+        let height = self.changed.or(supporters.clone().map(|it| it.height).min())?;
+        is_quorum(genesis, supporters.map(|it| it.cloud)).then(|| (false, height, self.plain.clone()))
+    }
+}
+
+fn is_quorum<'a>(genesis: &Genesis, clouds: impl Iterator<Item = &'a CloudId>) -> bool {
+    let clouds = genesis.set(clouds);
+    genesis.is_quorum(clouds) || mutant!(DeviceBelievesOneCloud) && !clouds.is_empty()
+}
+
+#[cfg(test)]
+mod tests;
