@@ -196,6 +196,8 @@ fn an_agent_is_heard_though_its_clock_was_put_back_since_its_last_start() {
     let cli = cluster.cli();
     cli.json(&["role", "create", "primary", "--lease", "10s"]);
     cli.json(&["agent", "create", "ada"]);
+    // Signed reports have counters of their own, which the report below would not raise.
+    std::fs::remove_file(cluster.data_dir().join("agents/ada.key")).unwrap();
     // What an earlier start said whose clock was four minutes ahead.
     let key = AgentKey::read(&cluster.data_dir().join("agents/ada.json")).unwrap();
     let trust = std::fs::read(cluster.data_dir().join("trust.json")).unwrap();
@@ -270,4 +272,24 @@ fn a_ready_check_and_a_guarded_command_end_with_the_process_that_started_them() 
         signal(parent.pid(), nix::sys::signal::Signal::SIGKILL);
         eventually("the command has ended", LIMIT, || check(!is_alive(pid), || format!("process {pid} still runs")));
     }
+}
+
+#[test]
+fn an_agent_without_a_key_gets_one_and_keeps_its_settings() {
+    let cluster = Cluster::small();
+    let (cli, file) = (cluster.cli(), cluster.scratch().join("old.toml"));
+    cli.json(&["agent", "create", "new"]);
+    let spec = |name: &str| cli.json(&["get", "agent", name])["spec"].take();
+    assert!(spec("default/new")["key"].is_string());
+    // An agent as an earlier version declared it: with a secret, and without a key.
+    let old = format!("agent = [{{ name = \"default/old\", weight = 7, secret = {} }}]", spec("default/new")["secret"]);
+    std::fs::write(&file, old).unwrap();
+    cli.json(&["apply", "-f", file.to_str().unwrap()]);
+    let mut expected = spec("default/old");
+    for is_added in [true, false] {
+        assert_eq!(cli.json(&["agent", "create", "old", "--add-key"])["added"], is_added);
+    }
+    let key = tercet::context::read_signing_key(&cluster.data_dir().join("agents/old.key")).unwrap();
+    expected["key"] = key.public().to_string().into();
+    assert_eq!(spec("default/old"), expected);
 }

@@ -1,5 +1,7 @@
 //! Makes `POST /deploy` last. The leader records the image at the clouds, and each agent of the role reads it from there: every few
 //! seconds, and again before it starts to lead. Each agent also keeps it in a file, for a restart while the clouds are away.
+//!
+//! An agent takes a deployment only if a quorum of clouds gives it, or if it is signed with a key that a quorum names.
 
 use super::config::check_image;
 use super::{Shared, grant};
@@ -12,9 +14,11 @@ use reqwest::Method;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::deployments::{DeploymentAnswer, DeploymentRequest};
-use tercet_core::agents::Deployment;
+use tercet_core::agents::{AGENT, AgentDefinition, Deployment, DeploymentSignature};
+use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, LeaseId};
 use tercet_core::leases::Grant;
+use tokio::time::timeout;
 
 const EVERY: Duration = Duration::from_secs(5);
 /// How long a cloud may take to answer.
@@ -56,11 +60,10 @@ impl Deployed {
     /// Reads all clouds for ever, and sends the latest deployment to those that lack it.
     pub async fn follow(self: Arc<Self>) {
         loop {
-            let clouds: Vec<&CloudId> = self.shared.client.clouds().iter().map(|cloud| &cloud.name).collect();
-            let answers = self.read(&clouds, CALL).await;
+            let answers = self.read(&self.clouds(), CALL).await;
             let latest = lock(&self.known).latest.clone();
             if let Some(latest) = latest {
-                let behind = answers.iter().filter(|(_, known)| latest.is_later_than(known.as_ref()));
+                let behind = answers.iter().filter(|(_, known)| latest.is_later_than(known.deployment.as_ref()));
                 join_all(behind.map(|(cloud, _)| self.send(cloud, &latest))).await;
             }
             tokio::time::sleep(EVERY).await;
@@ -70,7 +73,13 @@ impl Deployed {
     /// Reads the clouds that have just granted the role, of which one has every recorded deployment.
     pub async fn catch_up(&self, grant: &Grant, limit: Duration) {
         let voters: Vec<&CloudId> = grant.votes.iter().map(|vote| &vote.vote.cloud).collect();
-        self.read(&voters, limit.min(CALL)).await;
+        // Each read may also have to ask for a key.
+        let limit = (limit / 2).min(CALL);
+        let answers = self.read(&voters, limit).await;
+        if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_news(it))) {
+            // It has no signature, so a second cloud must confirm it.
+            self.read(&self.clouds(), limit).await;
+        }
     }
 
     /// Applies the leader's own deployment. Returns whether enough clouds have recorded it that every next leader finds it.
@@ -80,21 +89,23 @@ impl Deployed {
         lock(&self.known).latest = Some(deployment.clone());
         self.apply(deployment.clone());
         let sent = join_all(self.shared.client.clouds().iter().map(|cloud| self.send(&cloud.name, &deployment))).await;
-        let recorded = sent.into_iter().flatten().filter(|stored| stored.as_ref() == Some(&deployment));
+        let recorded = sent.into_iter().flatten().filter(|stored| stored.deployment.as_ref() == Some(&deployment));
         recorded.count() >= grant.votes.len().min(MAJORITY)
     }
 
     /// Applies the latest deployment if it can, and returns what each cloud that answered has.
-    async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, Option<Deployment>)> {
+    async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, DeploymentAnswer)> {
         let call = self.call(Method::GET);
         let answers = join_all(clouds.iter().map(|cloud| self.ask(cloud, &call, limit))).await;
         let answers: Vec<_> =
             clouds.iter().zip(answers).filter_map(|(cloud, it)| Some(((*cloud).clone(), it.ok()?))).collect();
+        let authentic =
+            join_all(answers.iter().map(|(_, answer)| timeout(limit, self.authentic(answer, &answers)))).await;
         let pending = {
             let mut known = lock(&self.known);
-            for deployment in answers.iter().filter_map(|(_, deployment)| deployment.as_ref()) {
-                if deployment.is_later_than(known.latest.as_ref()) && check_image(&deployment.image).is_ok() {
-                    known.latest = Some(deployment.clone());
+            for deployment in authentic.into_iter().flatten().flatten() {
+                if deployment.is_later_than(known.latest.as_ref()) {
+                    known.latest = Some(deployment);
                 }
             }
             known.latest.clone().filter(|latest| latest.is_later_than(known.applied.as_ref()))
@@ -114,6 +125,30 @@ impl Deployed {
             }
         }
         answers
+    }
+
+    /// The deployment in one cloud's answer, if it is new and that cloud cannot have made it up.
+    async fn authentic(&self, answer: &DeploymentAnswer, all: &[(CloudId, DeploymentAnswer)]) -> Option<Deployment> {
+        let Shared { client, fed, tenant, .. } = &*self.shared;
+        let deployment = answer.deployment.clone().filter(|it| self.is_news(it) && check_image(&it.image).is_ok())?;
+        if client
+            .is_quorum(all.iter().filter(|(_, other)| other.deployment == answer.deployment).map(|(cloud, _)| cloud))
+        {
+            return Some(deployment);
+        }
+        let signed = answer.signed.as_ref()?;
+        let sender = client.agreed_object(&ObjectId::new(AGENT, format!("{tenant}/{}", signed.agent))).await.ok()??;
+        let sender: AgentDefinition = serde_json::from_value(sender.into_inner().spec?).ok()?;
+        let key = sender.key.filter(|_| !sender.witness)?;
+        deployment.is_signed_by(fed, tenant, &self.role, &key, &signed.signature).then_some(deployment)
+    }
+
+    fn is_news(&self, deployment: &Deployment) -> bool {
+        deployment.is_later_than(lock(&self.known).latest.as_ref())
+    }
+
+    fn clouds(&self) -> Vec<&CloudId> {
+        self.shared.client.clouds().iter().map(|cloud| &cloud.name).collect()
     }
 
     fn apply(&self, deployment: Deployment) {
@@ -137,19 +172,22 @@ impl Deployed {
         }
     }
 
-    async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Result<Option<Deployment>, Error> {
+    async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Result<DeploymentAnswer, Error> {
         let shared = &self.shared;
         // The key may have been rotated since the agent started.
         let mut secret = shared.secret.clone();
         secret.reload();
         let mac = deployment.mac(&shared.fed, &shared.tenant, &self.role, &secret.key.secret);
         let request = DeploymentRequest::new(deployment.clone(), shared.id.clone(), mac);
-        self.ask(cloud, &self.call(Method::POST).json(&request), CALL).await
+        let mut call = self.call(Method::POST).json(&request);
+        let signature = secret.signing.map(|key| deployment.sign(&shared.fed, &shared.tenant, &self.role, &key));
+        call.headers.extend(signature.map(|signature| (DeploymentSignature::HEADER, hex::encode(signature.0))));
+        self.ask(cloud, &call, CALL).await
     }
 
-    async fn ask(&self, cloud: &CloudId, call: &Call, limit: Duration) -> Result<Option<Deployment>, Error> {
+    async fn ask(&self, cloud: &CloudId, call: &Call, limit: Duration) -> Result<DeploymentAnswer, Error> {
         let answer = self.shared.client.send_for(&Route::Only(cloud.clone()), call, Patience::once(limit)).await?;
-        Ok(answer.json::<DeploymentAnswer>()?.deployment)
+        answer.json()
     }
 
     fn call(&self, method: Method) -> Call {

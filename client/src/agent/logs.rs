@@ -23,10 +23,11 @@ const KEPT_LINES: usize = 200;
 /// The most removed containers whose lines are kept, for one service and for all. The oldest one is forgotten first.
 const MAX_KEPT_PER_SERVICE: usize = 4;
 const MAX_KEPT: usize = 64;
-/// The most requests that are answered at once. Others are taken from a later poll.
+/// The most requests of one cloud that are answered at once. Others are taken from a later poll.
 const MAX_SERVING: usize = 32;
-/// A request may appear in several polls, so the ids of this many are remembered.
+/// A request may appear in several polls, so the ids of this many are remembered for each cloud.
 const MAX_SEEN: usize = 1_024;
+const MAX_ID_BYTES: usize = 256;
 
 /// The logs of one device.
 pub(super) struct Logs {
@@ -34,7 +35,12 @@ pub(super) struct Logs {
     /// The current container of each service.
     live: Mutex<BTreeMap<String, Live>>,
     kept: Mutex<VecDeque<Kept>>,
-    seen: Mutex<VecDeque<String>>,
+    /// Each cloud has its own, so that one cannot keep the readers at the others waiting.
+    requests: Mutex<BTreeMap<CloudId, Requests>>,
+}
+
+struct Requests {
+    seen: VecDeque<String>,
     serving: Arc<Semaphore>,
 }
 
@@ -52,8 +58,7 @@ struct Kept {
 
 impl Logs {
     pub fn new(secrets: Arc<Secrets>) -> Self {
-        let serving = Arc::new(Semaphore::new(MAX_SERVING));
-        Self { secrets, live: Mutex::default(), kept: Mutex::default(), seen: Mutex::default(), serving }
+        Self { secrets, live: Mutex::default(), kept: Mutex::default(), requests: Mutex::default() }
     }
 
     /// Records the container of a service. An adopted container's secrets are fetched now, because the clouds will refuse them once
@@ -90,12 +95,14 @@ impl Logs {
 
     /// Answers a cloud's requests in the background.
     pub fn serve(self: &Arc<Self>, cloud: &CloudId, requests: &[LogRequest]) {
-        let mut seen = lock(&self.seen);
-        for request in requests {
+        let mut all = lock(&self.requests);
+        let new = || Requests { seen: VecDeque::new(), serving: Arc::new(Semaphore::new(MAX_SERVING)) };
+        let Requests { seen, serving } = all.entry(cloud.clone()).or_insert_with(new);
+        for request in requests.iter().filter(|request| request.id.len() <= MAX_ID_BYTES) {
             if seen.contains(&request.id) {
                 continue;
             }
-            let Ok(permit) = self.serving.clone().try_acquire_owned() else { return };
+            let Ok(permit) = serving.clone().try_acquire_owned() else { return };
             if seen.len() >= MAX_SEEN {
                 seen.pop_front();
             }

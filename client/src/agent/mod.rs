@@ -3,10 +3,11 @@
 //!
 //! For each role it stands by until elected (`role.rs`), starts the container and hooks (`engine.rs`, `hooks.rs`), and stops them
 //! before the lease expires (`tenure.rs`). `watchdog.rs` does that if the agent is killed. On a device it runs the services placed
-//! there (`placed.rs`, `replica.rs`): it fetches images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and
+//! there (`assignments.rs`, `placed.rs`, `replica.rs`): it fetches images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and
 //! counts (`counter.rs`) their probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
 
 mod archive;
+mod assignments;
 mod candidacy;
 mod config;
 mod container;
@@ -51,7 +52,7 @@ use std::fs::{File, TryLockError};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tercet_core::agents::Standing;
+use tercet_core::agents::{MAX_STANDING, Standing};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{FedId, HolderId, LeaseId, TenantId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -63,6 +64,8 @@ const CALL: Duration = Duration::from_secs(5);
 const LOCK: &str = ".lock";
 /// Deployments that wait for a role.
 const MAX_DEPLOYMENTS: usize = 4;
+/// The entry of a device's report that says why it gets no agreed assignments. No service has this key, which lacks a hyphen.
+const STALL: &str = "assignments";
 
 /// What all parts of an agent share.
 struct Shared {
@@ -79,6 +82,8 @@ struct Shared {
     standing: Mutex<BTreeMap<LeaseId, Standing>>,
     /// Why this agent could not lead, where it could not.
     unready: Mutex<BTreeMap<LeaseId, String>>,
+    /// Why this device has long had no agreed assignments.
+    stall: Mutex<Option<String>>,
     /// Something changed that the clouds should hear of at once.
     news: watch::Sender<()>,
     deployments: BTreeMap<LeaseId, mpsc::Sender<Deployment>>,
@@ -111,6 +116,7 @@ impl Shared {
             fed: trust.genesis.fed_id(),
             standing: Mutex::new(config.roles.iter().map(|role| (role.name.clone(), stands(role))).collect()),
             unready: Mutex::default(),
+            stall: Mutex::default(),
             client,
             trust,
             tenant,
@@ -168,9 +174,24 @@ impl Shared {
         }
     }
 
+    /// Tells the clouds why this device gets no agreed assignments, or that it does. Returns whether that is news.
+    fn report_stall(&self, why: Option<String>) -> bool {
+        let is_news = std::mem::replace(&mut *lock(&self.stall), why.clone()) != why;
+        if is_news {
+            self.news.send_replace(());
+        }
+        is_news
+    }
+
     /// What is reported, with the reason where a role could not be taken over.
     fn report(&self) -> Vec<Standing> {
-        let (standing, unready) = (self.standing().clone(), lock(&self.unready));
+        let (mut standing, unready) = (self.standing().clone(), lock(&self.unready));
+        if let (Some(why), Ok(lease)) = (lock(&self.stall).as_deref(), LeaseId::new(STALL)) {
+            if standing.len() >= MAX_STANDING {
+                standing.pop_last();
+            }
+            standing.insert(lease.clone(), Standing { lease, epoch: 0, ready: false, owns: None }.because(why));
+        }
         let tell = |standing: Standing| match unready.get(&standing.lease) {
             Some(why) if !standing.ready && standing.owns.is_none() => standing.because(why),
             _ => standing,

@@ -1,31 +1,28 @@
 //! The device agent: reconciles the local containers with the services placed on the device. Containers keep running while the clouds
-//! are unreachable.
+//! are unreachable or disagree.
 
-use super::container::revision_of_spec;
+use super::assignments::Assignments;
 use super::host::Host;
 use super::key::Secret;
-use super::replica::{Order, Replica, Wanted};
+use super::replica::{Order, Replica};
 use super::{AgentKey, Config, Shared, counter, prepare, reporter};
-use crate::client::{Client, Route};
+use crate::client::Client;
 use crate::error::Error;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::devices::DeviceDetails;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::TenantId;
 use tercet_core::services::status::DeviceStatus;
-use tercet_core::services::{Assignment, DeviceId, ReplicaStatus};
+use tercet_core::services::{DeviceId, ReplicaStatus};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How often a device looks at what is placed on it.
 const LOOK: Duration = Duration::from_secs(1);
-/// How long a cloud may take to say it.
-const ANSWER: Duration = Duration::from_secs(2);
 /// How long the engine may take to list the containers.
 const LIST: Duration = Duration::from_secs(5);
 /// After this many failures of that in a row, the device reports that it cannot run containers.
@@ -59,10 +56,7 @@ struct Replicas {
     host: Arc<Host>,
     /// A task ends when its sender is dropped, or when it has removed its container.
     tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
-    /// The latest assignments; `None` until a cloud has answered.
-    wanted: Option<BTreeMap<String, Arc<Wanted>>>,
-    /// The highest block of the register that a cloud has shown.
-    height: u64,
+    assignments: Assignments,
     engine_failures: u32,
 }
 
@@ -98,8 +92,12 @@ impl Placed {
         let shared = Arc::new(Shared::new(client, trust, tenant, Secret::new(key, key_file)?, &config).await?);
         let _alone = prepare(&config)?;
         let host = Arc::new(Host::new(shared, device, containers)?);
-        let mut replicas =
-            Replicas { host: host.clone(), tasks: BTreeMap::new(), wanted: None, height: 0, engine_failures: 0 };
+        let mut replicas = Replicas {
+            host: host.clone(),
+            tasks: BTreeMap::new(),
+            assignments: Assignments::new(host.clone()),
+            engine_failures: 0,
+        };
         let (mut reporting, mut said) = (JoinSet::new(), None);
         while !*stop.borrow() {
             let next = Instant::now() + LOOK;
@@ -131,37 +129,11 @@ async fn report(host: Arc<Host>) {
 impl Replicas {
     /// Gives each service that is assigned here, or has a container here, its order.
     async fn reconcile(&mut self) -> Result<(), String> {
-        let read = self.read_assignments().await;
+        let read = self.assignments.read(self.tasks.keys().cloned().collect()).await;
         self.give_orders(BTreeSet::new());
         let listed = self.list_containers().await;
         self.give_orders(listed.clone().unwrap_or_default());
-        read.map_err(|error| format!("cannot read this device's placements: {error}; containers keep running"))?;
-        listed.map(drop)
-    }
-
-    /// Believes the cloud that is furthest: one that is cut off still answers, with what was. One that knows less than was seen before
-    /// is not believed, since what it lacks would be stopped.
-    async fn read_assignments(&mut self) -> Result<(), Error> {
-        let (host, client) = (&self.host, &self.host.shared.client);
-        let asked = join_all(client.clouds().iter().map(|cloud| async move {
-            let answer = timeout(ANSWER, client.device_details(&Route::Only(cloud.name.clone()), &host.device)).await;
-            if let Ok(Ok(details)) = &answer {
-                host.logs.serve(&cloud.name, &details.log_requests);
-            }
-            answer
-        }));
-        // At the same height, an upgraded node knows more than an older one.
-        let rank = |details: &DeviceDetails| (details.view.height, details.assignments.len());
-        let furthest = asked.await.into_iter().flatten().max_by_key(|answer| answer.as_ref().ok().map(rank));
-        let details = furthest.ok_or_else(|| Error::NoQuorum("no cloud answers".into()))??;
-        let (height, seen) = (details.view.height, self.height);
-        if height < seen {
-            return Err(Error::NoQuorum(format!(
-                "the reachable clouds are at block {height}, behind block {seen} that this device has seen"
-            )));
-        }
-        (self.height, self.wanted) = (height, Some(wanted(details)));
-        Ok(())
+        read.and(listed.map(drop))
     }
 
     /// The services that have a container here. It also finds out whether the engine works.
@@ -183,12 +155,9 @@ impl Replicas {
 
     fn give_orders(&mut self, mut services: BTreeSet<String>) {
         self.tasks.retain(|_, (_, task)| !task.is_finished());
-        services.extend(self.wanted.iter().flat_map(BTreeMap::keys).chain(self.tasks.keys()).cloned());
+        services.extend(self.assignments.wanted().chain(self.tasks.keys()).cloned());
         for service in services {
-            let order = match &self.wanted {
-                Some(wanted) => wanted.get(&service).cloned().map_or(Order::Stop, Order::Run),
-                None => Order::Keep,
-            };
+            let order = self.assignments.order(&service);
             if let Some((orders, _)) = self.tasks.get(&service) {
                 orders.send_if_modified(|known| std::mem::replace(known, order.clone()) != order);
             } else if let Some(replica) = Replica::new(self.host.clone(), service.clone()) {
@@ -201,18 +170,6 @@ impl Replicas {
             }
         }
     }
-}
-
-/// The services that have a container to run.
-fn wanted(DeviceDetails { view, mut assignments, address, .. }: DeviceDetails) -> BTreeMap<String, Arc<Wanted>> {
-    // An older node sends no assignments.
-    if assignments.is_empty() {
-        let assignment = |(name, spec)| Some((name, Assignment::new(revision_of_spec(&spec)?, None)));
-        assignments = view.services.into_iter().filter_map(assignment).collect();
-    }
-    assignments.retain(|_, assignment| assignment.run.definition.image.is_some());
-    let wanted = |(name, assignment)| (name, Arc::new(Wanted { assignment, address: address.clone() }));
-    assignments.into_iter().map(wanted).collect()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::{clock, lock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::services::agreement::Assigned as Wanted;
 use tercet_core::services::{Assignment, Phase, Prepared, ReplicaStatus, Revision, RevisionId, ServiceDefinition};
 use tercet_core::time::WallMillis;
 use tokio::sync::{Notify, watch};
@@ -32,16 +33,9 @@ const FINISH: Duration = Duration::from_secs(15);
 #[derive(Clone, PartialEq)]
 pub enum Order {
     Run(Arc<Wanted>),
-    /// No cloud has answered yet: look after the container that is there.
+    /// No quorum has agreed on this service yet: look after the container that is there.
     Keep,
     Stop,
-}
-
-#[derive(PartialEq)]
-pub struct Wanted {
-    pub assignment: Assignment,
-    /// The device's declared address.
-    pub address: Option<String>,
 }
 
 pub struct Replica {

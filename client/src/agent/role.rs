@@ -11,7 +11,8 @@ use super::tenure::{Promoted, Tenure};
 use super::watchdog::Watchdog;
 use super::wish::{NOT_AGAIN, Wish};
 use super::{Deployment, EngineError, Shared, grant, patience, progress};
-use crate::leases::{Candidate, Held};
+use crate::client::{Patience, Route};
+use crate::leases::{Candidate, Held, LeaderView};
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ use tokio::time::{Instant, sleep};
 
 /// How often the container is looked after, and the wish for a handover.
 const LOOK: Duration = Duration::from_millis(500);
+/// How long a cloud may take to say who is preferred.
+const ASK: Duration = Duration::from_secs(2);
 /// For how long a standby that is newly preferred reports at each look.
 const ANSWERING: Duration = Duration::from_secs(5);
 /// Pause after a tenure that failed, so that somebody else gets the role; twice as long after each further one, four times.
@@ -429,11 +432,10 @@ impl Role {
     }
 
     /// Who is preferred, not this agent, and has reported that it is ready since this agent knows of the wish: one that
-    /// died before leaves the role where it is. So does a frozen role: nobody new would get it.
+    /// died before leaves the role where it is. So does a frozen role: nobody new would get it. A quorum of clouds must say each.
     async fn wanted(&self) -> Option<HolderId> {
-        let shared = &self.shared;
-        let view = shared.client.leader_within(&shared.tenant, &self.config.name, patience()).await.ok()?;
-        let (preferred, since) = self.wish.since(view.preferred_holder.as_ref())?;
+        let preferred = self.agreed(|view| view.preferred_holder.clone()).await?;
+        let (preferred, since) = self.wish.since(preferred.as_ref())?;
         if let Some(is_news) = self.wish.was_in_vain() {
             if is_news {
                 self.say(&format!(
@@ -442,9 +444,20 @@ impl Role {
             }
             return None;
         }
-        let candidate = view.candidates.iter().find(|candidate| candidate.agent == preferred)?;
-        let answered = Duration::from_millis(candidate.heard_ms_ago) < since.elapsed();
-        (!view.frozen && preferred != shared.id && candidate.ready && answered).then_some(preferred)
+        let can_take_over = |view: &LeaderView| {
+            let candidate = view.candidates.iter().find(|candidate| candidate.agent == preferred);
+            let is_ready =
+                candidate.is_some_and(|it| it.ready && Duration::from_millis(it.heard_ms_ago) < since.elapsed());
+            is_ready && !view.frozen && view.preferred_holder.as_ref() == Some(&preferred)
+        };
+        (preferred != self.shared.id && self.agreed(can_take_over).await?).then_some(preferred)
+    }
+
+    /// A part of the role's state on which a quorum of clouds agrees.
+    async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
+        let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(ASK));
+        let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };
+        Some(client.poll_clouds(patience, read, |view| Some(part(view))).await.ok()?.ok()?.0.into_inner())
     }
 }
 

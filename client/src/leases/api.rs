@@ -148,8 +148,18 @@ impl Client {
         lease: &LeaseId,
         patience: Patience,
     ) -> Result<LeaderView, Error> {
+        self.leader_at(&Route::Any, tenant, lease, patience).await
+    }
+
+    pub(crate) async fn leader_at(
+        &self,
+        route: &Route,
+        tenant: &TenantId,
+        lease: &LeaseId,
+        patience: Patience,
+    ) -> Result<LeaderView, Error> {
         let call = Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", lease);
-        let answer = self.send_for(&Route::Any, &bounded(call, patience), patience).await?;
+        let answer = self.send_for(route, &bounded(call, patience), patience).await?;
         Ok(answer.json::<Leader>()?.into())
     }
 

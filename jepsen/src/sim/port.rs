@@ -142,13 +142,22 @@ impl SimPort {
     }
 
     /// The body comes with its media type.
-    async fn call(&self, seat: &Seat, method: &Method, path: &str, body: Option<(&str, &[u8])>) -> Reply {
+    async fn call(
+        &self,
+        seat: &Seat,
+        method: &Method,
+        path: &str,
+        headers: &[(&str, String)],
+        body: Option<(&str, &[u8])>,
+    ) -> Reply {
         let Some(running) = self.cluster.running(seat) else { return Reply::Unreachable };
         if self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).contains_key(seat) {
             *self.refused.lock().unwrap_or_else(PoisonError::into_inner).entry(seat.clone()).or_default() += 1;
             return Reply::Unreachable;
         }
-        let request = Request::builder()
+        let request = headers
+            .iter()
+            .fold(Request::builder(), |request, (name, value)| request.header(*name, value))
             .method(method.clone())
             .uri(path)
             .header(header::AUTHORIZATION, format!("Bearer {TOKEN}"))
@@ -194,7 +203,7 @@ impl SimPort {
         while begun.elapsed() < PATIENCE {
             for step in 0..seats.len() {
                 let seat = &seats[(first + step) % seats.len()];
-                match self.call(seat, &method, path, body.as_deref().map(|body| (JSON, body))).await {
+                match self.call(seat, &method, path, &[], body.as_deref().map(|body| (JSON, body))).await {
                     Reply::Said(200..=299, value, bytes) => return (Tried::Ok(value, bytes), unknown),
                     Reply::Said(status, problem, _) => {
                         unknown |= problem["outcome"] == "unknown";
@@ -359,7 +368,7 @@ impl Port for SimPort {
             let first = self.random.lock().unwrap_or_else(PoisonError::into_inner).below(seats.len());
             let mut last = "unreachable".to_owned();
             for step in 0..seats.len() {
-                match self.call(&seats[(first + step) % seats.len()], &call.method, &path, body).await {
+                match self.call(&seats[(first + step) % seats.len()], &call.method, &path, &call.headers, body).await {
                     Reply::Said(200..=299, value, _) => return Ok(value),
                     Reply::Said(_, problem, _) => {
                         last = problem["code"].as_str().unwrap_or_default().to_owned();

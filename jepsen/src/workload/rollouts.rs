@@ -1,9 +1,11 @@
 //! The rollout workload. An operator keeps changing a routed service of three replicas, sometimes to a version that crashes or cannot
-//! be pulled, and drains its devices. The devices are simulated (`devices.rs`). An observer records the DNS answers, and `check.rs`
+//! be pulled, and drains its devices. The devices are simulated (`devices.rs`), and a Byzantine cloud lies to them (`liar.rs`).
+//! An observer records the DNS answers, and `check.rs`
 //! compares them with what the containers did.
 
 mod check;
 mod devices;
+mod liar;
 
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
@@ -65,7 +67,7 @@ impl Workload for Rollouts {
     fn settle<'a>(&'a self, world: &'a Arc<World>, end: &'a End<'a>) -> BoxFuture<'a, Result<(), String>> {
         async move {
             let Some(first) = world.clouds.first().filter(|_| has_rollouts(world)) else { return Ok(()) };
-            self.devices.heal(world);
+            self.devices.heal();
             let finish = async {
                 until(end, "the service is never declared", || declare(world, first)).await?;
                 until(end, "the rollout does not end", || rollout(world, first).map(is_over)).await?;
@@ -95,6 +97,7 @@ impl Workload for Rollouts {
             ("a rollout never stops the last healthy replica", check::last_replica),
             ("no healthy replica stops while it is in DNS, or within the TTL", check::ttl),
             ("a rollout ends with one working version everywhere", check::one_version),
+            ("one cloud neither misleads a device nor speaks for it", check::one_cloud),
         ]
     }
 }
@@ -152,7 +155,7 @@ async fn hang(world: &World, devices: &Devices) {
     }
     loop {
         pause(&mut random, HANG_PAUSE).await;
-        devices.heal(world);
+        devices.heal();
         devices.hang(world, random.below(DEVICES.len()));
     }
 }
@@ -212,7 +215,7 @@ async fn declare(world: &World, at: &str) -> bool {
         operations.push(listed.put(
             "agent",
             &format!("{TENANT}/{name}"),
-            &json!({ "secret": secret, "staleMs": 20_000 }),
+            &json!({ "secret": secret, "staleMs": 20_000, "key": devices::key(at).public() }),
         ));
         operations.push(listed.put("device", name, &device(at, false)));
     }

@@ -31,6 +31,7 @@ mod rights;
 mod rollouts;
 mod secrets;
 mod services;
+mod signed;
 mod snapshots;
 mod sockets;
 mod submitting;

@@ -82,9 +82,21 @@ impl Made {
 
     fn agent(&mut self, context: &Context, step: &mut Step) -> Result<(), Failure> {
         let (tenant, name) = step.id.in_tenant().map_err(Failure::usage)?;
-        let (key, created) = AgentKey::for_new(context, &tenant, &HolderId::new(name)?)?;
-        self.files.extend(created);
-        self.secret(step, key.secret.0);
+        let agent = HolderId::new(name)?;
+        if step.makes.contains(&"secret") {
+            let (key, created) = AgentKey::for_new(context, &tenant, &agent)?;
+            if let Some(created) = created {
+                // The signing key of an earlier secret may have leaked with it.
+                let _ = std::fs::remove_file(AgentKey::signing_path(&created));
+                self.files.push(created);
+            }
+            self.secret(step, key.secret.0);
+        }
+        if step.makes.contains(&"key") {
+            let path = AgentKey::signing_path(&AgentKey::find(context, &tenant, &agent));
+            self.files.extend((!path.exists()).then(|| path.clone()));
+            set(step, "key", json!(read_or_make_key(&path)?.public()));
+        }
         Ok(())
     }
 
@@ -127,12 +139,33 @@ pub fn with_placeholders(context: &Context, step: &Step) -> Result<Step, Failure
     let key = existing.map_or_else(|| Ok(SigningKey::from_seed(&stand_in.0)), |path| read_or_make_key(&path))?;
     add_key(&mut keys, key.public());
     set(&mut step, "keys", json!(keys));
+    set(&mut step, "key", json!(key.public()));
     set(&mut step, "secret", json!(stand_in));
     Ok(step)
 }
 
 fn account_key(context: &Context, id: &AccountId) -> PathBuf {
     context.folder().join("accounts").join(id.as_str()).with_extension("key")
+}
+
+/// A new agent gets no signing key if the file names its secret, because its files are then elsewhere, or if a quorum of clouds is too old
+/// for keys.
+pub async fn omit_unusable_agent_keys(cluster: &Cluster<'_>, steps: &mut [Step]) -> Result<(), Failure> {
+    let is_new = |step: &Step| step.before.as_ref().is_none_or(|before| before.spec.is_none());
+    let mut new: Vec<_> = steps.iter_mut().filter(|it| it.id.kind == AGENT && it.makes.contains(&"key") && is_new(it)).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    // Keys of agents came with the same rules as bound tokens.
+    let knows_keys = |route| async move { Ok(cluster.client.token_status(&route).await?.is_some()) };
+    let knows_keys = *cluster.client.agreed("whether agents can have keys", knows_keys).await?;
+    if !knows_keys {
+        tercet::tell!("warning: the clouds are too old for signing keys, so any one of them can speak for a new agent");
+    }
+    for step in new.iter_mut().filter(|step| !knows_keys || !step.makes.contains(&"secret")) {
+        step.makes.retain(|name| *name != "key");
+    }
+    Ok(())
 }
 
 /// Lets each agent that the clouds already know keep the key file that an earlier version wrote for it.

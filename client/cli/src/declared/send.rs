@@ -2,7 +2,7 @@
 
 use super::adopt::Left;
 use super::kinds::TENANT;
-use super::make::Made;
+use super::make::{Made, omit_unusable_agent_keys};
 use super::one::no_secret;
 use super::plan::{self, Shown, Step};
 use super::sources::{self, Sources};
@@ -61,7 +61,8 @@ pub(super) struct Sender<'a> {
 /// Shows the plan, and brings it to the clouds unless only the plan is wanted.
 pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> Result<(), Failure> {
     let (globals, why) = (cluster.globals, args.why()?);
-    let Plan { steps, unchanged, after, file, left } = plan;
+    let Plan { mut steps, unchanged, after, file, left } = plan;
+    omit_unusable_agent_keys(cluster, &mut steps).await?;
     if !globals.is_json() {
         output::print(&plan::text(&steps, unchanged))?;
         for Left { id, why } in left.iter().flatten() {
@@ -150,8 +151,9 @@ pub async fn send_one(
     author: &Author,
     why: &str,
     after: u64,
-    steps: Vec<Step>,
+    mut steps: Vec<Step>,
 ) -> Result<ChangeAnswer, Failure> {
+    omit_unusable_agent_keys(cluster, &mut steps).await?;
     let sender = Sender { cluster, why: why.to_owned(), after, file: None, begun: Instant::now() };
     let (_, sent) = sender.send(author, steps).await;
     let sent = sent?;

@@ -45,3 +45,18 @@ fn an_end_with_mixed_broken_or_missing_replicas_is_found() {
         broken(ended(images), "the last rollout left");
     }
 }
+
+#[test]
+fn a_deceived_device_is_found() {
+    holds(history(0, [device("lied", "r0")]));
+    broken(history(0, [device("lied", "r0"), json!({ "deceived": { "what": "r0 took chosen:1" } })]), "chosen:1");
+}
+
+#[test]
+fn a_rollback_of_the_register_excuses_only_the_stop_that_it_causes() {
+    holds(history(0, [device("rolled-back", "r0"), device("stopped", "r0")]));
+    broken(
+        history(0, [device("rolled-back", "r0"), device("stopped", "r0"), device("stopped", "r1")]),
+        "in every answer",
+    );
+}

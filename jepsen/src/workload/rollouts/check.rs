@@ -23,6 +23,18 @@ pub enum Note {
     Stopped {
         device: String,
     },
+    /// The device followed the register back, as an honest cloud did. A cloud that forks its log can cause that.
+    RolledBack {
+        device: String,
+    },
+    /// The Byzantine cloud gave a device a false answer for the first time.
+    Lied {
+        device: String,
+    },
+    /// A lie or a forgery had an effect.
+    Deceived {
+        what: String,
+    },
     /// Every cloud answered with these devices, in requests that began `took_ms` ago.
     Answered {
         devices: BTreeSet<String>,
@@ -72,10 +84,18 @@ pub fn one_version(run: &Run<'_>) -> Verdict {
     }
 }
 
+pub fn one_cloud(run: &Run<'_>) -> Verdict {
+    let notes = match run.notes::<Note>(NAME) {
+        Ok(notes) => notes,
+        Err(why) => return Verdict::Unknown(why),
+    };
+    let deceived =
+        notes.iter().find_map(|(_, note)| if let Note::Deceived { what } = note { Some(what) } else { None });
+    let has_lied = notes.iter().any(|(_, note)| matches!(note, Note::Lied { .. }));
+    deceived.cloned().map_or(Verdict::Holds, Verdict::Broken).if_exercised(has_lied, "no cloud lied to a device")
+}
+
 fn judge_stops(run: &Run<'_>, violation: impl Fn(&Stop) -> Option<String>) -> Verdict {
-    if !run.liars.is_empty() {
-        return Verdict::NotExercised("a Byzantine cloud can roll links back, and assignments with them".into());
-    }
     match stops(run) {
         Err(why) => Verdict::Unknown(why),
         Ok(stops) => {
@@ -87,7 +107,7 @@ fn judge_stops(run: &Run<'_>, violation: impl Fn(&Stop) -> Option<String>) -> Ve
 
 fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
     let (mut healthy, mut hung, mut answered) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-    let mut stops = Vec::new();
+    let (mut stops, mut rolled_back) = (Vec::new(), None);
     for (record, note) in run.notes::<Note>(NAME)? {
         let at_ms = record.time_ms();
         match note {
@@ -99,6 +119,13 @@ fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
             Note::Answered { devices, took_ms } => {
                 answered.extend(devices.into_iter().map(|device| (device, at_ms.saturating_sub(took_ms))));
             }
+            // The stop was decided on another branch of the register than the DNS answers and the stops before it.
+            Note::Stopped { device } if rolled_back.take_if(|it| *it == device).is_some() => {
+                healthy.remove(&device);
+                answered.remove(&device);
+                hung.insert(device, at_ms);
+            }
+            Note::RolledBack { device } => rolled_back = Some(device),
             Note::Stopped { device } => {
                 if let (true, Some(answered_ms)) = (healthy.remove(&device), answered.remove(&device)) {
                     let hung =
@@ -106,7 +133,7 @@ fn stops(run: &Run<'_>) -> Result<Vec<Stop>, String> {
                     stops.push(Stop { device, at_ms, answered_ms, others_healthy: healthy.len(), hung });
                 }
             }
-            Note::Ended { .. } => {}
+            Note::Ended { .. } | Note::Lied { .. } | Note::Deceived { .. } => {}
         }
     }
     Ok(stops)

@@ -1,9 +1,9 @@
-//! Simulated devices. Each follows the assignments of the cloud that is furthest, and reports to every cloud, as the real agent does.
+//! Simulated devices. Each decides by the real device's rule (`Heights::agree`), and sends signed reports to every cloud.
 //! An image whose name starts with `crash` exits, and one that starts with `typo` cannot be pulled.
 
 use super::check::Note;
+use super::liar::Liar;
 use super::{NAME, SERVICE, TENANT};
-use crate::workload::placements::SECRET;
 use crate::world::World;
 use axum::http::Method;
 use futures::future::join_all;
@@ -11,11 +11,15 @@ use serde_json::{Value, json};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tercet::http::Call;
-use tercet_core::agents::{AgentSecret, Report};
+use tercet_api::devices::DeviceDetails;
+use tercet_core::agents::{Report, Request, RequestSignature};
 use tercet_core::genesis::Genesis;
-use tercet_core::ids::{FedId, Hash};
+use tercet_core::ids::{CloudId, Hash};
+use tercet_core::services::agreement::{Heights, Offer};
 use tercet_core::services::{Assignment, Revision};
+use tercet_core::signature::SigningKey;
 use tercet_core::time::WallMillis;
+use tercet_core::wire::sha256;
 use tokio::time::{Instant, sleep};
 
 pub const DEVICES: [&str; 4] = ["r0", "r1", "r2", "r3"];
@@ -32,7 +36,11 @@ pub struct Devices {
 
 #[derive(Default)]
 struct Device {
-    height: u64,
+    heights: Heights,
+    /// The latest answer of each cloud that answers.
+    offers: Vec<(CloudId, Offer)>,
+    /// The highest change of an assignment that it followed, as an honest cloud named it.
+    changed: u64,
     assignment: Option<Assignment>,
     container: Option<(Revision, Instant)>,
     hangs: bool,
@@ -45,10 +53,10 @@ impl Devices {
     /// Never returns.
     pub async fn run(&self, world: &World) {
         let trust: Value = serde_json::from_slice(&world.port.trust()).expect("a trust bundle is JSON");
-        let fed = serde_json::from_value::<Genesis>(trust["genesis"].clone()).expect("it has a genesis").fed_id();
+        let genesis: Genesis = serde_json::from_value(trust["genesis"].clone()).expect("it has a genesis");
         let (clouds, mut talks) = (world.port.clouds(), Vec::new());
         for at in 0..DEVICES.len() {
-            talks.extend(clouds.iter().map(|cloud| self.talk(world, &fed, at, cloud)));
+            talks.extend(clouds.iter().map(|cloud| self.talk(world, &genesis, at, cloud)));
         }
         join_all(talks).await;
     }
@@ -66,44 +74,60 @@ impl Devices {
         }
     }
 
-    /// Also forgets the heights, which a Byzantine cloud may have rolled back.
-    pub fn heal(&self, world: &World) {
-        for mut device in self.all.iter().map(lock) {
-            device.hangs = false;
-            if world.is_over() && world.clouds.len() < world.port.clouds().len() {
-                device.height = 0;
-            }
-        }
+    pub fn heal(&self) {
+        self.all.iter().for_each(|device| lock(device).hangs = false);
     }
 
     /// One device and one cloud, so that a cloud that hangs delays no other.
-    async fn talk(&self, world: &World, fed: &FedId, at: usize, cloud: &str) {
+    async fn talk(&self, world: &World, genesis: &Genesis, at: usize, cloud: &str) {
         let (name, mut told, mut heartbeat) = (DEVICES[at], Value::Null, Instant::now());
+        let (fed, id) = (genesis.fed_id(), CloudId::new(cloud).expect("a cloud's name"));
+        let mut liar = (!is_honest(world, &id)).then(|| Liar::new(world, at));
         loop {
             sleep(POLL).await;
-            let Ok(details) = world.port.call(cloud, Call::get(&["v1", "devices", name])).await else { continue };
+            let details = world.port.call(cloud, Call::get(&["v1", "devices", name]).query("removed", SERVICE)).await;
+            let offer = details.ok().and_then(|it| serde_json::from_value(it).ok()).map(DeviceDetails::into_offer);
             let (status, sequence) = {
                 let mut device = lock(&self.all[at]);
-                let height = details["height"].as_u64().unwrap_or(0);
-                if height >= device.height && world.clouds.iter().any(|honest| honest == cloud) {
-                    device.height = height;
-                    device.assignment = serde_json::from_value(details["assignments"][SERVICE].clone()).ok();
+                device.offers.retain(|(other, _)| *other != id);
+                let Some(mut offer) = offer else { continue };
+                if let Some(liar) = &mut liar {
+                    offer = liar.answer(world, offer, &device.offers);
                 }
+                device.offers.push((id.clone(), offer));
+                device.agree(world, genesis, name);
                 device.sequence += 1;
                 (device.reconcile(world, name), device.sequence)
             };
             let is_due = Instant::now() >= heartbeat;
+            if !is_due && status == told {
+                continue;
+            }
+            let Some(sent_at) = self.wall_time(world, cloud).await else { continue };
+            let signed = |path: &[&str], body: Value| {
+                let mut call = Call::new(Method::POST, path).json(&body);
+                let (path, body) = (format!("/{}", path.join("/")), body.to_string());
+                let request = Request { fed: &fed, cloud: &id, path: &path, body: body.as_bytes() };
+                call.headers.push((RequestSignature::HEADER, request.sign(&key(at), sent_at).to_string()));
+                call
+            };
             // A cloud may have lost its state, so the status is repeated with each heartbeat.
-            let body = json!({ "boot": 1, "sequence": sequence, "status": status });
-            if (is_due || status != told) && !post(world, cloud, &["v1", "devices", name, "status"], body).await {
+            let call = signed(
+                &["v1", "devices", name, "status"],
+                json!({ "boot": 1, "sequence": sequence, "status": status }),
+            );
+            if world.port.call(cloud, call.clone()).await.is_err() {
                 continue;
             }
             told = status;
-            if is_due && let Some(sent_at) = self.wall_time(world, cloud).await {
+            if is_due {
                 let (tenant, agent) = (TENANT.parse().expect("a plain name"), name.parse().expect("a plain name"));
                 let report = Report { tenant, agent, boot: 1, sequence, sent_at, standing: vec![], mac: Hash([0; 32]) };
-                post(world, cloud, &["federation", "consensus"], json!(report.sign(fed, &AgentSecret(SECRET)))).await;
+                let _ = world.port.call(cloud, signed(&["federation", "consensus"], json!(report))).await;
                 heartbeat = Instant::now() + HEARTBEAT;
+                if let Some(liar) = &mut liar {
+                    liar.impersonate(world, &fed, report, call).await;
+                }
             }
         }
     }
@@ -119,6 +143,35 @@ impl Devices {
 }
 
 impl Device {
+    /// Takes the agreed assignment. Unlike a real device it knows which clouds are honest, and notes if it was deceived.
+    fn agree(&mut self, world: &World, genesis: &Genesis, name: &str) {
+        let held = self.heights.assigned().cloned().collect();
+        let Some(agreed) = self.heights.agree(genesis, &self.offers, &held).decided.remove(SERVICE) else { return };
+        let agreed = agreed.map(|it| it.assignment);
+        let honest = self.offers.iter().filter(|(cloud, _)| is_honest(world, cloud)).map(|(_, offer)| offer);
+        let witnesses =
+            honest.filter(|offer| offer.assignments.get(SERVICE) == agreed.as_ref() && offer.height >= self.changed);
+        let changed = witnesses.filter_map(|offer| offer.changed.as_ref()?.get(SERVICE).copied()).min();
+        let run = |assignment: &Option<Assignment>| assignment.as_ref().map(|it| it.run.id());
+        match changed {
+            _ if agreed == self.assignment => {}
+            None => {
+                let what =
+                    format!("{name} took {agreed:?}, which no honest cloud gave at height {} or above", self.changed);
+                world.note(NAME, &Note::Deceived { what });
+            }
+            Some(changed)
+                if changed <= self.changed && self.container.is_some() && run(&agreed) != run(&self.assignment) =>
+            {
+                world.note(NAME, &Note::RolledBack { device: name.into() });
+            }
+            Some(_) => {}
+        }
+        if agreed != self.assignment {
+            (self.assignment, self.changed) = (agreed, changed.unwrap_or(0).max(self.changed));
+        }
+    }
+
     /// Follows the assignment, and returns the status.
     fn reconcile(&mut self, world: &World, name: &str) -> Value {
         let run = self.assignment.as_ref().map(|assignment| &assignment.run);
@@ -146,8 +199,12 @@ impl Device {
     }
 }
 
-async fn post(world: &World, cloud: &str, path: &[&str], body: Value) -> bool {
-    world.port.call(cloud, Call::new(Method::POST, path).json(&body)).await.is_ok()
+pub fn key(at: usize) -> SigningKey {
+    SigningKey::from_seed(&sha256(DEVICES[at].as_bytes()).0)
+}
+
+fn is_honest(world: &World, cloud: &CloudId) -> bool {
+    world.clouds.iter().any(|honest| honest == cloud.as_str())
 }
 
 fn image(revision: &Revision) -> &str {

@@ -5,7 +5,7 @@ use crate::declared::kinds::AGENT;
 use crate::declared::one::put;
 use crate::declared::{AccountArgs, Cluster};
 use crate::everywhere;
-use crate::exit::Failure;
+use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::{Globals, TenantArgs, parse_duration};
 use clap::Args;
@@ -24,9 +24,10 @@ use tercet_core::register::change::secret_content;
   tercet agent create web-aws --weight 5 --stale 30s
   tercet agent create observer --witness
   tercet agent create web-gcp --plan
+  tercet agent create web-gcp --add-key
 
-The key is written to agents/ID.json next to the context, or to agents/TENANT/ID.json if another tenant's agent has that \
-file. Running the command again keeps the key and updates the options. It declares the agent, as `tercet apply` does. Without \
+The secret is written to agents/ID.json next to the context, or to agents/TENANT/ID.json if another tenant's agent has that \
+file. The signing key is written beside it, to ID.key; the agent needs both. Running the command again keeps the key and updates the options. It declares the agent, as `tercet apply` does. Without \
 an account key it registers the agent on each cloud separately; run it again if a cloud was unreachable.")]
 pub struct Create {
     /// The agent's id
@@ -41,6 +42,9 @@ pub struct Create {
     /// Time without a report after which the agent is stale and not a candidate, such as 20s or 5m
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse_duration)]
     stale: Duration,
+    /// Give an existing agent, or a device's agent, a signing key, and change nothing else. A device counts as dead until it has the file
+    #[arg(long, conflicts_with_all = ["weight", "witness", "stale"])]
+    add_key: bool,
     /// Show what would be done, and change nothing
     #[arg(long)]
     plan: bool,
@@ -54,6 +58,9 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let (context, client) = (&cluster.context, &cluster.client);
     let tenant = command.tenant.tenant(context)?;
+    if command.add_key {
+        return add_key(globals, &cluster, &command, &tenant).await;
+    }
     let mut done = Ok(());
     let is_declared = !command.plan
         && match cluster.declarer(&command.account).await? {
@@ -97,6 +104,33 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     done
 }
 
+/// An agent that has a key keeps it.
+async fn add_key(globals: &Globals, cluster: &Cluster<'_>, command: &Create, tenant: &TenantId) -> Result<(), Failure> {
+    let id = ObjectId::new(AGENT, format!("{tenant}/{}", command.id));
+    let steps = async || {
+        let there = cluster.object(&id).await?;
+        let Some(spec) = there.as_ref().and_then(|there| there.spec.as_ref()) else {
+            let why = format!("{id} is not declared; check the name and --tenant, or declare it with `tercet adopt`");
+            return Err(Failure::new(REFUSED, why));
+        };
+        if spec.get("key").is_some() { Ok(Vec::new()) } else { put(id.clone(), Default::default(), there, &["key"]) }
+    };
+    let is_added = !steps().await?.is_empty();
+    if is_added && !command.plan {
+        cluster.make(&command.account.author(&cluster.context)?, "", &id, steps).await?;
+    }
+    let path = AgentKey::signing_path(&AgentKey::find(&cluster.context, tenant, &command.id));
+    if globals.is_json() {
+        let agent = &command.id;
+        return output::json(&json!({ "agent": agent, "tenant": tenant, "added": is_added, "signingKey": path, "planned": command.plan }));
+    }
+    output::print(&match (is_added, command.plan) {
+        (false, _) => format!("{id} already has a signing key"),
+        (true, true) => format!("{id} would get the signing key {}", path.display()),
+        (true, false) => format!("{id} has a signing key; copy {} to its machine now, next to its .json file", path.display()),
+    })
+}
+
 /// Whether the agent could be declared: its tenant has to be, too.
 async fn declare(cluster: &Cluster<'_>, author: &Author, command: &Create, of: &TenantId) -> Result<bool, Failure> {
     let Some(tenant) = cluster.tenancy(of).await? else { return Ok(false) };
@@ -109,7 +143,12 @@ async fn declare(cluster: &Cluster<'_>, author: &Author, command: &Create, of: &
         let held = there.as_ref().and_then(|there| there.spec.as_ref()?.get("secret")).cloned();
         let key = if path.exists() { Some(AgentKey::read(&path)?) } else { None };
         let is_its = key.is_some_and(|key| held == Some(json!(secret_content(&key.secret.0).key.id())));
-        let again: &[_] = if is_its { &[] } else { &["secret"] };
+        let has_key = there.as_ref().and_then(|there| there.spec.as_ref()?.get("key")).is_some();
+        let again: &[_] = match (is_its, has_key) {
+            (true, _) => &[],
+            (false, true) => &["secret", "key"],
+            (false, false) => &["secret"],
+        };
         let agent = put(id.clone(), fields.as_object().cloned().unwrap_or_default(), there, again)?;
         Ok(if agent.is_empty() { agent } else { [tenant.clone(), agent].concat() })
     };

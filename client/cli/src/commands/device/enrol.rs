@@ -118,6 +118,9 @@ fn pack(
         [("ca", "ca.pem"), ("token_file", "token"), ("trust", "trust.json")]
             .map(|(key, file)| (key.into(), file.into())),
     );
+    // A device that was declared before agents had signing keys has none.
+    let (signing, signing_name) = (AgentKey::signing_path(key), format!("agents/{device}.key"));
+    let signing = if signing.exists() { Some((signing_name.as_str(), read_file(&signing)?)) } else { None };
     for (name, bytes) in [
         ("context.toml", own.to_string().into_bytes()),
         ("ca.pem", context.ca_pem()?),
@@ -125,7 +128,10 @@ fn pack(
         ("trust.json", json!(context.trust_bundle()?).to_string().into_bytes()),
         ("account.key", read_file(&context.folder().join(format!("accounts/{account}.key")))?),
         (&format!("agents/{device}.json"), read_file(key)?),
-    ] {
+    ]
+    .into_iter()
+    .chain(signing)
+    {
         let written = std::fs::create_dir_all(out.join("agents"))
             .and_then(|()| files::create(&out.join(name), &bytes, Readers::Owner));
         written.map_err(|error| Failure::usage(format!("cannot write to {}: {error}", out.display())))?;

@@ -1,0 +1,251 @@
+//! Reads a device's assignments from all clouds, and keeps those on which a quorum agrees (`tercet_core::services::agreement`).
+//! The accepted heights are stored before the device acts on them, so that a restart does not allow a rollback.
+
+use super::container::revision_of_spec;
+use super::host::Host;
+use super::replica::Order;
+use crate::client::{Patience, Route};
+use crate::error::Error;
+use crate::files::{self, Readers};
+use crate::http::Call;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_api::devices::{DeviceDetails, MAX_REMOVALS};
+use tercet_core::certificate::TrustBundle;
+use tercet_core::epochs::Opening;
+use tercet_core::ids::{CloudId, FedId};
+use tercet_core::services::Assignment;
+use tercet_core::services::agreement::{Heights, Offer};
+use tokio::time::{Instant, timeout};
+
+/// How long a cloud may take to answer.
+const ANSWER: Duration = Duration::from_secs(2);
+/// After this long without agreement, the device says so in its log and its reports.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The least time between two looks at the clouds' epochs.
+const EPOCHS_EVERY: Duration = Duration::from_secs(5);
+/// The most services that a message names.
+const MAX_NAMED: usize = 3;
+/// In the device's folder, where no tenant has a name with a dot.
+const FILE: &str = ".heights";
+
+pub struct Assignments {
+    host: Arc<Host>,
+    /// The latest agreed order for each service.
+    orders: BTreeMap<String, Order>,
+    memory: Memory,
+    /// `memory` as it is on disk.
+    stored: Memory,
+    trust: TrustBundle,
+    /// When to look at the epochs next. They matter only when the heights change or hold the device back.
+    epochs_due: Option<Instant>,
+    stalled_since: Option<Instant>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Memory {
+    fed: FedId,
+    /// Each cloud's epoch when the device began to remember heights. Empty until a quorum has shown its openings.
+    epochs: BTreeMap<CloudId, u32>,
+    heights: Heights,
+}
+
+impl Assignments {
+    pub fn new(host: Arc<Host>) -> Self {
+        let memory = Memory::read(&host.shared.state_dir.join(FILE), host.shared.fed);
+        let (trust, epochs_due) = (host.shared.trust.clone(), Some(Instant::now()));
+        Self { host, orders: BTreeMap::new(), stored: memory.clone(), memory, trust, epochs_due, stalled_since: None }
+    }
+
+    /// The services that should run.
+    pub fn wanted(&self) -> impl Iterator<Item = &String> {
+        self.orders.iter().filter(|(_, order)| matches!(order, Order::Run(_))).map(|(service, _)| service)
+    }
+
+    pub fn order(&self, service: &str) -> Order {
+        self.orders.get(service).cloned().unwrap_or(Order::Keep)
+    }
+
+    /// Asks all clouds once. `held` are the services that have a replica here. The error is for the log.
+    pub async fn read(&mut self, mut held: BTreeSet<String>) -> Result<(), String> {
+        self.orders.retain(|service, order| *order != Order::Stop || held.contains(service));
+        held.extend(self.memory.heights.assigned().chain(self.orders.keys()).cloned());
+        let (host, is_due) = (self.host.clone(), self.epochs_due.is_some_and(|due| due <= Instant::now()));
+        let asked = join_all(host.shared.client.clouds().iter().map(|cloud| ask(&host, &cloud.name, &held)));
+        let (answers, ()) = tokio::join!(asked, async {
+            if is_due {
+                self.look_at_epochs().await;
+            }
+        });
+        let (mut offers, mut silent) = (Vec::new(), String::new());
+        for (cloud, answer) in host.shared.client.clouds().iter().zip(answers) {
+            match answer {
+                Ok(offer) => offers.push((cloud.name.clone(), offer)),
+                Err(error) => silent += &format!("; {}: {error}", cloud.name),
+            }
+        }
+        let genesis = &host.shared.trust.genesis;
+        if !genesis.is_quorum(genesis.set(offers.iter().map(|(cloud, _)| cloud))) {
+            let why = "fewer than two clouds answer";
+            let stalled = self.stall(why).err();
+            return Err(stalled.unwrap_or_else(|| {
+                format!("cannot read this device's placements: {why}{silent}; containers keep running")
+            }));
+        }
+        let agreement = self.memory.heights.agree(genesis, &offers, &held);
+        if !agreement.disputed.is_empty() || self.memory != self.stored {
+            self.epochs_due.get_or_insert_with(|| Instant::now() + EPOCHS_EVERY);
+        }
+        let stored = self.store();
+        for (service, assigned) in agreement.decided {
+            let assigned = assigned.filter(|it| it.assignment.run.definition.image.is_some());
+            self.orders.insert(service, assigned.map_or(Order::Stop, |it| Order::Run(Arc::new(it))));
+        }
+        if !agreement.disputed.is_empty() {
+            let named: Vec<String> = agreement.disputed.into_iter().take(MAX_NAMED).collect();
+            return self.stall(&format!("the clouds lag or disagree on {}", named.join(", "))).and(stored);
+        }
+        self.stalled_since = None;
+        if host.shared.report_stall(None) {
+            crate::tell!("two clouds agree on this device's assignments again");
+        }
+        stored
+    }
+
+    /// Clouds apply a change at different times, so only a lasting lack of agreement is an error.
+    fn stall(&mut self, why: &str) -> Result<(), String> {
+        if self.stalled_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
+            return Ok(());
+        }
+        let text = format!("no agreed answer for over a minute: {why}");
+        self.host.shared.report_stall(Some(text.clone()));
+        Err(format!("{text}; containers keep running as they are; see `tercet status`"))
+    }
+
+    /// A full disk must not keep the device from stopping or updating its services, so a failure is only reported.
+    fn store(&mut self) -> Result<(), String> {
+        if self.memory != self.stored {
+            let (path, text) = (self.host.shared.state_dir.join(FILE), serde_json::json!(self.memory).to_string());
+            files::replace(&path, text.as_bytes(), Readers::Owner).map_err(|error| {
+                format!("cannot write {}: {error}; after a restart this device could be rolled back", path.display())
+            })?;
+            self.stored = self.memory.clone();
+        }
+        Ok(())
+    }
+
+    async fn look_at_epochs(&mut self) {
+        let client = &self.host.shared.client;
+        let shown = join_all(client.clouds().iter().map(|cloud| async move {
+            let (route, call) = (Route::Only(cloud.name.clone()), Call::get(&["v1", "trust"]));
+            let answer = timeout(ANSWER, client.send_for(&route, &call, Patience::once(ANSWER))).await.ok()?;
+            Some((&cloud.name, answer.ok()?.json::<TrustBundle>().ok()?))
+        }));
+        let mut answered = Vec::new();
+        for (cloud, served) in shown.await.into_iter().flatten() {
+            // It takes only openings that their cloud's root key has signed.
+            self.trust.merge(served.openings);
+            answered.push(cloud);
+        }
+        if self.trust.genesis.is_quorum(self.trust.genesis.set(answered)) {
+            self.epochs_due = None;
+            if self.memory.follow_epochs(epochs(&self.trust)) {
+                crate::tell!("all clouds were renewed, so this device accepts an earlier state of the register");
+            }
+        }
+    }
+}
+
+impl Memory {
+    /// The heights of another cluster mean nothing in this one.
+    fn read(path: &Path, fed: FedId) -> Self {
+        let read = std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
+        if let Some(error) = read.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+            crate::tell!(
+                "cannot read {}: {error}; this device accepts the next state that two clouds give",
+                path.display()
+            );
+        }
+        let fresh = Self { fed, epochs: BTreeMap::new(), heights: Heights::default() };
+        read.ok().filter(|memory| memory.fed == fed).unwrap_or(fresh)
+    }
+
+    /// Forgets the heights if every cloud has a later epoch, as after a restore from a backup. Returns whether it did.
+    fn follow_epochs(&mut self, now: BTreeMap<CloudId, u32>) -> bool {
+        let is_renewed = !self.epochs.is_empty() && self.epochs.iter().all(|(cloud, then)| now.get(cloud) > Some(then));
+        if is_renewed {
+            self.heights = Heights::default();
+        }
+        if is_renewed || self.epochs.is_empty() {
+            self.epochs = now;
+        }
+        is_renewed
+    }
+}
+
+fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
+    let latest =
+        |cloud: &CloudId| trust.openings.iter().filter(|it| it.cloud == *cloud).map(Opening::epoch_number).max();
+    trust.genesis.clouds().map(|cloud| (cloud.clone(), latest(cloud).unwrap_or(0))).collect()
+}
+
+/// One cloud's answer. If it lacks a service that is held here, the cloud is also asked for the height of that removal.
+async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Offer, Error> {
+    let (client, route) = (&host.shared.client, Route::Only(cloud.clone()));
+    let call = Call::get(&["v1", "devices", host.device.as_str()]);
+    let read = async {
+        let details: DeviceDetails = client.send(&route, &call).await?.json()?;
+        host.logs.serve(cloud, &details.log_requests);
+        let missing = held.iter().filter(|service| !details.assignments.contains_key(*service));
+        let missing: Vec<&str> = missing.map(String::as_str).take(MAX_REMOVALS).collect();
+        if missing.is_empty() || details.changed.is_none() {
+            return Ok(details);
+        }
+        client.send(&route, &call.clone().query("removed", missing.join(","))).await?.json()
+    };
+    let mut details = timeout(ANSWER, read).await.map_err(|_| Error::NoQuorum("no answer".into()))??;
+    // A node before rules 6 sends no assignments.
+    if details.assignments.is_empty() {
+        let assignment = |(name, spec)| Some((String::clone(name), Assignment::new(revision_of_spec(spec)?, None)));
+        details.assignments = details.view.services.iter().filter_map(assignment).collect();
+    }
+    Ok(details.into_offer())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(numbers: [u32; 3]) -> BTreeMap<CloudId, u32> {
+        ["aws", "azure", "gcp"].map(|cloud| CloudId::new(cloud).unwrap()).into_iter().zip(numbers).collect()
+    }
+
+    fn memory() -> Memory {
+        let heights = serde_json::from_str(r#"{ "assigned": { "shop/web": 7 } }"#).unwrap();
+        Memory { fed: FedId([1; 32]), epochs: BTreeMap::new(), heights }
+    }
+
+    #[test]
+    fn heights_are_forgotten_only_when_all_three_clouds_were_renewed() {
+        let mut memory = memory();
+        for epochs in [[1, 1, 1], [1, 1, 1], [2, 1, 1], [5, 2, 1]] {
+            assert!(!memory.follow_epochs(at(epochs)) && memory.heights != Heights::default(), "{epochs:?}");
+        }
+        assert!(memory.follow_epochs(at([5, 2, 2])) && memory.heights == Heights::default());
+        assert!(!memory.follow_epochs(at([5, 2, 2])));
+    }
+
+    #[test]
+    fn heights_outlast_a_restart_but_not_a_move_to_another_cluster() {
+        let (folder, memory) = (tempfile::tempdir().unwrap(), memory());
+        let path = folder.path().join(FILE);
+        std::fs::write(&path, serde_json::json!(memory).to_string()).unwrap();
+        assert_eq!(Memory::read(&path, memory.fed), memory);
+        assert_eq!(Memory::read(&path, FedId([2; 32])).heights, Heights::default());
+    }
+}
