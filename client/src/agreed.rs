@@ -91,7 +91,8 @@ impl Client {
         K: PartialEq,
         F: Future<Output = Result<T, Error>>,
     {
-        self.poll_clouds(self.patience(), read, part).await.unwrap_or_else(|undecided| Err(undecided.error(what)))
+        let unconfirmed = |_: &T| "no other cloud confirms its answer";
+        self.poll_clouds(self.patience(), read, part).await.unwrap_or_else(|it| Err(it.error(what, unconfirmed)))
     }
 
     pub(crate) async fn poll_clouds<T, K, F>(
@@ -189,7 +190,7 @@ impl<T> Undecided<T> {
         each.collect()
     }
 
-    fn error(self, what: &str) -> Error {
+    pub fn error(self, what: &str, value: impl Fn(&T) -> &'static str) -> Error {
         let answered = self.0.iter().filter(|(_, it)| it.as_ref().is_some_and(has_answered));
         let names: Vec<&str> = answered.map(|(cloud, _)| cloud.as_str()).collect();
         let head = match names[..] {
@@ -197,10 +198,7 @@ impl<T> Undecided<T> {
             [only] => format!("only {only} answers, and two clouds must agree on {what}"),
             _ => format!("the clouds disagree on {what}, so one lags or lies"),
         };
-        Error::NoQuorum(format!(
-            "{head}; see `tercet status`{}",
-            self.describe(|_| "no other cloud confirms its answer")
-        ))
+        Error::NoQuorum(format!("{head}; see `tercet status`{}", self.describe(value)))
     }
 
     /// The error that tells most, when no cloud has answered.

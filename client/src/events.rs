@@ -291,6 +291,30 @@ impl Client {
         }
     }
 
+    /// Waits until a quorum of clouds reports this level for this content, or for any. The level in a receipt or a view is one
+    /// cloud's word.
+    pub async fn confirm_level(
+        &self,
+        tenant: &TenantId,
+        key: &EventKey,
+        content: Option<&Hash>,
+        wait: Wait,
+    ) -> Result<(), Error> {
+        let read = |route| async move {
+            match content {
+                Some(content) => Ok(self.levels(&route, tenant, &[(key, content)], self.patience()).await?[0]),
+                None => Ok(Some(self.event(&route, tenant, key).await?.level)),
+            }
+        };
+        let is_met = |level: &Option<Level>| level.filter(|level| wait.is_met_by(*level)).map(drop);
+        match self.poll_clouds(self.patience(), read, is_met).await {
+            Ok(agreed) => agreed.map(drop),
+            Err(undecided) => {
+                Err(undecided.error(&format!("the level of event {key}"), |level| level.map_or("unknown", level_name)))
+            }
+        }
+    }
+
     /// The levels of many contents in one question: `None` for events that the cloud does not know, QUARANTINED once another
     /// content was confirmed under the same key.
     pub async fn levels(

@@ -5,6 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 use tercet::tenants::write_secret;
 use tercet_core::signature::SigningKey;
+use tercet::client::{Patience, Route};
+use tercet::objects::{Author, Draft};
+use tercet::plan::Edit;
+use tercet_api::objects::Standing;
+use tercet_core::declared::ObjectId;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
 
@@ -143,7 +148,7 @@ fn neither_a_rollback_nor_a_saved_account_restores_a_credential() {
 }
 
 #[test]
-fn a_cloud_that_was_down_follows_and_without_two_of_them_a_change_waits() {
+fn a_cloud_that_was_down_follows_and_without_two_of_them_nothing_is_planned_and_a_change_waits() {
     let mut cluster = Cluster::small();
     let cli = cluster.cli();
     cluster.kill("gcp-1");
@@ -160,8 +165,17 @@ fn a_cloud_that_was_down_follows_and_without_two_of_them_a_change_waits() {
     cluster.kill("gcp-1");
     cluster.kill("azure-1");
     let eve = write(&cluster, "eve.toml", b"[[account]]\nname = \"eve\"\n");
-    let waits = cli.run(&["apply", "-f", &eve, "--timeout", "5s"]).expect(7);
-    assert!(waits.stderr.contains("azure and gcp"), "{}", waits.stderr);
+    let refused = cli.run(&["apply", "-f", &eve, "--timeout", "2s"]).expect(4).stderr;
+    assert!(["only aws answers", "azure: ", "gcp: "].iter().all(|part| refused.contains(part)), "{refused}");
+    // A change that was planned before the clouds were lost.
+    let context = tercet::Context::read(&cluster.data_dir().join("context.toml")).unwrap();
+    let edit = Edit::new(ObjectId::new("account", "eve"), None, Some(Default::default()));
+    let draft = Draft { operations: vec![edit.operation().unwrap()], ..Draft::default() };
+    let sent = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = tercet::Client::new(&context, None, Patience::interactive(Duration::from_secs(3))).unwrap();
+        client.change(&Route::Any, &Author::of(&context, None).unwrap(), draft).await
+    });
+    assert_eq!(sent.unwrap().standing, Standing::Waiting);
     cluster.run("azure-1");
     // Whoever was alone wrote what nobody answered, and waits longer each time.
     eventually("the change goes on by itself", 3 * LIMIT, || {

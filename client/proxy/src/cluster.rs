@@ -6,9 +6,7 @@ use crate::lock;
 use axum::Json;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
-use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -22,7 +20,6 @@ use tercet_core::certificate::{Certificate, TrustBundle, Verified};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
 use tercet_core::rejection::Code;
-use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long one cloud gets before the next one is asked.
 pub const TURN: Duration = Duration::from_secs(3);
@@ -164,46 +161,6 @@ impl Cluster {
             Arc::make_mut(&mut lock(&self.trust)).merge(learned.openings);
         }
     }
-
-    /// Asks all clouds until a quorum gives the same answer or refusal. `gist` is the part that must match; `None` means "ask again".
-    pub async fn agreed(&self, call: &Call, gist: fn(Value) -> Option<Value>) -> Result<Answer, Failure> {
-        let deadline = Instant::now() + self.timeout;
-        let mut asked = FuturesUnordered::new();
-        for cloud in self.client.clouds() {
-            asked.push(self.ask(&cloud.name, call, Duration::ZERO));
-        }
-        let (mut said, mut last_error) = (Vec::<(&CloudId, Result<Value, String>)>::new(), None);
-        while let Ok(Some((cloud, answer))) = timeout_at(deadline, asked.next()).await {
-            asked.push(self.ask(cloud, call, PAUSE));
-            let opinion = match &answer {
-                Ok(answer) => answer.json().ok().and_then(gist).map(Ok),
-                Err(Error::Refused(problem)) if !problem.retryable => Some(Err(problem.code.clone())),
-                Err(error) => {
-                    last_error = Some(format!(" Last error: {error}"));
-                    None
-                }
-            };
-            let Some(opinion) = opinion else { continue };
-            let alike = said.iter().filter(|(_, other)| *other == opinion).map(|(cloud, _)| *cloud);
-            if self.genesis.is_quorum(self.genesis.set(alike.chain([cloud]))) {
-                return Ok(answer?);
-            }
-            said.push((cloud, opinion));
-        }
-        let detail = format!(
-            "no quorum of clouds gave the same answer within {:?}; see `tercet status`.{}",
-            self.timeout,
-            last_error.unwrap_or_default()
-        );
-        Err(Failure::new(Code::NoLeader, detail))
-    }
-
-    async fn ask<'a>(&self, cloud: &'a CloudId, call: &Call, after: Duration) -> (&'a CloudId, Result<Answer, Error>) {
-        if !after.is_zero() {
-            sleep(after).await;
-        }
-        (cloud, self.client.send_for(&Route::Only(cloud.clone()), call, Patience::once(self.timeout)).await)
-    }
 }
 
 /// Verifies a certificate, and that it is about this event and not another one that is also FINAL.
@@ -218,6 +175,7 @@ fn check(bytes: &[u8], trust: &TrustBundle, tenant: &TenantId, key: &EventKey) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
 
     #[test]
     fn a_certificate_counts_only_for_its_own_event_and_only_if_it_is_intact() {

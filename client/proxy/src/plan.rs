@@ -1,26 +1,18 @@
 //! Turns the objects that a program wants into one signed change. Fields are read as `tercet apply` reads them, and laid over the stored
 //! object as a quorum of clouds reports it: otherwise one cloud could slip its own fields under the user's signature.
 
-use crate::cluster::{AT_ONCE, Cluster, TURN};
+use crate::cluster::{AT_ONCE, Cluster};
 use crate::error::Failure;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde::Serialize;
-use serde_json::value::to_raw_value;
-use serde_json::{Value, json};
-use tercet::Error;
-use tercet::client::Route;
-use tercet::http::Call;
-use tercet::objects::Draft;
-use tercet_api::dry_runs::DryRunRequest;
+use tercet::plan::{Action, Edit, spec_of};
+use tercet::{Agreed, Error};
 use tercet_api::kinds::{self, Kind, Scope, Spec};
 use tercet_api::objects::{ChangeAnswer, Object, Standing};
 use tercet_core::accounts::ADMINISTRATORS;
-use tercet_core::canonical::canonicalise;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::CloudId;
 use tercet_core::leases::Asked;
 use tercet_core::register::MAX_OPERATIONS;
-use tercet_core::register::change::Operation;
 use tercet_core::rejection::Code;
 use tercet_core::secrets::SECRET;
 use tercet_core::traffic::{RecordSpec, ZONE};
@@ -48,7 +40,7 @@ pub struct Step {
     pub after: Option<Spec>,
     effects: Vec<String>,
     #[serde(skip)]
-    replaces: Option<tercet_core::ids::Hash>,
+    edit: Edit,
 }
 
 /// The answer to a change.
@@ -60,18 +52,14 @@ pub struct Applied {
     /// Absent if nothing was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<ChangeAnswer>,
-    /// A cloud that has the change.
-    #[serde(skip)]
-    pub cloud: Option<CloudId>,
 }
 
 impl Step {
     /// `None` if the object is as wanted already. That is checked before the version, so that a retry succeeds.
-    pub fn new(wanted: &Wanted, stored: Option<&Object>) -> Result<Option<Self>, Failure> {
+    pub fn new(wanted: &Wanted, stored: Option<&Agreed<Object>>) -> Result<Option<Self>, Failure> {
         let Wanted { id, fields, version } = wanted;
         let kind = writable(&id.kind)?;
-        let before = stored.and_then(|it| it.spec.as_ref()?.as_object().cloned());
-        let before = before.map(|spec| kind.canonical(spec.clone()).unwrap_or(spec));
+        let before = spec_of(stored.map(|it| &**it));
         let after = fields.as_ref().map(|fields| merge(kind, id, before.clone(), fields)).transpose();
         let after = after.map_err(|why| Failure::invalid(format!("{id}: {why}")))?;
         if before == after {
@@ -82,21 +70,21 @@ impl Step {
             let detail = format!("{id} is at version {current}, not {version}; read it again");
             return Err(Failure::new(Code::ChangeConflict, detail).with("version", current));
         }
-        let action = match (&before, &after) {
-            (None, _) => "create",
-            (_, None) => "delete",
-            _ => "update",
+        let edit = Edit::new(id.clone(), stored.cloned(), after.clone());
+        let action = match edit.action() {
+            Action::Create => "create",
+            Action::Change => "update",
+            Action::Delete => "delete",
         };
-        let (effects, replaces) = (kind.effects(id, before.as_ref(), after.as_ref()), stored.map(|it| it.hash));
-        Ok(Some(Self { kind: id.kind.clone(), name: id.name.clone(), action, before, after, effects, replaces }))
-    }
-
-    fn operation(&self) -> Result<Operation, Failure> {
-        let spec = self.after.as_ref().map(to_raw_value).transpose().map_err(Failure::invalid)?;
-        // A unit can make a number too large for JSON, as in `memory = "16384TiB"`.
-        let checked = spec.as_ref().map(|spec| canonicalise(spec.get().as_bytes())).transpose();
-        checked.map_err(|error| Failure::invalid(format!("{} {}: {}", self.kind, self.name, error.problem)))?;
-        Ok(Operation { kind: self.kind.clone(), name: self.name.clone(), replaces: self.replaces, spec })
+        Ok(Some(Self {
+            kind: id.kind.clone(),
+            name: id.name.clone(),
+            action,
+            before,
+            after,
+            effects: edit.effects(),
+            edit,
+        }))
     }
 }
 
@@ -142,15 +130,11 @@ impl Cluster {
     }
 
     /// The latest version of an object that a quorum agrees on, also if it is a deletion.
-    pub async fn object(&self, id: &ObjectId) -> Result<Option<Object>, Failure> {
-        match self.agreed(&Call::get(&["v1", "objects", &id.kind, &id.name]), Some).await {
-            Ok(answer) => Ok(Some(answer.json()?)),
-            Err(failure) if failure.is(Code::NotFound) => Ok(None),
-            Err(failure) => Err(failure),
-        }
+    pub async fn object(&self, id: &ObjectId) -> Result<Option<Agreed<Object>>, Failure> {
+        Ok(self.client.agreed_object(id).await?)
     }
 
-    pub async fn objects(&self, ids: &[ObjectId]) -> Result<Vec<Option<Object>>, Failure> {
+    pub async fn objects(&self, ids: &[ObjectId]) -> Result<Vec<Option<Agreed<Object>>>, Failure> {
         if ids.len() > MAX_OPERATIONS {
             let detail =
                 format!("a change has at most {MAX_OPERATIONS} objects, and this one has {}; split it", ids.len());
@@ -166,44 +150,27 @@ impl Cluster {
         iter(reads).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Signs the steps as one change, and returns once a quorum has it in force. With `is_plan`, a node only judges it.
+    /// Signs the steps as one change, and returns once a quorum has it in force. With `is_plan`, the clouds only judge it.
     pub async fn change(&self, steps: Vec<Step>, why: &str, is_plan: bool) -> Result<Applied, Failure> {
         let why = why.to_owned();
         Asked { why: Some(why.clone()).filter(|it| !it.is_empty()), ..Asked::default() }
             .check()
             .map_err(Failure::invalid)?;
-        let operations = steps.iter().map(Step::operation).collect::<Result<Vec<_>, _>>()?;
-        let mut applied = Applied { changes: steps, planned: is_plan, change: None, cloud: None };
-        if operations.is_empty() {
+        let edits: Vec<Edit> = steps.iter().map(|step| step.edit.clone()).collect();
+        let mut applied = Applied { changes: steps, planned: is_plan, change: None };
+        if edits.is_empty() {
             return Ok(applied);
         }
-        // The third cloud may not have the objects that the steps were planned on.
-        let latest =
-            self.agreed(&Call::get(&["v1", "objects"]).query("limit", 1), |page| page.get("height").cloned()).await?;
-        let (author, route) = (self.author()?, Route::Prefer(self.client.cloud_of(&latest).clone()));
         if is_plan {
-            let judged =
-                self.client.dry_run(&route, &DryRunRequest::new(Some(author.public()), vec![operations])).await?;
-            let too_old = || Failure::new(Code::NotFound, "the node is too old to check a plan; upgrade it");
-            return match judged.ok_or_else(too_old)?.refusals.pop() {
-                Some(refusal) => Err(Error::Refused(Box::new(refusal.problem)).into()),
-                None => Ok(applied),
-            };
+            let refusal = self.client.check_edits(&self.author()?, &edits).await?;
+            return refusal.map_or(Ok(applied), |problem| Err(Error::Refused(Box::new(problem)).into()));
         }
-        let after = latest.json::<tercet_api::objects::Objects>()?.height;
-        let sent = self.client.change(&route, &author, Draft { after, operations, secrets: Vec::new(), why }).await?;
-        let unknown = || {
-            let detail = "the change was accepted, but no quorum of clouds has it in force yet; send the request again";
-            Failure::new(Code::OutcomeUnknown, detail).with("change", sent.id)
-        };
+        let sent = self.client.apply_edits(&self.author()?, &edits, &why).await?;
         if sent.standing == Standing::Waiting {
-            return Err(unknown());
+            let detail = "the change was accepted, but no quorum of clouds has it in force yet; send the request again";
+            return Err(Failure::new(Code::OutcomeUnknown, detail).with("change", sent.id));
         }
-        let call = Call::get(&["v1", "changes", &sent.id.to_string()]).query("timeoutMs", TURN.as_millis());
-        let in_force =
-            |answer: Value| (answer["standing"] == json!(Standing::InForce)).then(|| answer["height"].clone());
-        let confirmed = self.agreed(&call, in_force).await.map_err(|_| unknown())?;
-        (applied.change, applied.cloud) = (Some(confirmed.json()?), Some(self.client.cloud_of(&confirmed).clone()));
+        applied.change = Some(sent);
         Ok(applied)
     }
 }
@@ -211,13 +178,18 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
+    use tercet_core::certificate::TrustBundle;
 
     fn step(kind: &str, fields: Value, version: Option<u64>, stored: Option<&Step>) -> Result<Option<Step>, Failure> {
         let hash = "0".repeat(64);
         let stored = stored.map(|step| {
             json!({ "kind": kind, "name": "t/x", "version": 3, "hash": hash, "spec": step.after, "change": hash, "height": 1, "time": 0 })
         });
+        let TrustBundle { genesis, .. } =
+            serde_json::from_str(include_str!("../../../docs/vectors/trust.json")).unwrap();
         let stored: Option<Object> = stored.map(|it| serde_json::from_value(it).unwrap());
+        let stored = stored.and_then(|it| Agreed::among(&genesis, genesis.clouds().map(|cloud| (cloud, it.clone()))));
         Step::new(
             &Wanted { id: ObjectId::new(kind, "t/x"), fields: fields.as_object().cloned(), version },
             stored.as_ref(),

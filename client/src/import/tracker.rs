@@ -36,6 +36,8 @@ pub struct Tracked {
     /// The same with its time as it was typed, for an event that was sent so before.
     pub as_typed: Option<BatchItem>,
     counted: Counted,
+    /// The level that each cloud reported last.
+    reported: BTreeMap<CloudId, Level>,
     sent: Instant,
     /// The cloud that accepted it.
     home: Option<CloudId>,
@@ -89,6 +91,7 @@ impl Tracked {
             item: Some(item),
             as_typed,
             counted: Counted::Nothing,
+            reported: BTreeMap::new(),
             sent: Instant::now(),
             home: None,
         }
@@ -107,6 +110,17 @@ impl Tracked {
         self.content = typed.content;
         self.item = Some(typed);
         true
+    }
+
+    /// Notes what a cloud says, and returns the level that two clouds have reported. One alone may have swallowed the event.
+    fn report(&mut self, cloud: &CloudId, level: Level) -> Level {
+        self.reported.insert(cloud.clone(), level);
+        let is_confirmed = |has: &dyn Fn(Level) -> bool| self.reported.values().filter(|it| has(**it)).count() >= 2;
+        match [Level::Sealed, Level::Quarantined].into_iter().find(|level| is_confirmed(&|it| it == *level)) {
+            Some(level) => level,
+            None if is_confirmed(&is_final) => Level::Final,
+            None => Level::Pending,
+        }
     }
 
     fn rest(self) -> Rest {
@@ -164,7 +178,8 @@ impl Tracker {
         event.sent = Instant::now();
         event.home = Some(home);
         event.as_typed = None;
-        self.place(event, level, progress);
+        // A receipt names its own origin, so it cannot count as any cloud's report.
+        self.place(event, if self.wait.is_some() { Level::Pending } else { level }, progress);
     }
 
     /// It was accepted before, and this cloud refuses it now: its level is looked at in the end.
@@ -234,9 +249,12 @@ impl Tracker {
         } else {
             self.silent_since.entry(cloud.clone()).or_insert(now);
         }
-        for (at, event) in asked.into_iter().enumerate() {
+        for (at, mut event) in asked.into_iter().enumerate() {
             match levels.get(at).filter(|_| answered) {
-                Some(Some(level)) => self.place(event, *level, progress),
+                Some(Some(level)) => {
+                    let level = event.report(cloud, *level);
+                    self.place(event, level, progress);
+                }
                 Some(None) if event.item.is_some() && now - event.sent >= self.lost_after(&event) => {
                     self.bytes += event.bytes();
                     self.queue(Later { at: now, cloud: Some(cloud.clone()), first: false, event });
@@ -299,16 +317,31 @@ mod tests {
         CloudId::new("gcp").unwrap()
     }
 
+    fn report(tracker: &mut Tracker, clouds: &[&str], level: Level, progress: &Progress) {
+        for cloud in clouds {
+            let asked = tracker.take_open(10);
+            tracker.learn(asked, &[Some(level)], &CloudId::new(*cloud).unwrap(), progress);
+        }
+    }
+
+    #[tokio::test]
+    async fn one_cloud_cannot_report_an_event_as_done() {
+        let (mut tracker, progress) = (Tracker::new(Some(Wait::Final)), Progress::default());
+        tracker.accepted(event("a"), gcp(), Level::Sealed, &progress);
+        report(&mut tracker, &["aws", "aws"], Level::Sealed, &progress);
+        assert_eq!((tracker.unsettled(), progress.summary().finals), (1, 0));
+        report(&mut tracker, &["azure"], Level::Final, &progress);
+        assert_eq!((tracker.is_done(), progress.summary().finals, progress.summary().sealed), (true, 1, 0));
+    }
+
     #[tokio::test]
     async fn an_event_is_open_until_it_is_where_it_shall_be() {
         let (mut tracker, progress) = (Tracker::new(Some(Wait::Sealed)), Progress::default());
         tracker.accepted(event("a"), gcp(), Level::Pending, &progress);
         assert_eq!(tracker.unsettled(), 1);
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[Some(Level::Final)], &gcp(), &progress);
+        report(&mut tracker, &["gcp", "aws"], Level::Final, &progress);
         assert_eq!((tracker.unsettled(), tracker.is_done()), (0, false));
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[Some(Level::Sealed)], &gcp(), &progress);
+        report(&mut tracker, &["gcp", "aws"], Level::Sealed, &progress);
         assert!(tracker.is_done() && tracker.drain().is_empty());
         let summary = progress.summary();
         assert_eq!((summary.finals, summary.sealed), (1, 1));
@@ -359,8 +392,7 @@ mod tests {
             tracker.accepted(event, gcp(), Level::Pending, &progress);
         }
         assert!(tracker.bytes() > BATCH_BYTES / 2);
-        let asked = tracker.take_open(10);
-        tracker.learn(asked, &[Some(Level::Final)], &gcp(), &progress);
+        report(&mut tracker, &["gcp", "aws"], Level::Final, &progress);
         assert_eq!(tracker.bytes(), 0);
     }
 

@@ -2,11 +2,13 @@
 //! preference is restored.
 
 use super::Views;
-use crate::client::{Client, Route};
+use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::error::OperationError::{self, Failed, Refused, TimedOut};
+use crate::http::Call;
 use futures::future::join_all;
 use std::time::Duration;
+use tercet_api::agents::Leader;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Spec};
 use tokio::time::Instant;
@@ -52,6 +54,7 @@ impl Handover {
         force: bool,
     ) -> Result<Self, OperationError> {
         let views = Views::ask(client, tenant, name).await?;
+        views.expect_two()?;
         let holder = views.holder(client.clouds().len()).map(|(holder, _)| holder.clone());
         let before = views.changed(|_| {})?;
         if holder.as_ref() == Some(to) {
@@ -63,34 +66,9 @@ impl Handover {
             );
             return Err(Refused(why));
         }
-        let standing = client.leader(tenant, name).await?;
-        let agents = client.agents(&Route::Any, tenant).await?;
-        let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
-        let kept = holder.as_ref().filter(keeps).map(|holder| {
-        format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
-    });
-        let ready =
-            standing.candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready);
-        match ready {
-            Some(true) => {}
-            Some(false) => {
-                let why = agents.iter().find(|agent| agent.agent == *to).and_then(|agent| agent.unready.get(name));
-                let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
-                return Err(Refused(format!(
-                    "agent {to} is not ready to take over role {name}{why}; see `tercet agent list`"
-                )));
-            }
-            None => {
-                let known: Vec<String> =
-                    standing.candidates.iter().map(|candidate| candidate.agent.to_string()).collect();
-                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                let kept = kept.map_or_else(String::new, |kept| format!("; {kept}"));
-                return Err(Refused(format!("{to} is not a live agent of role {name} (live agents: {known}){kept}")));
-            }
-        }
-        if let Some(kept) = kept {
-            return Err(Refused(kept));
-        }
+        let from = holder.as_ref();
+        let read = |route| obstacle(client, route, (tenant, name), from, to);
+        expect_none(client, &format!("whether {to} is ready"), read).await?;
         if !force {
             expect_caught_up(client, tenant, name, to).await?;
         }
@@ -189,21 +167,74 @@ pub async fn expect_caught_up(
     name: &LeaseId,
     to: &HolderId,
 ) -> Result<(), OperationError> {
-    let (begun, mut candidates) = (Instant::now(), client.leader(tenant, name).await?.candidates);
-    let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(()) };
+    let patience = client.patience();
+    let waiting = client.with_patience(Patience { total: patience.total.map(|total| total + CATCH_UP), ..patience });
+    expect_none(&waiting, &format!("whether {to} has caught up"), |route| lag(client, route, (tenant, name), to)).await
+}
+
+/// Succeeds if a quorum of clouds sees no reason to refuse.
+async fn expect_none<F>(client: &Client, what: &str, reason: impl Fn(Route) -> F) -> Result<(), OperationError>
+where
+    F: Future<Output = Result<Option<String>, Error>>,
+{
+    let (_, reason) = client.agreed_by(what, reason, |reason| Some(reason.is_some())).await?;
+    reason.map_or(Ok(()), |why| Err(Refused(why)))
+}
+
+async fn standing(client: &Client, route: &Route, (tenant, name): (&TenantId, &LeaseId)) -> Result<Leader, Error> {
+    client.send(route, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await?.json()
+}
+
+/// Why `from` cannot hand the role to `to`, as one cloud sees it.
+async fn obstacle(
+    client: &Client,
+    route: Route,
+    role @ (tenant, name): (&TenantId, &LeaseId),
+    from: Option<&HolderId>,
+    to: &HolderId,
+) -> Result<Option<String>, Error> {
+    let (candidates, agents) = (standing(client, &route, role).await?.candidates, client.agents(&route, tenant).await?);
+    let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
+    let kept = from.filter(keeps).map(|holder| {
+        format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
+    });
+    Ok(match candidates.iter().find(|candidate| candidate.agent == *to).map(|candidate| candidate.ready) {
+        Some(true) => kept,
+        Some(false) => {
+            let why = agents.iter().find(|agent| agent.agent == *to).and_then(|agent| agent.unready.get(name));
+            let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
+            Some(format!("agent {to} is not ready to take over role {name}{why}; see `tercet agent list`"))
+        }
+        None => {
+            let known: Vec<String> = candidates.iter().map(|candidate| candidate.agent.to_string()).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            let kept = kept.map_or_else(String::new, |kept| format!("; {kept}"));
+            Some(format!("{to} is not a live agent of role {name} (live agents: {known}){kept}"))
+        }
+    })
+}
+
+/// Why an agent is too far behind, as one cloud sees it.
+async fn lag(
+    client: &Client,
+    route: Route,
+    role @ (_, name): (&TenantId, &LeaseId),
+    to: &HolderId,
+) -> Result<Option<String>, Error> {
+    let (begun, mut candidates) = (Instant::now(), standing(client, &route, role).await?.candidates);
+    let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(None) };
     while let Some(epoch) = candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch).map(|it| it.epoch) {
         if begun.elapsed() >= CATCH_UP {
-            let why = format!(
+            return Ok(Some(format!(
                 "agent {to} is too far behind to lead role {name}: its epoch is {epoch}, and it did not reach the epoch of {} ({}) \
                  within {CATCH_UP:?}; wait until it has caught up, or pass --force to accept the loss of what it lacks",
                 ahead.agent, ahead.epoch
-            );
-            return Err(Refused(why));
+            )));
         }
         tokio::time::sleep(LOOK).await;
-        candidates = client.leader(tenant, name).await?.candidates;
+        candidates = standing(client, &route, role).await?.candidates;
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Whether an agent says that it leads with this token: what starts with the role has started.
@@ -214,8 +245,12 @@ async fn leads(
     agent: &HolderId,
     token: u64,
 ) -> Result<bool, Error> {
-    let agents = client.agents(&Route::Any, tenant).await?;
-    let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
-    let mut owned = standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
-    Ok(owned.any(|owned| owned.token == token))
+    let read = |route| async move {
+        let agents = client.agents(&route, tenant).await?;
+        let standing = agents.iter().filter(|view| view.agent == *agent).flat_map(|view| &view.standing);
+        let mut owned =
+            standing.filter(|standing| standing.lease == *name).filter_map(|standing| standing.owns.as_ref());
+        Ok(owned.any(|owned| owned.token == token))
+    };
+    Ok(*client.agreed(&format!("whether {agent} leads"), read).await?)
 }

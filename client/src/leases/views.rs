@@ -52,7 +52,17 @@ impl Views {
     pub async fn ask(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Self, Error> {
         let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
         let answers = client.gather(
-            |cloud| async move { client.lease(&cloud, tenant, lease, None, patience).await },
+            |cloud| async move {
+                let view = client.lease(&cloud, tenant, lease, None, patience).await?;
+                // Otherwise a change that is based on this view would go to another role.
+                if (&view.cloud, &view.tenant, &view.name) != (&cloud, tenant, lease) {
+                    return Err(Error::Protocol {
+                        node: cloud.to_string(),
+                        why: "it is about another role or cloud".into(),
+                    });
+                }
+                Ok(view)
+            },
             |cloud, answer| {
                 match answer {
                     Ok(view) => this.views.push(view),
@@ -73,6 +83,7 @@ impl Views {
     /// What the role shall be like on all clouds after this change. What the change leaves alone they have to agree on:
     /// else one cloud's answer would be put on the others.
     pub fn changed(&self, change: impl Fn(&mut Spec)) -> Result<Spec, OperationError> {
+        self.expect_one_kind()?;
         let before: Vec<Spec> = self.views.iter().map(LeaseView::spec).collect();
         let mut specs = before.clone();
         specs.iter_mut().for_each(change);
@@ -102,6 +113,14 @@ impl Views {
             spec.preferred = None;
         }
         Ok(spec)
+    }
+
+    /// Refuses the word of one cloud, for a change that will be sent to the others.
+    pub fn expect_two(&self) -> Result<(), Error> {
+        let [only] = &self.views[..] else { return Ok(()) };
+        let others: String = self.silent.iter().map(|(cloud, error)| format!("\n  {cloud}: {error}")).collect();
+        let (cloud, name) = (&only.cloud, &only.name);
+        Err(Error::NoQuorum(format!("only {cloud} answers, and two clouds must agree on role {name}{others}")))
     }
 
     /// Scope and lease never change: where clouds were told different ones somebody has to choose another name.

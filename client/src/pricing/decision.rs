@@ -1,12 +1,14 @@
 //! Turns a verdict on a proposal into the objects to write. They belong in one change of the register, with one certificate.
 
+use crate::agreed::Agreed;
 use crate::client::{Client, Route};
 use crate::error::{Error, OperationError};
+use crate::plan::Edit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tercet_api::objects::Object;
-use tercet_api::pricing::PricingProposal;
+use tercet_api::pricing::{PricingProposal, PricingProposals};
 use tercet_core::billing::pricing::{ADJUSTMENT, Action, AdjustmentSpec, DECISION, Step, Verdict, topic};
 use tercet_core::billing::{CUSTOMER, CustomerSpec, Day};
 use tercet_core::declared::ObjectId;
@@ -51,6 +53,7 @@ impl Update {
 
 impl Client {
     /// Plans a verdict on the proposal `id`, or on `CUSTOMER.TOPIC`. A whole id is refused if the proposal has changed since.
+    /// Every cloud is asked whatever the route, because a quorum must make the same proposal.
     pub async fn plan_decision(&self, route: &Route, id: &str, verdict: Verdict) -> Result<Decision, OperationError> {
         let id = id.trim().to_lowercase();
         let (customer, topic) = parse(&id).ok_or_else(|| {
@@ -60,21 +63,25 @@ impl Client {
             ))
         })?;
         // The objects are read first: if one changes after that, the register refuses the decision.
-        let adjustment = self.object(route, &ObjectId::new(ADJUSTMENT, customer)).await?;
-        let declared = self.object(route, &ObjectId::new(CUSTOMER, customer)).await?;
-        let all = self.pricing_proposals(route, Some(customer), None).await?;
-        let proposal =
-            all.customers.into_iter().flat_map(|it| it.proposals).find(|it| it.topic == topic).ok_or_else(|| {
-                let why = all.unavailable.unwrap_or_else(|| format!("see `tercet pricing proposals {customer}`"));
-                OperationError::Refused(format!("there is no proposal {customer}.{topic}; {why}"))
-            })?;
+        let adjustment = self.agreed_object(&ObjectId::new(ADJUSTMENT, customer)).await?.map(Agreed::into_inner);
+        let declared = self.agreed_object(&ObjectId::new(CUSTOMER, customer)).await?.map(Agreed::into_inner);
+        let read = |route| async move { self.pricing_proposals(&route, Some(customer), None).await };
+        let part = |all: &PricingProposals| {
+            let mut proposals = all.customers.iter().flat_map(|it| &it.proposals);
+            Some(proposals.find(|it| it.topic == topic).map(|it| (it.clone(), all.tomorrow, all.snapshot)))
+        };
+        let (found, all) = self.agreed_by(&format!("the proposal {customer}.{topic}"), read, part).await?;
+        let (proposal, tomorrow, snapshot) = found.into_inner().ok_or_else(|| {
+            let why = all.unavailable.unwrap_or_else(|| format!("see `tercet pricing proposals {customer}`"));
+            OperationError::Refused(format!("there is no proposal {customer}.{topic}; {why}"))
+        })?;
         if id != proposal.id && id != format!("{customer}.{topic}") {
             let message = format!("the proposal has changed; it is now {}: {}", proposal.id, proposal.change);
             return Err(OperationError::Refused(message));
         }
         let mut updates = match (&proposal.action, verdict) {
             (Action::Factor { factor_ppm, .. }, Verdict::Approved) => {
-                vec![Update::reprice(customer, adjustment, *factor_ppm, all.tomorrow)?]
+                vec![Update::reprice(customer, adjustment, *factor_ppm, tomorrow)?]
             }
             (action, Verdict::Approved) => {
                 let mut spec: CustomerSpec = spec_or_default(declared.as_ref())?;
@@ -83,7 +90,8 @@ impl Client {
             }
             _ => Vec::new(),
         };
-        let spec = json!({ "verdict": verdict, "change": proposal.change, "reason": proposal.reason, "snapshot": all.snapshot });
+        let spec =
+            json!({ "verdict": verdict, "change": proposal.change, "reason": proposal.reason, "snapshot": snapshot });
         updates.push(self.decision_record(route, customer, topic, &spec).await?);
         Ok(Decision { customer: customer.into(), proposal, updates })
     }
@@ -91,14 +99,23 @@ impl Client {
     /// The record of a decision. It is a new version even if it says the same, because a rejection lasts from the time of its version.
     pub async fn decision_record(
         &self,
-        route: &Route,
+        _route: &Route,
         customer: &str,
         topic: &str,
         spec: &Value,
     ) -> Result<Update, Error> {
         let id = ObjectId::new(DECISION, format!("{customer}.{topic}"));
-        let stored = self.object(route, &id).await?;
+        let stored = self.agreed_object(&id).await?.map(Agreed::into_inner);
         Ok(Update::new(id, stored, spec))
+    }
+
+    /// An update as an edit that can be signed, if a quorum of clouds still has the version that it was computed from.
+    pub async fn edit_of(&self, Update { id, before, spec }: Update) -> Result<Edit, OperationError> {
+        let stored = self.agreed_object(&id).await?;
+        if stored.as_deref() != before.as_ref() {
+            return Err(OperationError::Refused(format!("{id} has changed meanwhile; try again")));
+        }
+        Ok(Edit::new(id, stored, spec.as_object().cloned()))
     }
 }
 

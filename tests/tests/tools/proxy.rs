@@ -127,7 +127,7 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     proxy.post(&format!("{EVENTS}?timeoutMs=1000"), json!({ "id": "alone" })).refused("outcome_unknown", "PENDING");
     assert_eq!(proxy.get(&format!("{EVENTS}/alone?verify=false")).ok("no")["level"], "PENDING");
     let impatient = Sidecar::on(&cluster.cli(), &cluster.scratch().join("other.sock"), &["--timeout", "1s"]);
-    impatient.get("objects/role/default/later").refused("no_leader", "no quorum");
+    impatient.get("objects/role/default/later").refused("no_leader", "two clouds must agree");
 }
 
 fn events_arrive_unchanged_and_once(proxy: &Sidecar) {

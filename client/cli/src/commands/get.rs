@@ -1,12 +1,13 @@
 //! `tercet get`.
 
-use crate::declared::Cluster;
-use crate::declared::kinds::{flat, kind_of, written};
+use crate::declared::kinds::{kind_of, written};
 use crate::declared::plan::spec_of;
+use crate::declared::{Cluster, never_declared};
 use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use tercet::plan::flat;
 use tercet_api::objects::Object;
 
 #[derive(Debug, Args)]
@@ -32,7 +33,8 @@ pub struct Get {
 pub async fn run(globals: &Globals, command: &Get) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     if let (Some(kind), Some(name)) = (&command.kind, &command.name) {
-        let object = cluster.known(&cluster.id(kind, Some(name))?).await?;
+        let id = cluster.id(kind, Some(name))?;
+        let object = cluster.client.object(&globals.reading(), &id).await?.ok_or_else(|| never_declared(&id))?;
         return if globals.is_json() { output::json(&object) } else { output::print(&one(&object)) };
     }
     let kind = command.kind.as_deref().map(kind_of);

@@ -3,13 +3,14 @@
 use super::get::{by, why};
 use crate::declared::Cluster;
 use crate::declared::kinds::Spec;
-use crate::declared::plan::{differences, spec_of};
+use crate::declared::plan::{row_of, spec_of};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use tercet::plan::differences;
 use tercet_api::objects::{DEFAULT_OBJECTS, Object};
 use tercet_core::register::{CHANGES, LINKS, MOTIONS, SYSTEM, change, motion};
 use tercet_core::services::kind::ROLLOUT;
@@ -91,7 +92,7 @@ fn what(before: Option<&Object>, object: &Object) -> String {
         (None, Some(_)) if by(object) != motion::BY => "created".into(),
         _ => {
             let all = differences(before.as_ref(), after.as_ref());
-            let texts = all.iter().map(|difference| difference.text(&object.kind));
+            let texts = all.iter().map(|difference| row_of(difference, &object.kind));
             texts.map(|(name, change)| format!("{name}: {change}")).collect::<Vec<_>>().join("; ")
         }
     }

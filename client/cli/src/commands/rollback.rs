@@ -38,7 +38,7 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
     let now = cluster.known(&id).await?;
     let to = command.to.unwrap_or(now.version.saturating_sub(1));
     let limit = usize::try_from(now.version.saturating_sub(to)).unwrap_or(usize::MAX).saturating_add(1);
-    let versions = cluster.client.object_history(&globals.reading(), &id, limit.min(MAX_OBJECTS)).await?;
+    let versions = cluster.client.agreed_history(&id, limit.min(MAX_OBJECTS)).await?;
     let Some(wanted) = versions.iter().find(|object| object.version == to) else {
         let why = match now.version {
             1 => {

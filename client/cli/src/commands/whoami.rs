@@ -26,7 +26,7 @@ pub async fn run(globals: &Globals, command: &Whoami) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let author = command.key.author(&cluster.context)?;
     let path = key_path(&cluster.context, command.key.account_key.as_deref());
-    let (accounts, administrators) = (cluster.accounts().await?, cluster.administrators().await?);
+    let (accounts, administrators) = cluster.shown_accounts().await?;
     let hash = sha256(cluster.context.token()?.as_bytes());
     let token = accounts.iter().find_map(|known| {
         let (name, _) = known.account.tokens.iter().find(|(_, token)| token.hash == hash)?;

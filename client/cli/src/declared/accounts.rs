@@ -4,13 +4,13 @@ use super::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use super::{Cluster, REFUSED};
 use crate::exit::Failure;
 use serde::de::DeserializeOwned;
-use serde_json::value::to_raw_value;
-use tercet::client::Route;
-use tercet::objects::{Author, Draft};
+use serde_json::json;
+use tercet::Agreed;
+use tercet::objects::Author;
+use tercet::plan::Edit;
 use tercet_api::objects::{ChangeAnswer, Object};
 use tercet_core::accounts::{Account, AccountId, Named};
 use tercet_core::declared::ObjectId;
-use tercet_core::register::change::Operation;
 use tercet_core::register::tokens::PublicToken;
 use tercet_core::signature::PublicKey;
 
@@ -21,7 +21,6 @@ const ATTEMPTS: usize = 5;
 pub struct Known {
     pub id: AccountId,
     pub account: Account,
-    pub object: Object,
 }
 
 impl Cluster<'_> {
@@ -33,16 +32,25 @@ impl Cluster<'_> {
     }
 
     pub async fn accounts(&self) -> Result<Vec<Known>, Failure> {
-        let found = self.client.objects(&self.globals.reading(), Some(ACCOUNT), false).await?;
-        found.objects.into_iter().map(known).collect()
+        self.client.agreed_objects(ACCOUNT, false).await?.iter().map(|object| known(object)).collect()
     }
 
     pub async fn administrators(&self) -> Result<Vec<AccountId>, Failure> {
-        let object = self.object(&ObjectId::new(ADMINISTRATORS, CLUSTER)).await?;
-        match object.filter(|object| object.spec.is_some()) {
-            Some(object) => Ok(read::<Named>(&object)?.accounts.into_iter().collect()),
-            None => Ok(Vec::new()),
-        }
+        named(self.object(&ObjectId::new(ADMINISTRATORS, CLUSTER)).await?.as_deref())
+    }
+
+    /// The accounts and the administrators as one cloud has them, for commands that only show them.
+    pub async fn shown_accounts(&self) -> Result<(Vec<Known>, Vec<AccountId>), Failure> {
+        let route = self.globals.reading();
+        let accounts = self.client.objects(&route, Some(ACCOUNT), false).await?.objects;
+        let administrators = self.client.object(&route, &ObjectId::new(ADMINISTRATORS, CLUSTER)).await?;
+        Ok((accounts.iter().map(known).collect::<Result<_, _>>()?, named(administrators.as_ref())?))
+    }
+
+    async fn account_object(&self, name: &AccountId) -> Result<Agreed<Object>, Failure> {
+        let id = ObjectId::new(ACCOUNT, name.as_str());
+        let missing = || Failure::new(REFUSED, format!("there is no {id}; see `tercet account list`"));
+        self.object(&id).await?.filter(|object| object.spec.is_some()).ok_or_else(missing)
     }
 
     /// Whose key it is.
@@ -53,9 +61,7 @@ impl Cluster<'_> {
     /// The account with this name, else the one that the key belongs to.
     pub async fn account(&self, name: Option<&AccountId>, author: &Author) -> Result<Known, Failure> {
         if let Some(name) = name {
-            let id = ObjectId::new(ACCOUNT, name.as_str());
-            let missing = || Failure::new(REFUSED, format!("there is no {id}; see `tercet account list`"));
-            return known(self.object(&id).await?.filter(|object| object.spec.is_some()).ok_or_else(missing)?);
+            return known(&*self.account_object(name).await?);
         }
         let key = author.public();
         let missing = || Failure::new(REFUSED, format!("key {key} belongs to no account; name one with --account"));
@@ -71,18 +77,12 @@ impl Cluster<'_> {
         change: impl Fn(&mut Account) -> Result<(), Failure>,
     ) -> Result<ChangeAnswer, Failure> {
         for attempt in 1.. {
-            let after = self.height().await?;
-            let Known { mut account, object, .. } = self.account(Some(name), author).await?;
+            let before = self.account_object(name).await?;
+            let mut account = read(&before)?;
             change(&mut account)?;
-            let spec = to_raw_value(&account).map_err(|error| Failure::usage(error.to_string()))?;
-            let operation = Operation {
-                kind: ACCOUNT.into(),
-                name: name.to_string(),
-                replaces: Some(object.hash),
-                spec: Some(spec),
-            };
-            let draft = Draft { after, operations: vec![operation], why: why.to_owned(), ..Draft::default() };
-            match self.client.change(&Route::Any, author, draft).await {
+            let edit =
+                Edit::new(ObjectId::new(ACCOUNT, name.as_str()), Some(before), json!(account).as_object().cloned());
+            match self.client.apply_edits(author, &[edit], why).await {
                 Err(error) if error.code() == Some("change_conflict") && attempt < ATTEMPTS => {}
                 answer => return Ok(answer?),
             }
@@ -91,11 +91,18 @@ impl Cluster<'_> {
     }
 }
 
-fn known(object: Object) -> Result<Known, Failure> {
-    Ok(Known { id: AccountId::new(&object.name)?, account: read(&object)?, object })
+fn known(object: &Object) -> Result<Known, Failure> {
+    Ok(Known { id: AccountId::new(&object.name)?, account: read(object)? })
 }
 
-pub(super) fn read<T: DeserializeOwned>(object: &Object) -> Result<T, Failure> {
+fn named(administrators: Option<&Object>) -> Result<Vec<AccountId>, Failure> {
+    match administrators.filter(|object| object.spec.is_some()) {
+        Some(object) => Ok(read::<Named>(object)?.accounts.into_iter().collect()),
+        None => Ok(Vec::new()),
+    }
+}
+
+pub fn read<T: DeserializeOwned>(object: &Object) -> Result<T, Failure> {
     let spec = object.spec.clone().unwrap_or_default();
     serde_json::from_value(spec).map_err(|error| {
         let why = format!(

@@ -11,6 +11,7 @@ use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
+use tercet::Agreed;
 use tercet::agent::AgentKey;
 use tercet::client::Route;
 use tercet::tenants::described;
@@ -35,9 +36,9 @@ impl Cluster<'_> {
     /// What would be declared, and what cannot be. A secret can only be tried by giving a cloud what it has already, which a plan leaves out.
     pub async fn adoptable(&self, is_plan: bool) -> Result<Plan, Failure> {
         let after = self.height().await?;
-        let mut declared: BTreeMap<ObjectId, Object> = BTreeMap::new();
+        let mut declared: BTreeMap<ObjectId, Agreed<Object>> = BTreeMap::new();
         for kind in [TENANT, ROLE, AGENT] {
-            let known = self.client.objects(&self.globals.reading(), Some(kind), true).await?.objects;
+            let known = self.client.agreed_objects(kind, true).await?;
             declared.extend(known.into_iter().map(|object| (ObjectId::new(&object.kind, &object.name), object)));
         }
         let mut plan = Plan { after, ..Plan::default() };

@@ -40,11 +40,11 @@ impl Cluster<'_> {
             else {
                 continue;
             };
-            let current = still_valid(step.before.as_slice())?;
+            let current = still_valid(step.before.as_deref().map_or(&[], std::slice::from_ref))?;
             if after.keys.is_subset(&current.keys) && after.tokens.values().all(|token| has(&current, token)) {
                 continue;
             }
-            let versions = self.client.object_history(&self.globals.reading(), &step.id, MAX_OBJECTS).await?;
+            let versions = self.client.agreed_history(&step.id, MAX_OBJECTS).await?;
             if let Some(why) = restored(&after, &versions, may_restore_keys)? {
                 let why = format!("{}: {why}", step.id);
                 return Err(Failure::new(REFUSED, sources::place(plan.file.as_ref(), step.line, &why)));

@@ -1,4 +1,4 @@
-//! `--plan`: a node judges the changes that `apply` would send. If the node is too old for that, the checks that need no node run here.
+//! `--plan`: the clouds judge the changes that `apply` would send. If they are too old for that, the checks that need no node run here.
 
 use super::plan::Step;
 use super::send::{Sender, summed_up};
@@ -25,7 +25,7 @@ impl Sender<'_> {
             operations.push(steps.iter().map(operation).collect::<Result<Vec<_>, _>>()?);
         }
         let request = DryRunRequest::new(self.cluster.signing_key(account)?, operations);
-        let Some(answer) = self.cluster.client.dry_run(&self.cluster.globals.reading(), &request).await? else {
+        let Some(answer) = self.cluster.client.agreed_dry_run(&request).await? else {
             tercet::tell!(
                 "note: the node is too old for a dry run, so only fields and names are checked; applying may still be refused"
             );

@@ -12,9 +12,13 @@ pub fn tenant_spec(shown: &Value) -> Spec {
     OF_TENANT.iter().filter_map(|name| Some(((*name).to_owned(), shown.get(name)?.clone()))).collect()
 }
 
-/// What the clouds say alike, or on what they disagree.
+/// What the clouds say alike, or on what they disagree. One cloud alone could have made it up.
 pub fn agreed(kind: &str, said: &[(CloudId, Spec)]) -> Result<Spec, String> {
-    let Some((_, first)) = said.first() else { return Err("no cloud has it".into()) };
+    let first = match said {
+        [] => return Err("no cloud has it".into()),
+        [(only, _)] => return Err(format!("only {only} has it, and two clouds must agree; create it again")),
+        [(_, first), ..] => first,
+    };
     let differs = |name: &&String| said.iter().any(|(_, spec)| spec.get(*name) != first.get(*name));
     let texts = first.keys().filter(differs).map(|name| {
         let each = said.iter().map(|(cloud, spec)| {
@@ -42,5 +46,6 @@ mod tests {
         assert_eq!(Value::Object(spec), json!({"confirm": "auto", "keys": [], "unsigned": true, "maxPending": 5}));
         let why = agreed("tenant", &[said("aws", 5), said("gcp", 6)]).unwrap_err();
         assert_eq!(why, "the clouds disagree on max_pending (aws: 5; gcp: 6)");
+        assert!(agreed("tenant", &[said("aws", 5)]).unwrap_err().starts_with("only aws has it"));
     }
 }

@@ -3,7 +3,6 @@
 
 use super::file::{Entry, Wrong};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use tercet_api::kinds::{Scope, find, known, text};
 use tercet_core::quote::escape;
 use tercet_core::secrets::SECRET;
@@ -86,20 +85,6 @@ fn check_records(zone: &str, records: &Value) -> Result<(), String> {
 /// A field as a file would have it: its name, and its value as text.
 pub fn written(kind: &str, name: &str, value: &Value) -> (String, String) {
     find(kind).map_or_else(|| (escape(name).into_owned(), text(value)), |kind| kind.show(name, value))
-}
-
-/// Fields and the members of maps in them (`rights.shop`), by name.
-pub fn flat(spec: &Spec) -> BTreeMap<String, Value> {
-    let mut out = BTreeMap::new();
-    for (name, value) in spec {
-        match value {
-            Value::Object(members) if !members.is_empty() => {
-                out.extend(members.iter().map(|(inner, value)| (format!("{name}.{inner}"), value.clone())));
-            }
-            _ => drop(out.insert(name.clone(), value.clone())),
-        }
-    }
-    out
 }
 
 #[cfg(test)]

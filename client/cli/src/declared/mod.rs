@@ -1,5 +1,5 @@
 //! The command line's side of the register. `sources.rs` finds files and `file.rs` parses them, `plan.rs` compares them with the cluster,
-//! `sets.rs` adds what is pruned, and `split.rs` divides the plan into changes. `dry_run.rs` has a node judge those; or `make.rs`
+//! `sets.rs` adds what is pruned, and `split.rs` divides the plan into changes. `dry_run.rs` has the clouds judge those; or `make.rs`
 //! generates keys and secrets, and `send.rs` submits them. `one.rs` serves commands that create a single object, `adopt.rs` declares
 //! objects that exist on each cloud separately, and `credentials.rs` guards revoked credentials.
 
@@ -21,7 +21,7 @@ mod yaml;
 
 pub use send::{carry_out, in_force, send_one};
 
-use crate::exit::{Failure, OTHER, REFUSED};
+use crate::exit::{Failure, REFUSED};
 use crate::output::grouped;
 use crate::session::Globals;
 use clap::Args;
@@ -31,10 +31,10 @@ use sources::Sources;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tercet::Client;
 use tercet::context::Context;
 use tercet::objects::Author;
-use tercet_api::objects::{MAX_OBJECTS, Object};
+use tercet::{Agreed, Client};
+use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::leases::Asked;
 
@@ -56,7 +56,7 @@ pub struct AccountArgs {
 /// What all commands take that change something.
 #[derive(Debug, Clone, Args)]
 pub struct ChangeArgs {
-    /// Show the plan, have a node check it, and change nothing
+    /// Show the plan, have the clouds check it, and change nothing
     #[arg(long)]
     pub plan: bool,
     /// The reason for the change, recorded in the history
@@ -97,7 +97,7 @@ impl ChangeArgs {
     }
 }
 
-/// The cluster that a command speaks to.
+/// The cluster that a command speaks to. Its objects are read from a quorum of clouds, because changes are planned on them.
 pub struct Cluster<'a> {
     pub globals: &'a Globals,
     pub context: Context,
@@ -126,30 +126,27 @@ impl<'a> Cluster<'a> {
 
     /// How long the list of links is.
     pub async fn height(&self) -> Result<u64, Failure> {
-        Ok(self.client.page_of_objects(&self.globals.reading(), None, false, None, 1).await?.height)
+        Ok(*self.client.agreed_height().await?)
     }
 
-    pub async fn object(&self, id: &ObjectId) -> Result<Option<Object>, Failure> {
-        Ok(self.client.object(&self.globals.reading(), id).await?)
+    pub async fn object(&self, id: &ObjectId) -> Result<Option<Agreed<Object>>, Failure> {
+        Ok(self.client.agreed_object(id).await?)
+    }
+
+    /// `None` if the object does not exist.
+    pub async fn spec(&self, id: &ObjectId) -> Result<Option<serde_json::Value>, Failure> {
+        Ok(self.object(id).await?.and_then(|object| object.into_inner().spec))
     }
 
     /// The specs of all objects of a kind that this account may see, by name.
     pub async fn specs<T: serde::de::DeserializeOwned>(&self, kind: &str) -> Result<BTreeMap<String, T>, Failure> {
-        let objects = self.client.objects(&self.globals.reading(), Some(kind), false).await?.objects;
-        let read = |object: Object| match serde_json::from_value(object.spec.unwrap_or_default()) {
-            Ok(spec) => Ok((object.name, spec)),
-            Err(error) => Err(Failure::new(OTHER, format!("cannot read {kind} {}: {error}", object.name))),
-        };
-        objects.into_iter().map(read).collect()
+        let objects = self.client.agreed_objects(kind, false).await?;
+        objects.iter().map(|object| Ok((object.name.clone(), accounts::read(object)?))).collect()
     }
 
     /// An object that has to be there.
-    pub async fn known(&self, id: &ObjectId) -> Result<Object, Failure> {
-        let advice = || {
-            tercet_api::kinds::known(&id.kind).map_or_else(|why| why, |kind| format!("see `tercet get {}`", kind.name))
-        };
-        let missing = || Failure::new(REFUSED, format!("{id} was never declared; {}", advice()));
-        self.object(id).await?.ok_or_else(missing)
+    pub async fn known(&self, id: &ObjectId) -> Result<Agreed<Object>, Failure> {
+        self.object(id).await?.ok_or_else(|| never_declared(id))
     }
 
     /// Compares a file or folder with what the clouds have.
@@ -194,29 +191,23 @@ impl<'a> Cluster<'a> {
     }
 
     /// What the clouds have under each name.
-    async fn objects_of(&self, ids: &[&ObjectId]) -> Result<Vec<Option<Object>>, Failure> {
+    async fn objects_of(&self, ids: &[&ObjectId]) -> Result<Vec<Option<Agreed<Object>>>, Failure> {
         let mut kinds: BTreeMap<&str, BTreeMap<&str, usize>> = BTreeMap::new();
         for (at, id) in ids.iter().enumerate() {
             kinds.entry(&id.kind).or_default().insert(&id.name, at);
         }
-        let (route, mut there) = (self.globals.reading(), vec![None; ids.len()]);
+        let mut there = vec![None; ids.len()];
         for (kind, names) in kinds {
-            let mut keep = |object: Object| {
+            let found = if names.len() <= MAX_ASKED_SINGLY {
+                let asked = iter(names.values()).map(|at| self.object(ids[*at])).buffered(AT_ONCE);
+                asked.try_collect::<Vec<_>>().await?.into_iter().flatten().collect()
+            } else {
+                self.client.agreed_objects(kind, true).await?
+            };
+            for object in found {
                 if let Some(at) = names.get(object.name.as_str()) {
                     there[*at] = Some(object);
                 }
-            };
-            if names.len() <= MAX_ASKED_SINGLY {
-                let asked = iter(names.values()).map(|at| self.object(ids[*at])).buffered(AT_ONCE);
-                asked.try_collect::<Vec<_>>().await?.into_iter().flatten().for_each(keep);
-                continue;
-            }
-            let mut after = None;
-            loop {
-                let page = self.client.page_of_objects(&route, Some(kind), true, after.as_deref(), MAX_OBJECTS).await?;
-                page.objects.into_iter().for_each(&mut keep);
-                let Some(next) = page.next else { break };
-                after = Some(next);
             }
         }
         Ok(there)
@@ -236,6 +227,12 @@ impl<'a> Cluster<'a> {
         };
         Ok(ObjectId::new(kind, name))
     }
+}
+
+pub fn never_declared(id: &ObjectId) -> Failure {
+    let advice =
+        tercet_api::kinds::known(&id.kind).map_or_else(|why| why, |kind| format!("see `tercet get {}`", kind.name));
+    Failure::new(REFUSED, format!("{id} was never declared; {advice}"))
 }
 
 /// One complaint a line, and not all of them: a generated file has its mistake in every object.

@@ -13,10 +13,11 @@ use futures::future::join_all;
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
-use tercet::Error;
 use tercet::client::{Patience, Route};
 use tercet::objects::{Author, KEY_FILE, key_path};
+use tercet::plan::Edit;
 use tercet::tenants::described;
+use tercet::{Agreed, Error};
 use tercet_api::objects::{Object, Standing};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, TenantId};
@@ -90,10 +91,8 @@ impl Cluster<'_> {
         };
         let told = self.follow(&change).await;
         told.say_who_follows();
-        let route = told.done.first().map_or_else(|| self.globals.reading(), |cloud| Route::Only(cloud.clone()));
-        let object = self.client.object(&route, id).await?;
-        let object =
-            object.ok_or_else(|| Failure::new(REFUSED, format!("{id} no longer exists; run the command again")))?;
+        let gone = || Failure::new(REFUSED, format!("{id} no longer exists; run the command again"));
+        let object = self.object(id).await?.ok_or_else(gone)?.into_inner();
         Ok(Made { object, told })
     }
 
@@ -107,6 +106,12 @@ impl Cluster<'_> {
             }
         };
         everywhere::tell(&self.client, look).await
+    }
+
+    /// Whether the clouds have this tenant, declared or not.
+    pub async fn knows_tenant(&self, tenant: &TenantId) -> Result<bool, Failure> {
+        let read = |route| async move { self.client.knows_tenant(&route, tenant).await };
+        Ok(*self.client.agreed(&format!("whether tenant {tenant} exists"), read).await?)
     }
 
     /// What has to be declared before anything of a tenant can be: nothing, or the tenant itself as the clouds have it. `None` if it
@@ -125,7 +130,7 @@ impl Cluster<'_> {
         };
         if described(&self.context, tenant)?.is_none() {
             // Nobody has to be told of a tenant that is nowhere: the clouds refuse it.
-            let is_there = self.client.knows_tenant(&Route::Any, tenant).await?;
+            let is_there = self.knows_tenant(tenant).await?;
             return if is_there { alone("no local file holds its secret") } else { Ok(None) };
         }
         let clouds = self.client.clouds().iter();
@@ -142,12 +147,17 @@ impl Cluster<'_> {
 }
 
 /// The step that gives an object these fields, if there is one to do. Those in `again` get a new value although it has one.
-pub fn put(id: ObjectId, fields: Spec, there: Option<Object>, again: &[&'static str]) -> Result<Vec<Step>, Failure> {
-    let (held, before) = (spec_of(there.as_ref()), there.clone());
+pub fn put(
+    id: ObjectId,
+    fields: Spec,
+    there: Option<Agreed<Object>>,
+    again: &[&'static str],
+) -> Result<Vec<Step>, Failure> {
+    let (held, before) = (spec_of(there.as_deref()), there.clone());
     let entry = Entry { id: id.clone(), line: 0, version: None, fields: fields_of(fields) };
     let mut step = Step::put(&entry, there).map_err(|wrong| Failure::new(wrong.code, wrong.why))?;
     if held.is_some() && !again.is_empty() {
-        let step = step.get_or_insert(Step { id, line: 0, before, after: held, makes: Vec::new() });
+        let step = step.get_or_insert(Edit::new(id, before, held).into());
         step.makes.extend(again);
     }
     Ok(step.into_iter().collect())

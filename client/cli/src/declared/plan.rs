@@ -7,53 +7,54 @@ use crate::output::{self, Colour, paint};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tercet_api::kinds::{Kind, find};
+use std::ops::{Deref, DerefMut};
+use tercet::Agreed;
+use tercet::plan::{Action, Difference, Edit};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::sets::SET;
 
+pub use tercet::plan::spec_of;
+
 /// So many objects of one kind are shown to people as created, and as many as changed and as deleted.
 const MAX_SHOWN: u64 = 50;
 
-/// One object that changes.
+/// An edit, with what only the command line knows of it.
 #[derive(Debug, Clone)]
 pub struct Step {
-    pub id: ObjectId,
+    edit: Edit,
     /// Where a file says so.
     pub line: usize,
-    /// As it is, also if it was deleted; `None` if it never was.
-    pub before: Option<Object>,
-    /// As it is to be; `None` to delete it.
-    pub after: Option<Spec>,
     /// Fields that are missing in `after`: keys and secrets, which are made when this is applied.
     pub makes: Vec<&'static str>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum What {
-    Create,
-    Change,
-    Delete,
-}
-
-impl What {
-    fn text(self) -> &'static str {
-        match self {
-            Self::Create => "to create",
-            Self::Change => "to change",
-            Self::Delete => "to delete",
-        }
+impl From<Edit> for Step {
+    fn from(edit: Edit) -> Self {
+        Self { edit, line: 0, makes: Vec::new() }
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Difference {
-    pub field: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub before: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub after: Option<Value>,
+impl Deref for Step {
+    type Target = Edit;
+
+    fn deref(&self) -> &Edit {
+        &self.edit
+    }
+}
+
+impl DerefMut for Step {
+    fn deref_mut(&mut self) -> &mut Edit {
+        &mut self.edit
+    }
+}
+
+fn counted_as(action: Action) -> &'static str {
+    match action {
+        Action::Create => "to create",
+        Action::Change => "to change",
+        Action::Delete => "to delete",
+    }
 }
 
 /// A step for programs.
@@ -61,7 +62,7 @@ pub struct Difference {
 pub struct Shown<'a> {
     kind: &'a str,
     name: &'a str,
-    what: What,
+    what: Action,
     /// The version that it replaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     replaces: Option<u64>,
@@ -74,7 +75,7 @@ pub struct Shown<'a> {
 
 impl Step {
     /// What an entry of a file changes. What it leaves out stays as it is, or gets its default if the object is new.
-    pub fn put(entry: &Entry, before: Option<Object>) -> Result<Option<Self>, Wrong> {
+    pub fn put(entry: &Entry, before: Option<Agreed<Object>>) -> Result<Option<Self>, Wrong> {
         let wrong = |why: String| Wrong::new(entry.line, format!("{}: {why}", entry.id));
         if let (Some(wanted), Some(there)) = (entry.version, &before)
             && wanted != there.version
@@ -85,37 +86,15 @@ impl Step {
         if kinds::is_in_tenant(&entry.id.kind) && !entry.id.name.contains('/') {
             entry.id.in_tenant().map_err(|why| Wrong { code: REFUSED, ..wrong(why) })?;
         }
-        let (after, makes) = kinds::merged(entry, spec_of(before.as_ref()))?;
-        let step = Self { id: entry.id.clone(), line: entry.line, before, after: Some(after), makes };
+        let (after, makes) = kinds::merged(entry, spec_of(before.as_deref()))?;
+        let step = Self { edit: Edit::new(entry.id.clone(), before, Some(after)), line: entry.line, makes };
         Ok(step.changes().then_some(step))
     }
 
     /// `None` if nothing changes.
-    pub fn to(before: Object, after: Option<Spec>) -> Option<Self> {
-        let id = ObjectId::new(&before.kind, &before.name);
-        let step = Self { id, line: 0, before: Some(before), after, makes: Vec::new() };
-        step.changes().then_some(step)
-    }
-
-    fn changes(&self) -> bool {
-        self.held() != self.after
-    }
-
-    /// The spec as it is, in its one form.
-    fn held(&self) -> Option<Spec> {
-        spec_of(self.before.as_ref())
-    }
-
-    pub fn what(&self) -> What {
-        match (self.held(), &self.after) {
-            (None, _) => What::Create,
-            (_, None) => What::Delete,
-            _ => What::Change,
-        }
-    }
-
-    pub fn differences(&self) -> Vec<Difference> {
-        differences(self.held().as_ref(), self.after.as_ref())
+    pub fn to(before: Agreed<Object>, after: Option<Spec>) -> Option<Self> {
+        let edit = Edit::new(ObjectId::new(&before.kind, &before.name), Some(before), after);
+        edit.changes().then(|| edit.into())
     }
 
     /// Whether somebody administrates the cluster who did not before.
@@ -130,17 +109,12 @@ impl Step {
         Shown {
             kind: &self.id.kind,
             name: &self.id.name,
-            what: self.what(),
+            what: self.action(),
             replaces: self.before.as_ref().map(|before| before.version),
             fields: self.differences(),
             makes: self.makes.clone(),
-            causes: self.causes(),
+            causes: self.effects(),
         }
-    }
-
-    fn causes(&self) -> Vec<String> {
-        let effects = |kind: &Kind| kind.effects(&self.id, self.held().as_ref(), self.after.as_ref());
-        find(&self.id.kind).map(effects).unwrap_or_default()
     }
 
     /// The plan shows a set's objects by themselves, so the set only counts them.
@@ -154,80 +128,56 @@ impl Step {
 
     /// For people: a head, and a line for each difference and for what it causes.
     pub fn text(&self) -> String {
-        let (sign, colour) = match self.what() {
-            What::Create => ("+", Colour::Green),
-            What::Change => ("~", Colour::Yellow),
-            What::Delete => ("-", Colour::Red),
+        let (sign, colour) = match self.action() {
+            Action::Create => ("+", Colour::Green),
+            Action::Change => ("~", Colour::Yellow),
+            Action::Delete => ("-", Colour::Red),
         };
         let mut out = paint(colour, &format!("{sign} {}", self.id));
         let mut rows: Vec<(String, String)> = Vec::new();
         if self.id.kind == SET && self.after.is_some() {
             rows.push(("objects".into(), self.members_text()));
         } else if self.after.is_some() {
-            rows.extend(self.differences().iter().flat_map(|difference| difference.rows(&self.id.kind)));
+            rows.extend(self.differences().iter().flat_map(|difference| rows_of(difference, &self.id.kind)));
             rows.extend(self.makes.iter().map(|name| ((*name).to_owned(), "will be generated".to_owned())));
         }
         let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
         for (name, value) in rows {
             out += &format!("\n    {name:width$}  {value}");
         }
-        for cause in self.causes() {
+        for cause in self.effects() {
             out += &format!("\n    {}", paint(Colour::Dim, &format!("so {cause}")));
         }
         out
     }
 }
 
-impl Difference {
-    /// For a list of tables, such as a zone's records, one row for each item that is removed or added.
-    fn rows(&self, kind: &str) -> Vec<(String, String)> {
-        let tables =
-            |list: &Option<Value>| list.as_ref()?.as_array().filter(|it| it.iter().all(Value::is_object)).cloned();
-        let mut rows = Vec::new();
-        if let Some((before, after)) = tables(&self.before).zip(tables(&self.after)) {
-            for (sign, list, other) in [('-', &before, &after), ('+', &after, &before)] {
-                let other: std::collections::BTreeSet<String> = other.iter().map(Value::to_string).collect();
-                for item in list.iter().filter(|item| !other.contains(&item.to_string())) {
-                    let (name, value) = kinds::written(kind, &self.field, &Value::Array(vec![item.clone()]));
-                    rows.push((name, format!("{sign} {value}")));
-                }
+/// For a list of tables, such as a zone's records, one row for each item that is removed or added.
+fn rows_of(difference: &Difference, kind: &str) -> Vec<(String, String)> {
+    let tables = |list: &Option<Value>| list.as_ref()?.as_array().filter(|it| it.iter().all(Value::is_object)).cloned();
+    let mut rows = Vec::new();
+    if let Some((before, after)) = tables(&difference.before).zip(tables(&difference.after)) {
+        for (sign, list, other) in [('-', &before, &after), ('+', &after, &before)] {
+            let other: std::collections::BTreeSet<String> = other.iter().map(Value::to_string).collect();
+            for item in list.iter().filter(|item| !other.contains(&item.to_string())) {
+                let (name, value) = kinds::written(kind, &difference.field, &Value::Array(vec![item.clone()]));
+                rows.push((name, format!("{sign} {value}")));
             }
         }
-        if rows.is_empty() { vec![self.text(kind)] } else { rows }
     }
-
-    /// Name and change, as files write them.
-    pub fn text(&self, kind: &str) -> (String, String) {
-        let text = |value: &Option<Value>| value.as_ref().map(|value| kinds::written(kind, &self.field, value).1);
-        let (name, _) = kinds::written(kind, &self.field, &Value::Null);
-        let change = match (text(&self.before), text(&self.after)) {
-            (None, Some(after)) => after,
-            (Some(before), None) => format!("{before} -> gone"),
-            (before, after) => format!("{} -> {}", before.unwrap_or_default(), after.unwrap_or_default()),
-        };
-        (name, change)
-    }
+    if rows.is_empty() { vec![row_of(difference, kind)] } else { rows }
 }
 
-pub fn spec_of(object: Option<&Object>) -> Option<Spec> {
-    let object = object?;
-    let Some(Value::Object(spec)) = &object.spec else { return None };
-    // A later version of the clouds may have fields that this program does not know.
-    Some(find(&object.kind).and_then(|kind| kind.canonical(spec.clone()).ok()).unwrap_or_else(|| spec.clone()))
-}
-
-/// What changed from one spec to another, field by field.
-pub fn differences(before: Option<&Spec>, after: Option<&Spec>) -> Vec<Difference> {
-    let flat = |spec: Option<&Spec>| spec.map(kinds::flat).unwrap_or_default();
-    let (before, mut after) = (flat(before), flat(after));
-    let mut out: Vec<Difference> = before
-        .into_iter()
-        .map(|(field, before)| Difference { after: after.remove(&field), before: Some(before), field })
-        .filter(|difference| difference.before != difference.after)
-        .collect();
-    out.extend(after.into_iter().map(|(field, after)| Difference { field, before: None, after: Some(after) }));
-    out.sort_by(|a, b| a.field.cmp(&b.field));
-    out
+/// Name and change, as files write them.
+pub fn row_of(Difference { field, before, after }: &Difference, kind: &str) -> (String, String) {
+    let text = |value: &Option<Value>| value.as_ref().map(|value| kinds::written(kind, field, value).1);
+    let (name, _) = kinds::written(kind, field, &Value::Null);
+    let change = match (text(before), text(after)) {
+        (None, Some(after)) => after,
+        (Some(before), None) => format!("{before} -> gone"),
+        (before, after) => format!("{} -> {}", before.unwrap_or_default(), after.unwrap_or_default()),
+    };
+    (name, change)
 }
 
 /// Somebody else was first.
@@ -244,7 +194,7 @@ fn overtaken(wanted: u64, there: &Object) -> String {
 pub fn text(steps: &[Step], unchanged: usize) -> String {
     let (mut out, mut counts) = (Vec::new(), BTreeMap::new());
     for step in steps {
-        let count = counts.entry((&step.id.kind, step.what())).or_insert(0);
+        let count = counts.entry((&step.id.kind, step.action())).or_insert(0);
         *count += 1;
         if *count <= MAX_SHOWN {
             out.push(step.text());
@@ -252,7 +202,7 @@ pub fn text(steps: &[Step], unchanged: usize) -> String {
     }
     for ((kind, what), count) in counts.into_iter().filter(|(_, count)| *count > MAX_SHOWN) {
         let more = output::grouped(count - MAX_SHOWN);
-        out.push(format!("... and {more} more of kind {kind} {}; -o json lists all", what.text()));
+        out.push(format!("... and {more} more of kind {kind} {}; -o json lists all", counted_as(what)));
     }
     out.push(sum(steps, unchanged));
     out.join("\n")
@@ -267,9 +217,9 @@ fn sum(steps: &[Step], unchanged: usize) -> String {
             _ => format!("nothing to change: all {} objects are up to date", output::grouped(unchanged as u64)),
         };
     }
-    let count = |what| steps.iter().filter(|step| step.what() == what).count();
-    let all = [What::Create, What::Change, What::Delete];
-    let counted = all.map(|what| (count(what), what.text())).into_iter().chain([(unchanged, "unchanged")]);
+    let count = |what| steps.iter().filter(|step| step.action() == what).count();
+    let all = [Action::Create, Action::Change, Action::Delete];
+    let counted = all.map(|what| (count(what), counted_as(what))).into_iter().chain([(unchanged, "unchanged")]);
     let parts: Vec<String> = counted
         .filter(|(count, _)| *count > 0)
         .map(|(count, text)| format!("{} {text}", output::grouped(count as u64)))
@@ -278,10 +228,11 @@ fn sum(steps: &[Step], unchanged: usize) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
     use crate::declared::file::parse;
     use serde_json::json;
+    use tercet_core::certificate::TrustBundle;
     use tercet_core::ids::Hash;
     use tercet_core::time::WallMillis;
 
@@ -289,31 +240,26 @@ mod tests {
     fn a_changed_list_of_records_shows_only_the_removed_and_the_added_ones() {
         let records = |names: &[&str]| Some(names.iter().map(|name| json!({ "name": name })).collect());
         let (before, after) = (records(&["kept", "old"]), records(&["new", "kept"]));
-        let rows = Difference { field: "records".into(), before, after }.rows("zone");
+        let rows = rows_of(&Difference { field: "records".into(), before, after }, "zone");
         let shown: Vec<_> = rows.iter().map(|(name, text)| (name.as_str(), &text[..1], text.contains("old"))).collect();
         assert_eq!(shown, [("records", "-", true), ("records", "+", false)]);
         assert!(rows[1].1.contains("new") && !rows.iter().any(|(_, text)| text.contains("kept")), "{rows:?}");
     }
 
-    fn object(kind: &str, name: &str, version: u64, spec: Option<Value>) -> Object {
+    fn object(kind: &str, name: &str, version: u64, spec: Option<Value>) -> Agreed<Object> {
         let (hash, change) = (Hash([1; 32]), Hash([2; 32]));
         let (kind, name) = (kind.into(), name.into());
         let by = Some("bob".parse().unwrap());
-        Object {
-            kind,
-            name,
-            version,
-            hash,
-            spec,
-            change,
-            height: 7,
-            time: WallMillis(0),
-            by,
-            why: Some("moved".into()),
-        }
+        let why = Some("moved".into());
+        agreed(Object { kind, name, version, hash, spec, change, height: 7, time: WallMillis(0), by, why })
     }
 
-    fn put(text: &str, before: Option<Object>) -> Result<Option<Step>, Wrong> {
+    pub fn agreed(object: Object) -> Agreed<Object> {
+        let trust: TrustBundle = serde_json::from_str(include_str!("../../../../docs/vectors/trust.json")).unwrap();
+        Agreed::among(&trust.genesis, trust.genesis.clouds().map(|cloud| (cloud, object.clone()))).unwrap()
+    }
+
+    fn put(text: &str, before: Option<Agreed<Object>>) -> Result<Option<Step>, Wrong> {
         Step::put(&parse(text).unwrap()[0], before)
     }
 
@@ -322,13 +268,13 @@ mod tests {
     #[test]
     fn a_new_object_gets_defaults_and_what_is_made_for_it() {
         let step = put("[[tenant]]\nname = \"shop\"\nmax_pending = 5\n", None).unwrap().unwrap();
-        assert_eq!((step.what(), &step.makes[..]), (What::Create, &["keys", "secret"][..]));
+        assert_eq!((step.action(), &step.makes[..]), (Action::Create, &["keys", "secret"][..]));
         assert_eq!(
             Value::Object(step.after.clone().unwrap()),
             json!({"confirm": "auto", "maxPending": 5, "unsigned": false})
         );
         let unsigned = put("[[tenant]]\nname = \"shop\"\nunsigned = true\n", None).unwrap().unwrap();
-        assert_eq!((&unsigned.makes[..], &unsigned.after.unwrap()["keys"]), (&["secret"][..], &json!([])));
+        assert_eq!((&unsigned.makes[..], &unsigned.after.as_ref().unwrap()["keys"]), (&["secret"][..], &json!([])));
         let text = step.text();
         assert!(text.contains("+ tenant shop") && text.contains("max_pending  5"), "{text}");
         assert!(text.contains("clouds begin to accept events"), "{text}");
@@ -340,9 +286,9 @@ mod tests {
         let step = put(ANN, Some(there)).unwrap().unwrap();
         let only =
             Difference { field: "rights.shop".into(), before: Some(json!("viewer")), after: Some(json!("operator")) };
-        assert_eq!((step.what(), step.differences()), (What::Change, vec![only]));
+        assert_eq!((step.action(), step.differences()), (Action::Change, vec![only]));
         assert!(step.text().contains("rights.shop  viewer -> operator"), "{}", step.text());
-        let now = object("account", "ann", 4, Some(Value::Object(step.after.unwrap())));
+        let now = object("account", "ann", 4, Some(Value::Object(step.after.clone().unwrap())));
         assert!(put(ANN, Some(now.clone())).unwrap().is_none());
         assert!(put("[[account]]\nname = \"ann\"\n", Some(now)).unwrap().is_none());
     }
@@ -379,9 +325,9 @@ mod tests {
     #[test]
     fn a_deletion_and_a_return_are_steps_too() {
         let there = object("account", "ann", 3, Some(json!({"rights": {"*": "viewer"}})));
-        assert_eq!(Step::to(there, None).unwrap().what(), What::Delete);
+        assert_eq!(Step::to(there, None).unwrap().action(), Action::Delete);
         let gone = object("account", "ann", 4, None);
         assert!(Step::to(gone.clone(), None).is_none());
-        assert_eq!(put(ANN, Some(gone)).unwrap().unwrap().what(), What::Create);
+        assert_eq!(put(ANN, Some(gone)).unwrap().unwrap().action(), Action::Create);
     }
 }

@@ -13,7 +13,6 @@ use crate::output::{self, Colour, grouped, paint};
 use futures::future::join_all;
 use futures::stream::{StreamExt, iter};
 use serde::Serialize;
-use serde_json::value::to_raw_value;
 use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::error::Outcome;
@@ -22,7 +21,6 @@ use tercet::tenants::described;
 use tercet::{Client, Error};
 use tercet_api::kinds;
 use tercet_api::objects::{ChangeAnswer, Standing};
-use tercet_core::canonical::canonicalise;
 use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::register::change::Operation;
 use tokio::time::{Instant, sleep};
@@ -216,7 +214,7 @@ impl Sender<'_> {
         let (client, context) = (&self.cluster.client, &self.cluster.context);
         for step in steps.iter().filter(|step| step.id.kind == TENANT && step.makes.contains(&"secret")) {
             let tenant = TenantId::new(&step.id.name)?;
-            if !client.knows_tenant(&Route::Any, &tenant).await? {
+            if !self.cluster.knows_tenant(&tenant).await? {
                 continue;
             }
             let (_, description) = context.tenant_files(&tenant);
@@ -260,19 +258,7 @@ impl Sender<'_> {
     }
 
     pub(super) fn operation(&self, step: &Step) -> Result<Operation, Failure> {
-        let raw = step.after.as_ref().map(|spec| {
-            // Numbers that other readers would see differently are refused here, with their line.
-            canonicalise(&serde_json::to_vec(spec).unwrap_or_default()).map_err(|error| {
-                Failure::usage(sources::place(self.file, step.line, &format!("{}: {error}", step.id)))
-            })?;
-            to_raw_value(spec).map_err(|error| Failure::usage(error.to_string()))
-        });
-        Ok(Operation {
-            kind: step.id.kind.clone(),
-            name: step.id.name.clone(),
-            replaces: step.before.as_ref().map(|before| before.hash),
-            spec: raw.transpose()?,
-        })
+        step.operation().map_err(|error| Failure::usage(sources::place(self.file, step.line, &error.to_string())))
     }
 
     /// Names the line of the object that a refusal is about, and its fields as files write them.
@@ -293,17 +279,16 @@ impl Sender<'_> {
     async fn until_seen(&self, mut answer: ChangeAnswer) -> ChangeAnswer {
         let client = &self.cluster.client;
         let limit = client.patience().total.unwrap_or_default();
-        while !answer.sealed && self.begun.elapsed() + PAUSE < limit {
+        loop {
+            let looks = standings(client, &answer.id).await;
+            let says = |sealed| looks.iter().filter(move |(_, look)| look.as_ref().is_ok_and(|it| it.sealed == sealed));
+            answer.sealed = client.is_quorum(says(true).map(|(cloud, _)| *cloud));
+            // The next change is judged by what the cloud knows that writes its link, and that may be any that answers.
+            if (answer.sealed && says(false).next().is_none()) || self.begun.elapsed() + PAUSE >= limit {
+                return answer;
+            }
             sleep(PAUSE).await;
-            let look = client.change_standing(&Route::Any, &answer.id, Duration::ZERO, Patience::once(LOOK));
-            answer = look.await.unwrap_or(answer);
         }
-        // The next change is judged by what the cloud knows that writes its link, and that may be any that answers.
-        let lags = |(_, look): &(_, Result<ChangeAnswer, Error>)| look.as_ref().is_ok_and(|it| !it.sealed);
-        while self.begun.elapsed() + PAUSE < limit && standings(client, &answer.id).await.iter().any(lags) {
-            sleep(PAUSE).await;
-        }
-        answer
     }
 }
 

@@ -9,7 +9,9 @@ use crate::exit::Failure;
 use crate::output::grouped;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use tercet::Agreed;
 use tercet::objects::key_path;
+use tercet::plan::{Action, Edit};
 use tercet_api::objects::{MAX_OBJECTS, Object};
 use tercet_core::declared::{Needs, ObjectId, Writers};
 use tercet_core::ids::TenantId;
@@ -43,7 +45,7 @@ impl Cluster<'_> {
         let administrators = self.administrators().await?.iter().map(ToString::to_string).collect::<Vec<_>>();
         let is_administrator = self.is_administrator(account, &administrators).await?;
         let id = set_id(name, entries, is_administrator)?;
-        let sets = self.client.objects(&self.globals.reading(), Some(SET), true).await?.objects;
+        let sets = self.client.agreed_objects(SET, true).await?;
         let (own, others): (Vec<_>, Vec<_>) = sets.into_iter().partition(|set| set.name == id.name);
         let (before, other_sets) =
             (own.into_iter().next(), others.iter().map(|set| Ok((set.name.clone(), members(set)?))));
@@ -52,11 +54,10 @@ impl Cluster<'_> {
 
         let is_member = |id: &ObjectId| !NEVER_PRUNED.contains(&id.kind.as_str());
         let mut wanted: BTreeSet<ObjectId> = entries.iter().map(|entry| entry.id.clone()).filter(is_member).collect();
-        let listed = before.as_ref().map(members).transpose()?.unwrap_or_default();
+        let listed = before.as_deref().map(members).transpose()?.unwrap_or_default();
         let former: Vec<ObjectId> = listed.ids().filter(|id| is_member(id) && !wanted.contains(id)).collect();
         // The set is written whenever a member is created, so that `is_another` can compare heights.
-        let creates =
-            plan.steps.iter().any(|step| wanted.contains(&step.id) && step.what() == super::plan::What::Create);
+        let creates = plan.steps.iter().any(|step| wanted.contains(&step.id) && step.action() == Action::Create);
         let (mut kept, mut pruned) = (0, Vec::new());
         for (id, object) in former.iter().zip(self.objects_of(&former.iter().collect::<Vec<_>>()).await?) {
             let Some(object) = object.filter(|object| object.spec.is_some()) else { continue };
@@ -86,14 +87,14 @@ impl Cluster<'_> {
         }
         let after: SetSpec = wanted.into_iter().collect();
         if creates || after != listed {
-            plan.steps.push(Step { id, line: 0, before, after: json!(after).as_object().cloned(), makes: Vec::new() });
+            plan.steps.push(Edit::new(id, before, json!(after).as_object().cloned()).into());
         }
         Ok(())
     }
 
     /// The devices of the pruned services, and what the pruned ones among them refer to. The clouds release a device only after its
     /// service is deleted, so one change cannot delete both.
-    async fn occupied(&self, pruned: &[(&ObjectId, Object)]) -> Result<BTreeSet<ObjectId>, Failure> {
+    async fn occupied(&self, pruned: &[(&ObjectId, Agreed<Object>)]) -> Result<BTreeSet<ObjectId>, Failure> {
         let needed = |id: &ObjectId, object: &Object| object.spec.as_ref().map(|spec| needs(id, spec).objects);
         let services = pruned.iter().filter(|(id, _)| id.kind == SERVICE);
         let mut holders: BTreeSet<ObjectId> =
@@ -101,7 +102,7 @@ impl Cluster<'_> {
         holders.retain(|holder| pruned.iter().all(|(id, _)| *id != holder));
         let objects = self.objects_of(&holders.iter().collect::<Vec<_>>()).await?;
         let devices: BTreeSet<ObjectId> =
-            holders.iter().zip(objects).filter_map(|(id, object)| needed(id, &object?)).flatten().collect();
+            holders.iter().zip(objects).filter_map(|(id, object)| needed(id, object.as_deref()?)).flatten().collect();
         let staying = pruned.iter().filter(|(id, _)| devices.contains(*id));
         let agents: BTreeSet<ObjectId> = staying.filter_map(|(id, object)| needed(id, object)).flatten().collect();
         Ok(&devices | &agents)
@@ -123,7 +124,7 @@ impl Cluster<'_> {
         if object.height <= set_height {
             return Ok(false);
         }
-        let versions = self.client.object_history(&self.globals.reading(), id, MAX_OBJECTS).await?;
+        let versions = self.client.agreed_history(id, MAX_OBJECTS).await?;
         Ok(versions.iter().any(|version| version.height > set_height && version.spec.is_none()))
     }
 }

@@ -201,7 +201,7 @@ pub(super) mod tests {
         let deletion = |step: Step| {
             let object = serde_json::json!({ "kind": step.id.kind, "name": step.id.name, "version": 1, "hash": hash,
                 "spec": step.after, "change": hash, "height": 1, "time": 0 });
-            Step::to(serde_json::from_value(object).unwrap(), None).unwrap()
+            Step::to(crate::declared::plan::tests::agreed(serde_json::from_value(object).unwrap()), None).unwrap()
         };
         let waves = split(steps(&text).into_iter().map(deletion).collect()).unwrap();
         let (zone, _) = span(&waves, "zone");

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tercet::client::Route;
+use tercet::Agreed;
 use tercet_api::kinds::Spec;
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
@@ -102,7 +102,7 @@ impl Draft {
         let stored_tier = cluster.object(&cluster.object_id(TIER, &tier)?).await?;
 
         let mut draft = Self { fleet: fleet(cluster).await?, steps: Vec::new(), notes: Vec::new() };
-        // One cloud's list may lag behind the quorum.
+        // The changes replace these versions, which the lists may be later than.
         for object in stored.iter().chain([&stored_tier, &stored_service, &stored_placement]).flatten() {
             draft.learn(&ObjectId::new(&object.kind, &object.name), object.spec.as_ref())?;
         }
@@ -149,12 +149,12 @@ impl Draft {
         &mut self,
         available: &[Available],
         ids: &[ObjectId],
-        stored: &[Option<Object>],
+        stored: &[Option<Agreed<Object>>],
         clouds: &[CloudId],
     ) -> Result<bool, Failure> {
         let (mut has_facts, mut assigned) = (false, Vec::new());
         for (at, ((device, id), stored)) in available.iter().zip(ids).zip(stored).enumerate() {
-            let mut fields = device.fields(stored.as_ref(), &mut self.notes)?;
+            let mut fields = device.fields(stored.as_deref(), &mut self.notes)?;
             has_facts |= fields.contains_key("declared");
             if let Some(cloud) = &device.cloud {
                 fields.insert("cloud".into(), json!(cloud));
@@ -171,7 +171,7 @@ impl Draft {
         Ok(has_facts)
     }
 
-    fn put(&mut self, id: &ObjectId, fields: Spec, stored: Option<&Object>) -> Result<(), Failure> {
+    fn put(&mut self, id: &ObjectId, fields: Spec, stored: Option<&Agreed<Object>>) -> Result<(), Failure> {
         let step = Step::new(&Wanted { id: id.clone(), fields: Some(fields), version: None }, stored)?;
         let spec = step.as_ref().map(|step| json!(step.after)).or_else(|| stored?.spec.clone());
         self.steps.extend(step);
@@ -229,7 +229,8 @@ type Placed = Result<BTreeSet<DeviceId>, String>;
 async fn fleet(cluster: &Cluster) -> Result<Fleet, Failure> {
     let mut fleet = Fleet::default();
     for kind in Fleet::KINDS {
-        for Object { kind, name, spec, .. } in cluster.client.objects(&Route::Any, Some(kind), false).await?.objects {
+        for object in cluster.client.agreed_objects(kind, false).await? {
+            let Object { kind, name, spec, .. } = object.into_inner();
             let (id, json) = (ObjectId::new(kind, name), spec.map(|spec| spec.to_string()));
             let unreadable = |why| Failure::new(Code::Internal, format!("cannot read {id}: {why}; upgrade tercet"));
             fleet.put(&id, json.as_deref().map(str::as_bytes)).map_err(unreadable)?;

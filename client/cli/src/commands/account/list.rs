@@ -17,7 +17,7 @@ pub struct List {}
 
 pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let (accounts, administrators) = (cluster.accounts().await?, cluster.administrators().await?);
+    let (accounts, administrators) = cluster.shown_accounts().await?;
     if globals.is_json() {
         let shown = |Known { id, account, .. }: &Known| {
             json!({ "account": id, "administrator": administrators.contains(id), "rights": account.rights,

@@ -57,7 +57,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     let after = cluster.height().await.map_err(refused)?;
     let id = ObjectId::new(ACCOUNT, command.name.as_str());
     let there = cluster.object(&id).await?;
-    let mut spec = spec_of(there.as_ref()).unwrap_or_default();
+    let mut spec = spec_of(there.as_deref()).unwrap_or_default();
     let own = context.folder().join(KEY_FILE);
     let (key, path) = match key_of(&spec, &own)? {
         Some(key) => (key, own.clone()),
@@ -77,7 +77,7 @@ pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {
     let mut steps = put(id, spec, there, &[])?;
     let all = ObjectId::new(ADMINISTRATORS, CLUSTER);
     let there = cluster.object(&all).await?;
-    let mut accounts = spec_of(there.as_ref()).unwrap_or_default();
+    let mut accounts = spec_of(there.as_deref()).unwrap_or_default();
     add(&mut accounts, "accounts", json!(command.name));
     steps.extend(put(all, accounts, there, &[])?);
 

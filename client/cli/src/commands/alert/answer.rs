@@ -10,6 +10,9 @@ use std::time::Duration;
 use tercet_core::alerts::{ACKNOWLEDGEMENT, ALERT, SILENCE, subject};
 use tercet_core::declared::ObjectId;
 
+/// How far a node's clock may be ahead of this machine's.
+const CLOCK_SKEW_MS: u64 = 300_000;
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet alert acknowledge nyc-1.silent --why 'on my way'
@@ -45,8 +48,12 @@ pub struct Silence {
 pub async fn acknowledge(globals: &Globals, Acknowledge { alert, change }: &Acknowledge) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let (active, _) = list::active(globals, &cluster.client).await?;
-    // Several nodes may observe a local alert. The highest version covers them all.
-    let version = active.iter().filter(|active| active.name == *alert).map(|active| active.version).max();
+    // Several nodes may observe a local alert, whose version is the time when it began. The latest covers them all, but one in the
+    // future would cover every recurrence.
+    let local = active.iter().filter(|active| active.name == *alert && active.cloud.is_some());
+    let local = local.map(|active| active.version.min(tercet::clock::now().0 + CLOCK_SKEW_MS)).max();
+    let raised = cluster.object(&ObjectId::new(ALERT, alert)).await?.filter(|object| object.spec.is_some());
+    let version = raised.map(|object| object.version).or(local);
     let version = version
         .ok_or_else(|| Failure::new(REFUSED, format!("alert {alert} is not active; see `tercet alert list`")))?;
     cluster.put(change, [(ObjectId::new(ACKNOWLEDGEMENT, alert), json!({ "alertVersion": version }))]).await

@@ -52,7 +52,7 @@ pub async fn run(globals: &Globals, command: &Snapshot) -> Result<(), Failure> {
 pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<SnapshotView, Failure> {
     let (author, id) = (account.author(&cluster.context)?, ObjectId::new(SNAPSHOT_REQUEST, SINGLETON));
     let plan = async || {
-        let spec = cluster.object(&id).await?.and_then(|object| object.spec);
+        let spec = cluster.spec(&id).await?;
         let serial = spec.and_then(|spec| spec["serial"].as_u64()).unwrap_or(0).saturating_add(1);
         Ok(cluster.plan([(id.clone(), json!({ "serial": serial }))]).await?.steps)
     };
@@ -61,7 +61,7 @@ pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<Snapsh
     spinner.enable_steady_tick(POLL);
     let patience = cluster.globals.timeout.unwrap_or(WAIT);
     let answers = |list: &SnapshotList| list.answered_request >= made.object.version;
-    let found = wait(cluster, &cluster.globals.reading(), patience, answers).await;
+    let found = wait(cluster, None, patience, answers).await;
     spinner.finish_and_clear();
     let mut view = found?.ok_or_else(|| {
         let why = "the request is in force, but the clouds have not agreed on the snapshot yet. It completes automatically; \
@@ -72,26 +72,33 @@ pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<Snapsh
     let is_whole = made.told.done.len() == cluster.client.clouds().len();
     let number = view.number;
     let has_it = |list: &SnapshotList| list.latest >= number;
-    let follow = async |cloud: &_| wait(cluster, &Route::Only(Clone::clone(cloud)), FOLLOWS, has_it).await;
+    let follow = async |cloud: &_| wait(cluster, Some(Route::Only(Clone::clone(cloud))), FOLLOWS, has_it).await;
     futures::future::join_all(made.told.done.iter().map(follow)).await;
     if is_whole && view.provisional {
         let is_final = |list: &SnapshotList| list.snapshots.iter().any(|it| it.number == number && !it.provisional);
-        view = wait(cluster, &cluster.globals.reading(), FOLLOWS, is_final).await.ok().flatten().unwrap_or(view);
+        view = wait(cluster, None, FOLLOWS, is_final).await.ok().flatten().unwrap_or(view);
     }
     Ok(view)
 }
 
-/// The latest snapshot, once the list satisfies a condition; `None` if it does not in time.
+/// The latest snapshot, once the list satisfies a condition; `None` if it does not in time. Without a route, two clouds must give it.
 async fn wait(
     cluster: &Cluster<'_>,
-    route: &Route,
+    route: Option<Route>,
     patience: Duration,
     is_done: impl Fn(&SnapshotList) -> bool,
 ) -> Result<Option<SnapshotView>, Failure> {
-    let client = cluster.globals.client(&cluster.context, Patience::interactive(patience.max(FOLLOWS)))?;
+    let client = &cluster.globals.client(&cluster.context, Patience::interactive(patience.max(FOLLOWS)))?;
     let begun = Instant::now();
     while begun.elapsed() < patience {
-        let mut list = client.snapshots(route, None, 1).await?;
+        let read = |route| async move { client.snapshots(&route, None, 1).await };
+        let latest = |list: &SnapshotList| {
+            Some(is_done(list).then(|| list.snapshots.last().map(|it| (it.number, it.digest, it.provisional))))
+        };
+        let mut list = match route.clone() {
+            Some(route) => read(route).await?,
+            None => client.agreed_by("the latest snapshot", read, latest).await?.1,
+        };
         if is_done(&list) {
             return Ok(list.snapshots.pop());
         }

@@ -2,7 +2,7 @@
 
 use super::focus::Bills;
 use crate::commands::event::import::{bar, reporter};
-use crate::declared::plan::{Step, What};
+use crate::declared::plan::Step;
 use crate::declared::{ChangeArgs, Cluster, carry_out};
 use crate::exit::{Failure, REFUSED};
 use crate::output::{self, grouped};
@@ -45,7 +45,8 @@ pub async fn run(globals: &Globals, command: &Import) -> Result<(), Failure> {
     }
     let plan = cluster.plan(bills.iter().map(|(name, bill)| (ObjectId::new(BILL, name), bill.spec()))).await?;
     let is_replaced = |step: &&Step| {
-        step.what() == What::Change && step.differences().iter().any(|it| ["rows", "services"].contains(&&*it.field))
+        step.action() == tercet::plan::Action::Change
+            && step.differences().iter().any(|it| ["rows", "services"].contains(&&*it.field))
     };
     if let Some(step) = plan.steps.iter().find(is_replaced).filter(|_| !command.replace) {
         let advice = "if the files hold the whole bill, pass --replace; if they hold a part, give all parts at once";

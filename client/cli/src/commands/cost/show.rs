@@ -60,8 +60,9 @@ struct Total {
 pub async fn run(globals: &Globals, command: &Show) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let mut costs = Costs::default();
-    let bills = cluster.specs::<BillSpec>(BILL).await?.into_values();
-    costs.bills = bills.filter(|bill| command.month.is_none_or(|month| month == bill.month)).collect();
+    let bills = cluster.client.objects(&globals.reading(), Some(BILL), false).await?.objects;
+    costs.bills = bills.iter().map(crate::declared::accounts::read::<BillSpec>).collect::<Result<_, _>>()?;
+    costs.bills.retain(|bill| command.month.is_none_or(|month| month == bill.month));
     costs.bills.sort_by_key(|bill| bill.month);
     for bill in &costs.bills {
         let (total, cost) = (costs.totals.entry(bill.currency.clone()).or_default(), bill.total().unwrap_or_default());

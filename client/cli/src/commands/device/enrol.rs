@@ -84,9 +84,7 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
 /// The names of the account and the agent are derived from the device's. If either exists for another purpose, the machine would
 /// receive its key.
 async fn check_names(cluster: &Cluster<'_>, device: &HolderId, account: &str, agent: &str) -> Result<(), Failure> {
-    let spec = async |kind: &str, name: &str| {
-        Ok::<_, Failure>(cluster.object(&ObjectId::new(kind, name)).await?.and_then(|object| object.spec))
-    };
+    let spec = async |kind: &str, name: &str| cluster.spec(&ObjectId::new(kind, name)).await;
     let was_enrolled = cluster.object(&ObjectId::new(ENROLMENT, device.as_str())).await?.is_some();
     let is_its_agent = spec(DEVICE, device.as_str()).await?.is_some_and(|it| it["agent"] == agent);
     let taken = if !was_enrolled && spec(ACCOUNT, account).await?.is_some() {

@@ -96,7 +96,9 @@ pub struct Verify {
 
 pub async fn attest(globals: &Globals, command: &Attest) -> Result<(), Failure> {
     let (cluster, device) = (Cluster::of(globals)?, command.device.as_str());
-    let challenge = cluster.client.device(&globals.reading(), &command.device).await?.challenge;
+    let client = &cluster.client;
+    let challenge = |route| async move { Ok(client.device(&route, &command.device).await?.challenge) };
+    let challenge = *client.agreed(&format!("the challenge of device {device}"), challenge).await?;
     if command.challenge {
         let data = format!("{challenge}{}", Hash([0; 32]));
         return if globals.is_json() { output::json(&json!({ "reportData": data })) } else { output::print(&data) };
@@ -110,8 +112,8 @@ pub async fn attest(globals: &Globals, command: &Attest) -> Result<(), Failure> 
         };
         files.push(hardware::test_evidence(&seed(&read_signing_key(key)?), vendor, device, &challenge.0));
     }
-    let pinned = cluster.client.objects(&globals.reading(), Some(HARDWARE_ROOT), false).await?.objects;
-    let roots = pinned.into_iter().filter_map(|object| {
+    let pinned = client.agreed_objects(HARDWARE_ROOT, false).await?;
+    let roots = pinned.into_iter().map(tercet::Agreed::into_inner).filter_map(|object| {
         let HardwareRootSpec { files, least_tcb, test } = serde_json::from_value(object.spec?).ok()?;
         Some(Root { name: object.name, files: files.0, test, least_tcb })
     });

@@ -20,7 +20,7 @@ pub struct List {}
 
 pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
-    let fleet = fleet::of(fleet::objects(&cluster, false).await?)?;
+    let fleet = fleet::of(fleet::objects(&cluster).await?)?;
     let reports = Reports::of(&cluster, &fleet).await;
     let services = |device: &Device| -> Vec<&str> {
         let placed = fleet.placements.iter().filter(|(_, devices)| devices.contains(&device.id));

@@ -42,12 +42,19 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     let signer = command.sign.signer(&context)?;
     let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
     let client = globals.client(&context, Patience::interactive(limit))?;
-    let view = client.contents(&globals.reading(), signer.tenant(), &of).await?;
-    check(globals, &command.sign.tenant, &of, &view, &command.content)?;
+    let (client, event) = (&client, (signer.tenant(), &of));
+    let read = |route| async move { client.contents(&route, event.0, event.1).await };
+    let verdict = |view: &ContentsView| check(globals, &command.sign.tenant, &of, view, &command.content);
+    let (_, view) = client.agreed_by(&format!("the contents of {of}"), read, |it| Some(verdict(it).is_ok())).await?;
+    verdict(&view)?;
     let decision = Decision { of, content: command.content, why: command.why };
     let draft = Draft::of(&decision.content(signer.tenant()))?;
     let route = globals.cloud.clone().map_or(Route::Any, Route::Prefer);
     let receipt = client.submit_and_wait(&route, &signer, &draft, (Wait::Final, limit)).await?;
+    if Wait::Final.is_met_by(receipt.level) {
+        let content = draft.content(signer.tenant())?.hash();
+        super::confirm_level(client, signer.tenant(), &draft.key, Some(&content), Wait::Final).await?;
+    }
     if globals.is_json() {
         output::json(&json!({ "contentHash": decision.content, "why": decision.why, "decision": receipt }))?;
     } else {

@@ -33,7 +33,11 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let (tenant, key) = (command.key.tenant.tenant(&cluster.context)?, command.key.key()?);
     let why = command.change.why()?;
-    let event = cluster.client.event_erasure(&globals.reading(), &tenant, &key).await?;
+    // One cloud could give the tag of another event.
+    let (client, of) = (&cluster.client, (&tenant, &key));
+    let read = |route| async move { client.event_erasure(&route, of.0, of.1).await };
+    let part = |it: &EventErasure| Some((it.tag, it.order.is_some(), it.obstacle.is_some()));
+    let (_, event) = client.agreed_by(&format!("event {key}"), read, part).await?;
     let is_ordered = event.order.is_some();
     if let Some(obstacle) = event.obstacle.as_ref().filter(|_| !is_ordered) {
         return Err(Failure::new(REFUSED, format!("cannot erase {key} yet: {obstacle}")));

@@ -35,6 +35,9 @@ pub async fn run(globals: &Globals, command: Get) -> Result<(), Failure> {
             client.wait_for(&route, &tenant, &key, wait, Some(globals.timeout.unwrap_or(DEFAULT_WAIT))).await?
         }
     };
+    if let Some(wait) = wait.filter(|wait| wait.is_met_by(view.level) && globals.cloud.is_none()) {
+        super::confirm_level(&client, &tenant, &key, view.content_hash.as_ref(), wait).await?;
+    }
     // Older nodes lack the route, and the event is worth showing without its anchors.
     if Wait::Final.is_met_by(view.level)
         && let Ok(found) = client.event_anchors(&route, &tenant, &key).await

@@ -162,3 +162,15 @@ async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result
 fn parse_hash(text: &str) -> Result<Hash, String> {
     text.parse().map_err(|error: tercet_core::ids::InvalidId| error.to_string())
 }
+
+/// Waits until a second cloud reports the level that one has reported.
+async fn confirm_level(
+    client: &tercet::Client,
+    tenant: &tercet_core::ids::TenantId,
+    key: &EventKey,
+    content: Option<&Hash>,
+    wait: Wait,
+) -> Result<(), Failure> {
+    let confirmed = client.confirm_level(tenant, key, content, wait).await;
+    confirmed.map_err(|error| Failure::new(crate::exit::TIMED_OUT, error.to_string()).with_key(key))
+}

@@ -60,7 +60,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     let draft = command.draft()?;
     let context = globals.context()?;
     let signer = command.sign.signer(&context)?;
-    draft.content(signer.tenant())?;
+    let content = draft.content(signer.tenant())?.hash();
     let client =
         globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(crate::session::DEFAULT_TIMEOUT)))?;
     let route = command.at.clone().map_or(Route::Any, Route::Only);
@@ -82,10 +82,11 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
             }
         }
     }
-    show(globals, &receipt)?;
     if wait.is_met_by(receipt.level) {
-        return Ok(());
+        super::confirm_level(&client, signer.tenant(), &draft.key, Some(&content), wait).await?;
+        return show(globals, &receipt);
     }
+    show(globals, &receipt)?;
     Err(super::missed(globals, &command.sign.tenant, wait, receipt.level, &draft.key))
 }
 

@@ -5,6 +5,7 @@ use crate::declared::{ChangeArgs, Cluster, Plan, carry_out};
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::Args;
+use futures::future::try_join_all;
 use tercet::pricing::Update;
 use tercet_core::billing::pricing::Verdict;
 
@@ -47,10 +48,10 @@ pub async fn reject(globals: &Globals, Reject { id, change }: &Reject) -> Result
 async fn decide(cluster: &Cluster<'_>, id: &str, verdict: Verdict, args: &ChangeArgs) -> Result<(), Failure> {
     let after = cluster.height().await?;
     let decision = cluster.client.plan_decision(&cluster.globals.reading(), id, verdict).await?;
-    let steps = decision.updates.into_iter().map(step).collect();
-    carry_out(cluster, args, Plan { steps, after, ..Plan::default() }).await
+    carry_out(cluster, args, Plan { steps: steps(cluster, decision.updates).await?, after, ..Plan::default() }).await
 }
 
-pub fn step(Update { id, before, spec, .. }: Update) -> Step {
-    Step { id, line: 0, before, after: spec.as_object().cloned(), makes: Vec::new() }
+pub async fn steps(cluster: &Cluster<'_>, updates: Vec<Update>) -> Result<Vec<Step>, Failure> {
+    let edits = try_join_all(updates.into_iter().map(|update| cluster.client.edit_of(update))).await?;
+    Ok(edits.into_iter().map(Step::from).collect())
 }

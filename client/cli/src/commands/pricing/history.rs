@@ -61,7 +61,7 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     output::print(&output::table(&header, history.entries.iter().map(row)))
 }
 
-/// All pages, newest first; with `change`, only that one.
+/// All pages, as one cloud has them.
 pub async fn read(
     globals: &Globals,
     client: &Client,
@@ -74,6 +74,11 @@ pub async fn read(
         all.entries.extend(page.entries);
         all.next = page.next;
     }
+    select(all, change)
+}
+
+/// The entries, newest first; with `change`, only that one.
+pub fn select(mut all: PricingHistory, change: Option<&str>) -> Result<PricingHistory, Failure> {
     all.entries.sort_by_key(|entry| Reverse(entry.time));
     let Some(change) = change else { return Ok(all) };
     all.entries.retain(|entry| entry.id.to_string().starts_with(&change.to_lowercase()));

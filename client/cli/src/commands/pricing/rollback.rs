@@ -8,6 +8,7 @@ use crate::exit::{Failure, REFUSED};
 use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
+use tercet::Agreed;
 use tercet::pricing::{Update, spec_or_default};
 use tercet_api::kinds::Spec;
 use tercet_api::objects::MAX_OBJECTS;
@@ -38,7 +39,10 @@ pub struct Rollback {
 pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let after = cluster.height().await?;
-    let history = history::read(globals, &cluster.client, Some(customer), id.as_deref()).await?;
+    let client = &cluster.client;
+    let read = |route| async move { client.pricing_history(&route, Some(customer), None).await };
+    let history = client.agreed(&format!("the pricing history of {customer}"), read).await?;
+    let history = history::select(history.into_inner(), id.as_deref())?;
     let refuse = |why: &str| Failure::new(REFUSED, format!("{why}; see `tercet pricing history {customer}`"));
     let entry = history.entries.iter().find(|entry| entry.verdict != Verdict::Rejected.as_str());
     let entry = entry.ok_or_else(|| refuse("there is no change to take back"))?;
@@ -48,7 +52,7 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     }
     let (step, text) = match entry.previous_ppm {
         Some(factor_ppm) => {
-            let stored = cluster.object(&ObjectId::new(ADJUSTMENT, &entry.customer)).await?;
+            let stored = cluster.object(&ObjectId::new(ADJUSTMENT, &entry.customer)).await?.map(Agreed::into_inner);
             let previous_ppm = spec_or_default::<AdjustmentSpec>(stored.as_ref())?.factor_ppm();
             let step = Update::reprice(&entry.customer, stored, factor_ppm, history.tomorrow)?;
             ((previous_ppm != factor_ppm).then_some(step), Action::Factor { previous_ppm, factor_ppm }.to_string())
@@ -59,13 +63,13 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     let reason = format!("takes back change {}", short_id(entry));
     let spec = json!({ "verdict": Verdict::RolledBack, "change": text, "reason": reason });
     let record = cluster.client.decision_record(&globals.reading(), &entry.customer, &entry.topic, &spec).await?;
-    let steps = [step, record].map(decide::step).into();
+    let steps = decide::steps(&cluster, vec![step, record]).await?;
     carry_out(&cluster, change, Plan { steps, after, ..Plan::default() }).await
 }
 
 async fn earlier_terms(cluster: &Cluster<'_>, entry: &PricingEntry) -> Result<Option<Update>, Failure> {
     let id = ObjectId::new(CUSTOMER, &entry.customer);
-    let versions = cluster.client.object_history(&cluster.globals.reading(), &id, MAX_OBJECTS).await?;
+    let versions = cluster.client.agreed_history(&id, MAX_OBJECTS).await?.into_inner();
     let found = versions
         .windows(2)
         .find(|pair| pair[0].change == entry.id)

@@ -100,6 +100,7 @@ async fn change(globals: &Globals, which: &Which, change: impl Fn(&mut Spec)) ->
     let asked = which.asked.asked(None)?;
     let (context, client) = globals.asking()?;
     let views = Views::ask(&client, &which.tenant.tenant(&context)?, &which.name).await?;
+    views.expect_two()?;
     let spec = views.changed(change)?;
     let before = views.views.iter().map(LeaseView::spec).find(|before| *before != spec).unwrap_or_else(|| spec.clone());
     if !which.plan {

@@ -74,9 +74,11 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         return Err(Failure::usage(format!("the context names no cloud {cloud}; see `tercet status` for the names")));
     }
     let mut exists = false;
-    if let Ok(known) = Views::ask(client, &spec.tenant, &spec.lease).await {
+    // What only one cloud has is not copied to the others.
+    if let Ok(known) = Views::ask(client, &spec.tenant, &spec.lease).await
+        && known.expect_two().is_ok()
+    {
         exists = known.silent.is_empty();
-        known.expect_one_kind()?;
         // Running it again neither thaws the role nor forgets who goes first.
         let known = known.changed(|known| known.preferred = spec.preferred.clone().or(known.preferred.take()))?;
         let is_other = command.scope.is_some() && known.scope != spec.scope

@@ -210,10 +210,10 @@ impl Rotation<'_> {
     async fn change_keys(&self, change: impl Fn(&mut Vec<PublicKey>)) -> Result<(), Failure> {
         let Self { cluster, tenant, command, .. } = self;
         let id = ObjectId::new(TENANT, tenant.as_str());
-        let told = if spec_of(cluster.object(&id).await?.as_ref()).is_some() {
+        let told = if cluster.spec(&id).await?.is_some() {
             let steps = async || {
                 let there = cluster.object(&id).await?;
-                let mut spec = spec_of(there.as_ref()).unwrap_or_default();
+                let mut spec = spec_of(there.as_deref()).unwrap_or_default();
                 let mut keys = serde_json::from_value(spec.remove("keys").unwrap_or_default()).unwrap_or_default();
                 change(&mut keys);
                 put(id.clone(), [("keys".to_owned(), json!(keys))].into_iter().collect(), there, &[])

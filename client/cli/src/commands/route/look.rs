@@ -84,7 +84,12 @@ pub async fn plan(globals: &Globals, command: &Plan) -> Result<(), Failure> {
         there.into_iter().try_for_each(|object| put(ObjectId::new(kind, object.name), object.spec))?;
     }
     if let Some(file) = &command.file {
-        cluster.compare(file).await?.steps.into_iter().try_for_each(|step| put(step.id, step.after.map(Into::into)))?;
+        cluster
+            .compare(file)
+            .await?
+            .steps
+            .iter()
+            .try_for_each(|step| put(step.id.clone(), step.after.clone().map(Into::into)))?;
     }
     for name in &command.without {
         let subject = match cluster.client.clouds().iter().find(|cloud| cloud.name.as_str() == name) {

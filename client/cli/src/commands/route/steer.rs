@@ -104,7 +104,9 @@ impl Hosts {
         fields: impl Fn(&HostRoute) -> Value,
     ) -> Result<(), Failure> {
         let cluster = Cluster::of(globals)?;
-        let mut hosts = cluster.client.routes(&globals.reading(), self.host.as_deref(), None).await?.hosts;
+        let client = &cluster.client;
+        let read = |route| async move { Ok(client.routes(&route, self.host.as_deref(), None).await?.hosts) };
+        let mut hosts = client.agreed("the routes", read).await?.into_inner();
         if hosts.len() > 1 && !self.all {
             return Err(Failure::usage(format!(
                 "there are {} hosts; name one, such as {}, or pass --all",

@@ -50,12 +50,12 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     }
     (secret.after, secret.why) = (cluster.height().await?, command.change.why()?);
     let before = cluster.object(&id).await?;
-    secret.replaces = before.as_ref().map(|before| before.hash);
+    secret.replaces = before.as_ref().map(|before| tercet::plan::replaces(&id, before)).transpose()?;
     let version = before.map_or(0, |before| before.version) + 1;
     let (author, mut change) = (command.change.account.author(&cluster.context)?, None);
     if command.change.plan {
         let request = DryRunRequest::new(Some(author.public()), vec![vec![secret.operation()?]]);
-        let Some(judged) = cluster.client.dry_run(&globals.reading(), &request).await? else {
+        let Some(judged) = cluster.client.agreed_dry_run(&request).await? else {
             return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
         };
         if let Some(refusal) = judged.refusals.into_iter().next() {

@@ -66,7 +66,7 @@ impl Advice {
 }
 
 pub async fn definition(cluster: &Cluster<'_>, service: &str) -> Option<ServiceDefinition> {
-    read(cluster.object(&ObjectId::new(SERVICE, service)).await.ok()??.spec?)
+    read(cluster.client.object(&cluster.globals.reading(), &ObjectId::new(SERVICE, service)).await.ok()??.spec?)
 }
 
 /// The warning for a route to a service that clients cannot reach.
@@ -81,7 +81,7 @@ pub fn unpublished(host: &str, service: &str, definition: &ServiceDefinition) ->
 
 /// The warning for a single replica that will be replaced in place.
 async fn gap(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinition) -> Option<String> {
-    let placement = cluster.object(&ObjectId::new(PLACEMENT, service)).await.ok()??;
+    let placement = cluster.object(&ObjectId::new(PLACEMENT, service)).await.ok()??.into_inner();
     let devices = read::<PlacementSpec>(placement.spec?)?.devices;
     let device = devices.first().filter(|_| devices.len() == 1)?;
     let (why, fix) = if !definition.volumes.is_empty() {
@@ -106,8 +106,7 @@ async fn gap(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinitio
 
 /// `None` if the caller may not read the devices.
 async fn has_spare(cluster: &Cluster<'_>, service: &str, device: &DeviceId) -> Option<bool> {
-    let fleet =
-        fleet::of(fleet::objects(cluster, false).await.ok()?).ok().filter(|it| it.devices.contains_key(device))?;
+    let fleet = fleet::of(fleet::objects(cluster).await.ok()?).ok().filter(|it| it.devices.contains_key(device))?;
     let mut unusable = &Reports::of(cluster, &fleet).await.dead(&fleet) | &fleet.drained;
     unusable.extend(fleet.devices.keys().filter(|it| !fleet.agents.contains_key(*it)).cloned());
     let availability = Availability::new(unusable, BTreeSet::new());

@@ -81,10 +81,10 @@ pub fn without(fleet: &Fleet, names: &[String]) -> Result<BTreeSet<DeviceId>, Fa
     Ok(unusable)
 }
 
-/// What the clouds have of all this, with what was deleted if asked.
-pub async fn objects(cluster: &Cluster<'_>, deleted: bool) -> Result<Vec<Object>, Failure> {
+/// What one cloud has of all this, for showing it.
+pub async fn objects(cluster: &Cluster<'_>) -> Result<Vec<Object>, Failure> {
     let (client, route) = (&cluster.client, cluster.globals.reading());
-    let found = try_join_all(Fleet::KINDS.map(|kind| client.objects(&route, Some(kind), deleted))).await?;
+    let found = try_join_all(Fleet::KINDS.map(|kind| client.objects(&route, Some(kind), false))).await?;
     Ok(found.into_iter().flat_map(|found| found.objects).collect())
 }
 

@@ -11,9 +11,12 @@ use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
+use futures::future::try_join_all;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tercet::Agreed;
+use tercet::plan::Edit;
 use tercet_api::objects::Object;
 use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
@@ -51,7 +54,7 @@ pub struct Place {
 struct Declared {
     fleet: Fleet,
     /// Also those that were deleted.
-    placements: BTreeMap<String, Object>,
+    placements: BTreeMap<String, Agreed<Object>>,
     /// Devices that fell silent, and that the clouds do not use again yet: they would undo a placement there.
     silent: BTreeSet<DeviceId>,
     height: u64,
@@ -60,12 +63,12 @@ struct Declared {
 impl Declared {
     async fn of(cluster: &Cluster<'_>) -> Result<Self, Failure> {
         let height = cluster.height().await?;
-        let objects = fleet::objects(cluster, true).await?;
+        let objects = try_join_all(Fleet::KINDS.map(|kind| cluster.client.agreed_objects(kind, true))).await?.concat();
         let placements = objects.iter().filter(|object| object.kind == PLACEMENT);
         let placements = placements.map(|object| (object.name.clone(), object.clone())).collect();
-        let fleet = fleet::of(objects)?;
-        let raised = cluster.client.objects(&cluster.globals.reading(), Some(ALERT), false).await?.objects;
-        let raised: BTreeSet<String> = raised.into_iter().map(|alert| alert.name).collect();
+        let fleet = fleet::of(objects.into_iter().map(Agreed::into_inner).collect())?;
+        let raised = cluster.client.agreed_objects(ALERT, false).await?;
+        let raised: BTreeSet<String> = raised.into_iter().map(|alert| alert.into_inner().name).collect();
         let is_silent = |device: &&DeviceId| raised.contains(&alerts::name(device.as_str(), SILENT));
         let silent = fleet.agents.keys().filter(is_silent).cloned().collect();
         Ok(Self { fleet, placements, silent, height })
@@ -146,9 +149,9 @@ async fn decide(cluster: &Cluster<'_>, command: &Place, declared: &Declared) -> 
         let decided = choose(cluster, command, declared, &reports, &availability)?;
         let known = availability.without_engine.len();
         for device in &decided.arrivals {
-            if asked.insert(device.clone())
-                && cluster.client.device_details(&cluster.globals.reading(), device).await?.engine_error.is_some()
-            {
+            let read =
+                |route| async move { Ok(cluster.client.device_details(&route, device).await?.engine_error.is_some()) };
+            if asked.insert(device.clone()) && *cluster.client.agreed(&format!("the engine of {device}"), read).await? {
                 availability.without_engine.insert(device.clone());
             }
         }
@@ -230,10 +233,10 @@ fn gently(
     if chosen.iter().all(runs) { chosen } else { running.clone() }
 }
 
-fn step(name: &str, there: Option<&Object>, after: Option<Spec>) -> Option<Step> {
+fn step(name: &str, there: Option<&Agreed<Object>>, after: Option<Spec>) -> Option<Step> {
     match there {
         Some(there) => Step::to(there.clone(), after),
-        None => Some(Step { id: ObjectId::new(PLACEMENT, name), line: 0, before: None, after, makes: Vec::new() }),
+        None => Some(Edit::new(ObjectId::new(PLACEMENT, name), None, after).into()),
     }
 }
 

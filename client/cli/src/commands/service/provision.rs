@@ -7,6 +7,7 @@ use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals};
 use clap::Args;
 use serde_json::json;
+use tercet_api::services::ProvisionDetails;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -47,7 +48,10 @@ pub async fn run(globals: &Globals, command: &Provision) -> Result<(), Failure> 
         cluster.follow(&answer.id).await.say_who_follows();
     }
     let wait = globals.timeout.unwrap_or(DEFAULT_TIMEOUT) * 2 / 3;
-    let answer = cluster.client.provision_details(&globals.reading(), &id.name, wait).await?;
+    let (client, name) = (&cluster.client, &id.name);
+    let read = |route| async move { client.provision_details(&route, name, wait).await };
+    let placed = |it: &ProvisionDetails| Some((it.summary.reason.is_none(), it.summary.allocated_devices.clone()));
+    let (_, answer) = client.agreed_by(&format!("the devices of {name}"), read, placed).await?;
     if globals.is_json() {
         output::json(&answer)?;
     } else if answer.summary.success {

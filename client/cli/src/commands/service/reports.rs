@@ -27,8 +27,9 @@ impl Reports {
         });
         let mut said: BTreeMap<String, Vec<Agent>> = BTreeMap::new();
         for (tenant, agents) in join_all(asked).await {
-            for agent in agents {
-                said.entry(format!("{tenant}/{}", agent.agent)).or_default().push(agent);
+            // A cloud counts once, however often it lists an agent.
+            for (name, agent) in BTreeMap::from_iter(agents.into_iter().map(|it| (it.agent.clone(), it))) {
+                said.entry(format!("{tenant}/{name}")).or_default().push(agent);
             }
         }
         Self { said, clouds: clouds.len() }
@@ -60,11 +61,12 @@ impl Reports {
         }
     }
 
-    /// Whether a service runs on a device, as far as anybody says.
+    /// Whether a service runs on a device: most clouds say so, or none knows the device's agent.
     pub fn runs(&self, fleet: &Fleet, device: &DeviceId, service: &str) -> bool {
         let placed = fleet.placements.iter().chain(&fleet.moves).filter(|(_, devices)| devices.contains(device));
         let placed: Vec<&String> = placed.map(|(name, _)| name).collect();
-        let is_ready = |agent: &Agent| matches!(reported(&agent.standing, service, &placed), Ok(Some(it)) if it.ready);
-        self.latest(fleet, device).is_none_or(is_ready)
+        let is_ready = |agent: &&Agent| matches!(reported(&agent.standing, service, &placed), Ok(Some(it)) if it.ready);
+        let said = self.about(fleet, device);
+        said.is_empty() || 2 * said.iter().filter(is_ready).count() > self.clouds
     }
 }

@@ -26,7 +26,12 @@ pub struct Restart {
 pub async fn run(globals: &Globals, command: &Restart) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let id = cluster.id(SERVICE, Some(&command.service))?;
-    let spec = cluster.known(&id).await?.spec.ok_or_else(|| Failure::new(REFUSED, format!("{id} was deleted")))?;
+    let spec = cluster
+        .known(&id)
+        .await?
+        .into_inner()
+        .spec
+        .ok_or_else(|| Failure::new(REFUSED, format!("{id} was deleted")))?;
     if spec["image"].is_null() {
         return Err(Failure::new(REFUSED, format!("{id} has no image, so there is no container to restart")));
     }

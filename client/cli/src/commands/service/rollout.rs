@@ -5,9 +5,7 @@ use crate::exit::{Failure, REFUSED, WAITING};
 use crate::output;
 use crate::session::Globals;
 use clap::Args;
-use futures::future::join_all;
 use std::time::Duration;
-use tercet::client::Route;
 use tercet_api::rollouts::{Rollout, RolloutReplica, RolloutState};
 use tercet_core::services::kind::SERVICE;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 const POLL: Duration = Duration::from_millis(500);
 /// How long one cloud may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);
-/// The command gives up if no cloud answers for this long.
+/// The command gives up if no two clouds agree for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
@@ -50,13 +48,12 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
             output::print(&format!("{:>4}s  {line}", begun.elapsed().as_secs()))?;
         }
         shown = lines;
-        let is_over = matches!(now.state, RolloutState::Complete | RolloutState::Reverted | RolloutState::Failed);
-        if is_over || limit.is_some_and(|limit| begun.elapsed() >= limit) {
+        if is_over(&now) || limit.is_some_and(|limit| begun.elapsed() >= limit) {
             break;
         }
         sleep(POLL).await;
         match read(&cluster, &name).await {
-            Ok(next) => (now, answered) = (if next.height >= now.height { next } else { now }, Instant::now()),
+            Ok(next) => (now, answered) = (next, Instant::now()),
             Err(failure) if failure.is("not_found") || answered.elapsed() >= MAX_SILENCE => return Err(failure),
             Err(_) => {}
         }
@@ -76,16 +73,18 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
     }
 }
 
-/// From the cloud that is furthest. One that lags or is cut off would still call the previous rollout complete.
+fn is_over(rollout: &Rollout) -> bool {
+    matches!(rollout.state, RolloutState::Complete | RolloutState::Reverted | RolloutState::Failed)
+}
+
+/// The outcome and the replicas' stages need two clouds: one that lags, or lies, could call any rollout complete.
 async fn read(cluster: &Cluster<'_>, name: &str) -> Result<Rollout, Failure> {
-    let routes: Vec<Route> = cluster.client.clouds().iter().map(|cloud| Route::Only(cloud.name.clone())).collect();
-    let answers = join_all(routes.iter().map(|route| timeout(ANSWER, cluster.client.rollout(route, name)))).await;
-    let rank = |answer: &Result<Rollout, tercet::Error>| match answer {
-        Ok(rollout) => (Some(rollout.height), false),
-        Err(error) => (None, error.code().is_some()),
+    let read = |route| async move { cluster.client.rollout(&route, name).await };
+    let progress = |it: &Rollout| {
+        let replicas: Vec<_> = it.replicas.iter().map(|it| (it.device.clone(), it.version, it.stage)).collect();
+        Some((it.wanted_version, is_over(it).then_some(it.state), it.reason.is_some(), replicas))
     };
-    let silent = || tercet::Error::NoQuorum("no cloud answers; see `tercet status`".into());
-    Ok(answers.into_iter().flatten().max_by_key(rank).ok_or_else(silent)??)
+    Ok(cluster.client.agreed_by(&format!("the rollout of {name}"), read, progress).await?.1)
 }
 
 /// Why the clouds find no devices for a service.

@@ -48,7 +48,7 @@ const NOT_SHOWN: tercet_core::content::TenantSecret = tercet_core::content::Tena
 async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result<Vec<Step>, Failure> {
     let (context, tenant) = (&cluster.context, &command.name);
     let (there, known) = (cluster.object(id).await?, described(context, tenant)?);
-    let Some(spec) = spec_of(there.as_ref()) else {
+    let Some(spec) = spec_of(there.as_deref()) else {
         // It is new, or was put on each cloud by itself: then it is declared as its description says.
         let mut new = wanted(command, known.as_ref());
         if let (None, Some(known)) = (command.max_pending, &known) {

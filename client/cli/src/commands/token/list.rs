@@ -22,7 +22,7 @@ pub struct List {
 }
 
 pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
-    let accounts = Cluster::of(globals)?.accounts().await?;
+    let (accounts, _) = Cluster::of(globals)?.shown_accounts().await?;
     let wanted = |known: &&Known| command.of.account.as_ref().is_none_or(|account| known.id == *account);
     let tokens: Vec<_> = accounts
         .iter()

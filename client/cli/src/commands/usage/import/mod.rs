@@ -186,8 +186,12 @@ async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Row
     let content = Hash([0; 32]);
     for keys in rows.earlier_keys().chunks(MAX_LEVELS) {
         let asked: Vec<_> = keys.iter().map(|(key, _)| (key, &content)).collect();
-        let levels = cluster.client.levels(&Route::Any, tenant, &asked, patience).await?;
-        if let Some(((_, added), _)) = keys.iter().zip(levels).find(|(_, level)| level.is_some()) {
+        let asked = &asked;
+        let read = |route| async move {
+            Ok(cluster.client.levels(&route, tenant, asked, patience).await?.iter().position(Option::is_some))
+        };
+        if let Some(at) = *cluster.client.agreed("the rows that were imported before", read).await? {
+            let (_, added) = &keys[at];
             let names = names(&added.iter().map(|field| field.name.clone()).collect::<Vec<_>>());
             let advice = "leave that out (--ignore COLUMN), or pass --count-again if this is other usage";
             let why =
@@ -270,6 +274,15 @@ async fn count(cluster: &Cluster<'_>) -> Result<u64, Failure> {
     let bar = bar(None).with_message("waiting until the rows are counted");
     bar.enable_steady_tick(REDRAW);
     let metering = client.wait_until_metered(&globals.cloud.clone().map_or(Route::Any, Route::Prefer)).await;
+    let metering = match metering {
+        Ok(metering) => {
+            let read = |route| async move { client.metering(&route).await };
+            let counted =
+                client.agreed_by("the counted usage", read, |it| (it.cut >= metering.cut).then_some(())).await;
+            counted.map(|_| metering)
+        }
+        failed => failed,
+    };
     bar.finish_and_clear();
     let stored = "the rows are stored, and will be counted without another import";
     metering.map(|metering| metering.cut).map_err(|error| Failure::new(WAITING, format!("{error}\n{stored}")))
