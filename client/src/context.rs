@@ -251,7 +251,15 @@ pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {
         let why = format!("it has {len} bytes, and the limit is {MAX_FILE_BYTES}");
         return Err(ContextError::Invalid { path: path.to_owned(), why });
     }
-    std::fs::read(path).map_err(|error| unreadable(path, &error))
+    // A pipe or a device has no length.
+    let (file, mut bytes) = (std::fs::File::open(path), Vec::new());
+    let read = file
+        .and_then(|file| std::io::Read::read_to_end(&mut std::io::Read::take(file, MAX_FILE_BYTES + 1), &mut bytes));
+    if read.map_err(|error| unreadable(path, &error))? as u64 > MAX_FILE_BYTES {
+        let why = format!("it has more than the limit of {MAX_FILE_BYTES} bytes");
+        return Err(ContextError::Invalid { path: path.to_owned(), why });
+    }
+    Ok(bytes)
 }
 
 fn metadata(path: &Path) -> Result<std::fs::Metadata, ContextError> {

@@ -38,6 +38,7 @@ mod erasure;
 pub mod error;
 pub mod events;
 pub mod evidence;
+pub mod exports;
 pub mod files;
 pub mod http;
 pub mod import;

@@ -1,6 +1,10 @@
 //! Protects a local HTTP server from web pages. Any page can make a browser send requests to a loopback address, either directly or
 //! through a DNS name that it rebinds. The `Origin` header reveals the first, and the `Host` header the second.
 
+mod connections;
+
+pub use connections::{Callers, admit, serve};
+
 use std::net::{Ipv4Addr, SocketAddr};
 use subtle::ConstantTimeEq;
 

@@ -1,14 +1,16 @@
 //! Connects the committed answers to the DNS. Every node serves them, and each cloud's leader publishes them to the name servers listed
 //! in dns.toml. Whatever fails raises a local alert, and is retried.
 
+pub(crate) mod confirm;
 mod published;
 
 pub use published::Published;
 
+use crate::federation::Shared;
 use crate::local_alerts::LocalAlerts;
 use crate::raft::Replica;
-use crate::traffic::{self, Committed};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::traffic;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
@@ -16,10 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
-use tercet_core::services::Range;
 use tercet_core::text::decode;
-use tercet_core::traffic::Traffic;
-use tercet_dns::{Answer, Host, Near, Publisher, Record, Server, Zone, keep_published, publisher_entries};
+use tercet_dns::{Publisher, Server, Zone, keep_published_confirmed, publisher_entries, zones_of};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,15 +30,16 @@ const RETRY: Duration = Duration::from_secs(2);
 
 type Zones = watch::Receiver<Arc<Vec<Zone>>>;
 
-pub async fn run(replica: Replica, host: String, folder: PathBuf, published: Published) {
+pub(crate) async fn run(shared: Arc<Shared>, host: String, folder: PathBuf, published: Published) {
+    let replica = shared.replica.clone();
     let (mut committed, all) = (traffic::follow(&replica), watch::Sender::new(Arc::default()));
-    let _publishing =
-        AbortOnDropHandle::new(tokio::spawn(publish(replica.clone(), folder, all.subscribe(), published)));
+    shared.domains.zones.get_or_init(|| committed.clone());
+    let _publishing = AbortOnDropHandle::new(tokio::spawn(publish(shared, folder, all.subscribe(), published)));
     let Ok(cluster) = replica.read(|view| Ok(view.state.genesis().fed_id().to_string())) else { return };
     let (mut listeners, mut zone_alerts) = (BTreeMap::<u16, Listener>::new(), BTreeMap::new());
     loop {
         let now = committed.borrow_and_update().clone();
-        let zones = zones_of(&now);
+        let zones = zones_of(&now.traffic, now.height);
         let mut by_port = BTreeMap::<u16, Vec<Zone>>::new();
         for zone in &zones {
             by_port.entry(now.traffic.zones[&zone.name].port).or_default().push(zone.clone());
@@ -135,13 +136,13 @@ fn claim(_: &str, _: SocketAddr) -> io::Result<UnixDatagram> {
 }
 
 /// Runs the publishers of dns.toml while this node leads its cloud and a zone is declared.
-async fn publish(replica: Replica, folder: PathBuf, mut zones: Zones, published: Published) {
-    let mut leadership = replica.leadership();
+async fn publish(shared: Arc<Shared>, folder: PathBuf, mut zones: Zones, published: Published) {
+    let mut leadership = shared.replica.leadership();
     let mut publishers = None;
     loop {
         let is_active = leadership.borrow_and_update().is_leader & !zones.borrow_and_update().is_empty();
         if is_active {
-            let new = || Publishers::new(replica.local_alerts(), zones.clone(), published.clone());
+            let new = || Publishers::new(shared.clone(), zones.clone(), published.clone());
             publishers.get_or_insert_with(new).reload(&folder).await;
         } else {
             publishers = None;
@@ -156,7 +157,7 @@ async fn publish(replica: Replica, folder: PathBuf, mut zones: Zones, published:
 
 /// One task for each entry of dns.toml.
 struct Publishers {
-    alerts: LocalAlerts,
+    shared: Arc<Shared>,
     zones: Zones,
     published: Published,
     /// The text that the tasks were started from, and the errors of its other entries.
@@ -168,10 +169,10 @@ struct Publishers {
 }
 
 impl Publishers {
-    fn new(alerts: LocalAlerts, zones: Zones, published: Published) -> Self {
+    fn new(shared: Arc<Shared>, zones: Zones, published: Published) -> Self {
         let (loaded, tasks, server_alerts) = Default::default();
-        let file_alert = Alert::new(alerts.clone(), FILE.into(), "invalid");
-        Self { alerts, zones, published, loaded, tasks, server_alerts, file_alert }
+        let file_alert = Alert::new(shared.replica.local_alerts(), FILE.into(), "invalid");
+        Self { shared, zones, published, loaded, tasks, server_alerts, file_alert }
     }
 
     /// If the file cannot be read at all, the publishers that run keep running.
@@ -200,13 +201,19 @@ impl Publishers {
 
     fn spawn(&mut self, publisher: Box<dyn Publisher>) -> AbortOnDropHandle<()> {
         let name = publisher.to_string();
-        let new = || Arc::new(Alert::new(self.alerts.clone(), format!("dns.{name}"), "unpublished"));
+        let new = || Arc::new(Alert::new(self.shared.replica.local_alerts(), format!("dns.{name}"), "unpublished"));
         let (alert, zones) = (self.server_alerts.entry(name.clone()).or_insert_with(new).clone(), self.zones.clone());
         let report = move |result: Result<(), String>| {
             alert.set(result.err().map(|why| format!("publishing zone {name} fails: {why}")));
         };
-        let publisher = self.published.track(publisher);
-        AbortOnDropHandle::new(tokio::spawn(async move { keep_published(&*publisher, zones, report).await }))
+        let (publisher, shared) = (self.published.track(publisher), self.shared.clone());
+        let confirm = move |serial: u64| {
+            let shared = shared.clone();
+            async move { confirm::is_confirmed(&shared, serial).await }
+        };
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            keep_published_confirmed(&*publisher, zones, Some(confirm), report).await;
+        }))
     }
 }
 
@@ -242,40 +249,4 @@ impl Drop for Alert {
     fn drop(&mut self) {
         self.set(None);
     }
-}
-
-fn zones_of(Committed { traffic, height, .. }: &Committed) -> Vec<Zone> {
-    let mut zones = BTreeMap::new();
-    for (name, spec) in &traffic.zones {
-        let records = spec.records.iter().map(|it| Record {
-            name: it.name_in(name),
-            kind: it.r#type.to_uppercase(),
-            value: it.value.clone(),
-        });
-        let (ttl, name_servers) = ((spec.ttl_ms / 1000) as u32, spec.name_servers.clone());
-        let zone = Zone {
-            name: name.clone(),
-            serial: *height,
-            ttl,
-            name_servers,
-            records: records.collect(),
-            hosts: Vec::new(),
-        };
-        zones.insert(name.as_str(), zone);
-    }
-    for (name, zone) in traffic.hosts() {
-        zones.entry(zone).and_modify(|zone| zone.hosts.push(host(traffic, name)));
-    }
-    zones.into_values().collect()
-}
-
-fn host(traffic: &Traffic, name: &str) -> Host {
-    let answers = |from| {
-        let shares = traffic.shares(name, from).into_iter().filter(|share| share.permille > 0);
-        shares.map(|share| Answer { endpoint: share.endpoint, target: share.address, weight: share.permille }).collect()
-    };
-    let ranges: BTreeSet<Range> =
-        traffic.endpoints_of(name).flat_map(|(_, endpoint)| &endpoint.near).copied().collect();
-    let near = ranges.into_iter().map(|it| Near { first: it.first(), bits: it.bits(), answers: answers(Some(it)) });
-    Host { name: name.into(), answers: answers(None), near: near.collect() }
 }

@@ -20,6 +20,7 @@ pub(crate) struct Domains {
     pub notifications: notifications::Notifications,
     pub queues: queues::WhileLeading,
     pub cuts: audit::Cuts,
+    pub zones: crate::dns::confirm::Served,
 }
 
 /// The requests that this cloud's leader answers for other clouds.
@@ -30,6 +31,7 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<queues::ReadClock>(),
     topic::<audit::FetchPage>(),
     topic::<crate::erasure::AskHoldings>(),
+    topic::<crate::dns::confirm::AskSerial>(),
     topic::<restore::Continuations>(),
     topic::<restore::ClosedChunk>(),
 ];

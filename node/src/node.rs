@@ -175,8 +175,12 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         }
     };
     alerts.get_or_init(|| core.replica.local_alerts());
-    let dns =
-        crate::dns::run(core.replica.clone(), client.host().to_string(), config.root.clone(), core.published.clone());
+    let dns = crate::dns::run(
+        core.federation.shared.clone(),
+        client.host().to_string(),
+        config.root.clone(),
+        core.published.clone(),
+    );
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
     let _anchors =
         AbortOnDropHandle::new(tokio::spawn(crate::anchors::run(core.federation.clone(), config.root.clone())));

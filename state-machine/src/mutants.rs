@@ -136,6 +136,7 @@ planted! {
     DeclaredKeysReplaced, Node, "node/src/http/resources/tenants.rs", "a token alone replaces the keys of a declared tenant at one cloud";
     PassNotBound, Core, "state-machine/src/register/roots.rs", "a root pass is signed without its cloud's name";
     MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
+    OverwritesZoneAlone, Node, "node/src/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
 
     // ---- queues ----
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";

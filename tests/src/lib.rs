@@ -18,6 +18,7 @@ pub mod process;
 pub mod programs;
 pub mod proxy;
 pub mod slots;
+pub mod stand_in;
 pub mod wait;
 
 pub use api::{Api, Reply};

@@ -5,6 +5,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tercet_tests::process::Process;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{Cli, Cluster, eventually};
 
@@ -183,6 +184,53 @@ fn a_resolver_and_a_name_server_leave_a_cloud_that_was_killed() {
     let (certificate, trust) = (cluster.scratch().join("down.cert"), cluster.data_dir().join("trust.json"));
     cli.run(&["history", "outage", "azure", "--certificate", certificate.to_str().unwrap()]).ok();
     cli.run(&["verify", certificate.to_str().unwrap(), "--trust", trust.to_str().unwrap()]).ok();
+}
+
+#[test]
+fn a_publisher_outside_follows_two_clouds_and_only_nodes_overwrite_a_higher_serial() {
+    if !has_bind() {
+        return;
+    }
+    let mut cluster = Cluster::small();
+    let (cli, nodes) = (cluster.cli(), serve(&cluster));
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    liar.replace(r"127\.0\.2\.1", "192.0.2.66");
+    let ((_primary, primary), file) = (primary(&cluster, nodes), cluster.scratch().join("outside.toml"));
+    std::fs::write(&file, rfc2136(&cluster, "shop.example", primary)).unwrap();
+    let publish = ["route", "publish", "-f", file.to_str().unwrap()];
+    let once = || liar.cli.run(&[&publish[..], &["--once"]].concat());
+    let answers = |wanted: &[&str]| {
+        eventually("the answer moves", LIMIT, || {
+            let told = dig(primary);
+            assert!(!told.contains("192.0.2.66"), "{told}");
+            check(told.lines().count() == wanted.len() && wanted.iter().all(|it| told.contains(it)), || told.clone())
+        });
+    };
+    eventually("BIND takes the zone", LIMIT, || {
+        let run = once();
+        check(run.code == 0, || run.text() + &run.stderr)
+    });
+    answers(&CLOUDS.map(|(_, at)| at));
+    let mut running = liar.cli.start(&publish);
+    cli.run(&["route", "pin", "www.shop.example", "--to", "azure"]).ok();
+    answers(&[CLOUDS[1].1]);
+    assert!(running.stop().success() && running.output().contains("published shop.example"), "{}", running.output());
+
+    let (script, marker) = (cluster.scratch().join("update"), "_tercet.shop.example");
+    let update = format!("update delete {marker} TXT\nupdate add {marker} 1 TXT \"serial=999999 A:www\"");
+    std::fs::write(&script, format!("server 127.0.0.1 {primary}\nzone shop.example\n{update}\nsend\n")).unwrap();
+    assert!(
+        Command::new("nsupdate").arg("-k").arg(cluster.scratch().join("key")).arg(script).status().unwrap().success()
+    );
+    cli.run(&["route", "pin", "www.shop.example", "--to", "gcp"]).ok();
+    assert!(once().expect(3).text().contains("serial 999999"));
+    answers(&[CLOUDS[1].1]);
+
+    cluster.kill_cloud("azure");
+    let undecided = liar.cli.run(&[&publish[..], &["--once", "--timeout", "1s"]].concat()).expect(4);
+    assert!(undecided.stderr.contains("the clouds disagree"), "{}", undecided.stderr);
+    std::fs::copy(&file, cluster.data_dir().join("dns.toml")).unwrap();
+    answers(&[CLOUDS[2].1]);
 }
 
 #[test]

@@ -154,15 +154,31 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
 
 /// The same with a limit of its own.
 pub fn read_at_most(path: &Path, max_bytes: u64) -> Result<Vec<u8>, Failure> {
+    read_checked(path, max_bytes, |_| Ok(()))
+}
+
+/// The same, and `check` may refuse each block as it arrives.
+pub fn read_checked(
+    path: &Path,
+    max_bytes: u64,
+    mut check: impl FnMut(&[u8]) -> Result<(), String>,
+) -> Result<Vec<u8>, Failure> {
     use std::io::Read;
+    const BLOCK_BYTES: u64 = 1 << 16;
     let why = |error: std::io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
-    let mut bytes = Vec::new();
-    let read = if path == Path::new("-") {
-        std::io::stdin().lock().take(max_bytes + 1).read_to_end(&mut bytes)
-    } else {
-        std::fs::File::open(path).map_err(why)?.take(max_bytes + 1).read_to_end(&mut bytes)
+    let input: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(std::io::stdin().lock()),
+        false => Box::new(std::fs::File::open(path).map_err(why)?),
     };
-    if read.map_err(why)? as u64 > max_bytes {
+    let (mut input, mut bytes) = (input.take(max_bytes + 1), Vec::new());
+    loop {
+        let read = input.by_ref().take(BLOCK_BYTES).read_to_end(&mut bytes).map_err(why)?;
+        check(&bytes[bytes.len() - read..]).map_err(|refusal| why(std::io::Error::other(refusal)))?;
+        if (read as u64) < BLOCK_BYTES {
+            break;
+        }
+    }
+    if bytes.len() as u64 > max_bytes {
         return Err(Failure::usage(format!(
             "{} is larger than the limit of {} MiB; use a smaller file",
             path.display(),

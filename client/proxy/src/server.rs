@@ -10,26 +10,16 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::client::Patience;
-use tercet::loopback::{self, Guard};
+use tercet::loopback::{self, Callers, Guard};
 use tercet::{Client, Context, Error};
 use tercet_core::ids::CloudId;
 use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
-use tokio::task::JoinSet;
-
-/// The most open connections, and so the most requests at once. Further ones wait to be accepted.
-const MAX_CONNECTIONS: usize = 512;
-/// A connection that sends no request for this long is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The pause after a connection could not be accepted, as when no more files can be opened.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -82,28 +72,18 @@ impl Proxy {
             .method_not_allowed_fallback(unknown_method)
             .with_state(self.cluster)
             .layer(middleware::from_fn_with_state(Arc::new(loopback), admit));
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                Some(_) = connections.join_next() => {}
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok(stream) => {
-                        let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(router.clone()));
-                        let mut http = http1::Builder::new();
-                        http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-                        connections.spawn(http.serve_connection(stream, service));
-                    }
-                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-                },
-            }
-        }
+        let callers = if listener.address().is_some() { Callers::AllLocalUsers } else { Callers::Owner };
+        loopback::serve(|| listener.accept(), callers, TowerToHyperService::new(router)).await;
     }
 }
 
 async fn admit(State(loopback): State<Arc<Option<Loopback>>>, request: Request, next: Next) -> Response {
     let checked = check(Option::as_ref(&loopback), request.headers());
     let admitted = match checked {
-        Ok(()) => buffer(request).await,
+        Ok(()) => {
+            loopback::admit(request.extensions());
+            buffer(request).await
+        }
         Err(failure) => {
             discard(request.into_body().into_data_stream()).await;
             Err(failure)

@@ -1,6 +1,6 @@
 //! Reads and validates `agent.toml`.
 
-use crate::context::ContextError;
+use crate::context::{ContextError, read_bounded};
 use crate::{duration, program};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -108,8 +108,7 @@ impl Config {
     /// Reads and checks the file. Relative paths are relative to its folder.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };
-        let bytes = std::fs::read(path)
-            .map_err(|error| ContextError::Unreadable { path: path.to_owned(), why: error.to_string() })?;
+        let bytes = read_bounded(path)?;
         let text = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
         let mut config: Self = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
         let folder = path.parent().unwrap_or(Path::new(""));

@@ -12,6 +12,8 @@ use tercet_core::text;
 
 /// The longest event in a file, in bytes: the largest payload as base64, its attributes, and some spaces.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
+/// A longer line is skipped, up to this many bytes. Beyond them it may have no end, and the input is refused.
+pub const MAX_SKIPPED_BYTES: usize = 16 << 20;
 
 /// An event of the file.
 #[derive(Debug, Clone)]

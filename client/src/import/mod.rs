@@ -8,7 +8,7 @@ mod lines;
 mod texts;
 mod tracker;
 
-pub use lines::{BadLine, Lines, MAX_LINE_BYTES, Prepared};
+pub use lines::{BadLine, Lines, MAX_LINE_BYTES, MAX_SKIPPED_BYTES, Prepared};
 
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Problem};

@@ -4,7 +4,7 @@
 //! It tracks only brackets and strings; events are validated later. After an unterminated text it resumes at the next line that begins
 //! with `{`, so a damaged event does not affect the others.
 
-use super::MAX_LINE_BYTES;
+use super::{MAX_LINE_BYTES, MAX_SKIPPED_BYTES};
 use std::io::{self, BufRead, ErrorKind};
 use std::ops::Range;
 use tercet_core::text::{self, Encoding, HEAD_BYTES};
@@ -83,7 +83,7 @@ impl<R: BufRead> Texts<R> {
     }
 
     fn cut(&mut self) -> io::Result<(u64, Cut)> {
-        let (line, mut scan, mut length, mut too_long) = (self.line, Scan::default(), 0, false);
+        let (line, mut scan, mut length, mut skipped) = (self.line, Scan::default(), 0, 0);
         while let Some(byte) = self.byte(length)? {
             if scan.ends_before(byte, self.array.is_some()) {
                 break;
@@ -92,14 +92,18 @@ impl<R: BufRead> Texts<R> {
             length += 1;
             if length > MAX_LINE_BYTES {
                 // Its end is still looked for, and nothing of it kept.
-                too_long = true;
+                skipped += length;
+                if skipped > MAX_SKIPPED_BYTES {
+                    let why = format!("line {line} does not end within the limit of {MAX_SKIPPED_BYTES} bytes");
+                    return Err(io::Error::other(why));
+                }
                 self.advance(length);
                 length = 0;
             }
         }
         let cut = self.at..self.at + length;
         self.advance(length);
-        Ok((line, if too_long { Cut::TooLong } else { Cut::Text(cut) }))
+        Ok((line, if skipped > 0 { Cut::TooLong } else { Cut::Text(cut) }))
     }
 
     fn advance(&mut self, length: usize) {
@@ -254,6 +258,12 @@ mod tests {
         expect("{\n\"a\":", &[(1, "{\n\"a\":")]);
         let long = format!("{{\"a\":\"{}\"}}\n{{}}", "x".repeat(2 * MAX_LINE_BYTES));
         expect(&long, &[(1, "(TooLong)"), (2, "{}")]);
+    }
+
+    #[test]
+    fn an_endless_line_is_refused_at_its_limit() {
+        let error = Texts::new(io::BufReader::new(io::repeat(b'['))).next().unwrap_err();
+        assert_eq!(error.to_string(), "line 1 does not end within the limit of 16777216 bytes");
     }
 
     #[test]

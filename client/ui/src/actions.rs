@@ -9,11 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 use tercet::loopback;
-use tercet::objects::Draft;
-use tercet_api::dry_runs::DryRunRequest;
-use tercet_api::kinds;
+use tercet::plan::Action;
 use tercet_api::objects::Standing;
-use tercet_core::register::change::Operation;
 use tokio::time::Instant;
 
 /// The most plans that wait for confirmation, and the most results that are kept.
@@ -37,15 +34,6 @@ pub struct Plan {
     run: Result<Run, String>,
 }
 
-/// The change of one object.
-pub struct Edit {
-    pub id: ObjectId,
-    /// `None` if it never existed.
-    pub before: Option<Object>,
-    /// `None` deletes it.
-    pub after: Option<Value>,
-}
-
 impl Plan {
     /// `run` gets the user's reason, and returns a message for the user.
     pub fn new<F, Fut>(title: impl Into<String>, body: Markup, confirm: impl Into<String>, run: F) -> Self
@@ -57,7 +45,7 @@ impl Plan {
         Self { title: title.into(), body, confirm: confirm.into(), back: Href::default(), asks_why: true, run: Ok(run) }
     }
 
-    /// A change of declared objects, which a node has checked in a dry run. It fails if an object changes before it is confirmed.
+    /// A change of declared objects, which two clouds have checked in a dry run. It fails if an object changes before it is confirmed.
     pub async fn change(
         view: &View,
         title: impl Into<String>,
@@ -65,14 +53,11 @@ impl Plan {
         edits: Vec<Edit>,
     ) -> Result<Self, Failure> {
         let (title, client, author) = (title.into(), view.client().clone(), view.author()?);
-        let operations = edits.iter().map(Edit::operation).collect::<Result<Vec<_>, _>>()?;
-        let request = DryRunRequest::new(Some(author.public()), vec![operations.clone()]);
-        let refusal = client.dry_run(&view.route(), &request).await?.and_then(|mut answer| answer.refusals.pop());
-        let body = html! { @for edit in &edits { (edit.render()) } };
-        let (done, route) = (format!("{title}: the change is in force."), view.route());
+        let refusal = client.check_edits(&author, &edits).await?;
+        let body = html! { @for edit in &edits { (render(edit)) } };
+        let done = format!("{title}: the change is in force.");
         let mut plan = Self::new(title, body, confirm, move |why| async move {
-            let after = client.page_of_objects(&route, None, false, None, 1).await?.height;
-            match client.change(&route, &author, Draft { after, operations, why, ..Draft::default() }).await?.standing {
+            match client.apply_edits(&author, &edits, &why).await?.standing {
                 Standing::InForce => Ok(done),
                 Standing::Waiting => Err(Failure::unavailable(
                     "The change was accepted but is not in force yet. It waits for a second cloud, and completes by itself.",
@@ -80,7 +65,7 @@ impl Plan {
             }
         });
         if let Some(refusal) = refusal {
-            plan.run = Err(refusal.problem.to_string());
+            plan.run = Err(refusal.to_string());
         }
         Ok(plan)
     }
@@ -104,29 +89,20 @@ impl Plan {
     }
 }
 
-impl Edit {
-    fn operation(&self) -> Result<Operation, Failure> {
-        let spec = self.after.as_ref().map(serde_json::value::to_raw_value).transpose().map_err(Failure::invalid)?;
-        let replaces = self.before.as_ref().map(|before| before.hash);
-        Ok(Operation { kind: self.id.kind.clone(), name: self.id.name.clone(), replaces, spec })
-    }
-
-    fn render(&self) -> Markup {
-        let (before, after) = (self.before.as_ref().and_then(|before| before.spec.as_ref()), self.after.as_ref());
-        let effects = kinds::find(&self.id.kind)
-            .map(|kind| kind.effects(&self.id, before.and_then(Value::as_object), after.and_then(Value::as_object)));
-        html! {
-            p.row {
-                @match (before, after) {
-                    (None, _) => (badge(Tone::Ok, "create")),
-                    (_, None) => (badge(Tone::Bad, "delete")),
-                    _ => (badge(Tone::Info, "change")),
-                }
-                b { (text(&self.id)) }
+/// Every field that the edit changes.
+fn render(edit: &Edit) -> Markup {
+    let [before, after] = [edit.held(), edit.after.clone()].map(|spec| spec.map(Value::Object));
+    html! {
+        p.row {
+            @match edit.action() {
+                Action::Create => (badge(Tone::Ok, "create")),
+                Action::Delete => (badge(Tone::Bad, "delete")),
+                Action::Change => (badge(Tone::Info, "change")),
             }
-            (difference_of(&self.id.kind, before, after))
-            @for effect in effects.unwrap_or_default() { p { "As a result, " (prose(&effect)) "." } }
+            b { (text(&edit.id)) }
         }
+        (difference_up_to(usize::MAX, &edit.id.kind, before.as_ref(), after.as_ref()))
+        @for effect in edit.effects() { p { "As a result, " (prose(&effect)) "." } }
     }
 }
 

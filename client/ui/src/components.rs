@@ -192,17 +192,21 @@ pub fn pre(text: impl AsRef<str>) -> Markup {
 
 /// The fields in which two specs differ, with names and values as a file of this kind writes them.
 pub fn difference_of(kind: &str, before: Option<&Value>, after: Option<&Value>) -> Markup {
+    difference_up_to(MAX_DIFFERENCE_ROWS, kind, before, after)
+}
+
+pub fn difference_up_to(rows: usize, kind: &str, before: Option<&Value>, after: Option<&Value>) -> Markup {
     let fields = changed_fields(kinds::find(kind), before, after);
     if fields.is_empty() {
         return html! { p.muted { "No field differs." } };
     }
     html! {
         div.difference {
-            @for (field, before, after) in fields.iter().take(MAX_DIFFERENCE_ROWS) {
+            @for (field, before, after) in fields.iter().take(rows) {
                 @if let Some(value) = before { del { span.unseen { "Before: " } (text(field)) " = " (text(value)) } }
                 @if let Some(value) = after { ins { span.unseen { "After: " } (text(field)) " = " (text(value)) } }
             }
-            @if fields.len() > MAX_DIFFERENCE_ROWS { p.muted { "And " (fields.len() - MAX_DIFFERENCE_ROWS) " more fields." } }
+            @if fields.len() > rows { p.muted { "And " (fields.len() - rows) " more fields." } }
         }
     }
 }

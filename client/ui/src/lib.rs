@@ -30,7 +30,7 @@ use tercet_core::ids::CloudId;
 
 /// What every page needs.
 mod prelude {
-    pub(crate) use crate::actions::{Edit, Plan};
+    pub(crate) use crate::actions::Plan;
     pub(crate) use crate::charts::*;
     pub(crate) use crate::components::*;
     pub(crate) use crate::format::*;
@@ -41,6 +41,7 @@ mod prelude {
     pub(crate) use maud::{Markup, Render, html};
     pub(crate) use tercet::client::{Client, Route};
     pub(crate) use tercet::http::Call;
+    pub(crate) use tercet::plan::Edit;
     pub(crate) use tercet_api::objects::Object;
     pub(crate) use tercet_core::declared::ObjectId;
     pub(crate) use tercet_core::ids::CloudId;

@@ -25,7 +25,7 @@ pub struct Observed {
     pub samples: Arc<VecDeque<Sample>>,
 }
 
-/// The highest counts that any cloud has reported so far, so that a cloud that catches up adds nothing.
+/// The highest counts that two clouds have reached so far, so that a cloud that catches up adds nothing.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
     pub unix_ms: u64,
@@ -53,8 +53,13 @@ impl Observed {
             }
         }
         let credible = || status.clouds.iter().filter(|cloud| !cloud.flagged);
-        let highest = |name: &str| credible().filter_map(|cloud| cloud.counts.get(name).copied()).max();
-        if let Some((accepted, sealed)) = highest("events").zip(highest("sealed")) {
+        // One cloud alone could report a count that the others never reach.
+        let second_highest = |name: &str| {
+            let mut counts = Vec::from_iter(credible().filter_map(|cloud| cloud.counts.get(name).copied()));
+            counts.sort_unstable();
+            counts.into_iter().nth_back(1)
+        };
+        if let Some((accepted, sealed)) = second_highest("events").zip(second_highest("sealed")) {
             let samples = Arc::make_mut(&mut self.samples);
             let (before, sealed_before) = samples.back().map_or((0, 0), |last| (last.accepted, last.sealed));
             if samples.len() == MAX_SAMPLES {

@@ -1,15 +1,22 @@
-//! The three clouds' answers to one read, and the choice of the one that a page shows.
+//! The three clouds' answers to one read, and the choice of the one that a page shows. That is for observations, which differ
+//! between honest clouds, and the page names the cloud. Objects are read with `View::agreed`.
 
 use crate::health::Trust;
+use crate::lock;
 use crate::page::Failure;
 use crate::sources::{Slot, is_refusal};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use tercet::Error;
 use tercet_core::ids::CloudId;
 use tokio::time::Instant;
 
+/// The clouds whose word alone a page shows.
+pub type Observers = Arc<Mutex<BTreeSet<CloudId>>>;
+
 pub struct Reads<T> {
     answers: Vec<Answer<T>>,
+    observers: Observers,
 }
 
 struct Answer<T> {
@@ -22,7 +29,7 @@ struct Answer<T> {
 }
 
 impl<T: Send + Sync + 'static> Reads<T> {
-    pub fn new(slots: impl Iterator<Item = (CloudId, Trust, Slot)>) -> Self {
+    pub fn new(slots: impl Iterator<Item = (CloudId, Trust, Slot)>, observers: Observers) -> Self {
         let answer = |(cloud, trust, slot): (CloudId, Trust, Slot)| Answer {
             cloud,
             trust,
@@ -31,7 +38,7 @@ impl<T: Send + Sync + 'static> Reads<T> {
             error: slot.error,
             at: slot.answered,
         };
-        Self { answers: slots.map(answer).collect() }
+        Self { answers: slots.map(answer).collect(), observers }
     }
 }
 
@@ -41,9 +48,17 @@ impl<T> Reads<T> {
         self.best_by(|_| ())
     }
 
-    /// The same, and of equally trusted answers the one with the largest key.
+    /// The same, and of equally trusted answers the one with the largest key. The key must not be a height or a count that a cloud
+    /// reports, because a liar would always win.
     pub fn best_by<K: Ord>(&self, key: impl Fn(&T) -> K) -> Result<Arc<T>, Failure> {
-        self.choose(key).map(|(_, value)| value)
+        let (cloud, value) = self.choose(key)?;
+        lock(&self.observers).insert(cloud.clone());
+        Ok(value)
+    }
+
+    /// How many credible clouds give an answer with the same `part` as this one.
+    pub fn support<K: PartialEq>(&self, answer: &T, part: impl Fn(&T) -> K) -> usize {
+        self.credible().filter(|other| part(other) == part(answer)).count()
     }
 
     /// The answer of this cloud, for a cursor that only it understands. Without a cloud, the best answer and who gave it.
@@ -61,13 +76,17 @@ impl<T> Reads<T> {
 
     /// The current answers of the clouds that are not proven to lie.
     pub fn credible(&self) -> impl Iterator<Item = &T> {
+        self.credible_by_cloud().map(|(_, value)| value)
+    }
+
+    pub fn credible_by_cloud(&self) -> impl Iterator<Item = (&CloudId, &T)> {
         let credible = self.answers.iter().filter(|it| it.is_current && it.trust > Trust::Convicted);
-        credible.filter_map(|it| it.value.as_deref())
+        credible.filter_map(|it| Some((&it.cloud, it.value.as_deref()?)))
     }
 
     /// Whether [`best`](Self::best) fails because the clouds refuse with this code.
     pub fn is_refused(&self, code: &str) -> bool {
-        self.best().is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
+        self.choose(|_| ()).is_err() && self.preferred().any(|it| it.error.as_ref().and_then(Error::code) == Some(code))
     }
 
     /// Whether every current answer arrived after this time.
@@ -121,7 +140,10 @@ mod tests {
             is_current,
             at: Some(Instant::now()),
         };
-        Reads { answers: ["aws", "azure", "gcp"].into_iter().zip(answers).map(answer).collect() }
+        Reads {
+            answers: ["aws", "azure", "gcp"].into_iter().zip(answers).map(answer).collect(),
+            observers: Observers::default(),
+        }
     }
 
     #[test]
@@ -132,6 +154,13 @@ mod tests {
             (Trust::Healthy, true, Some(1)),
         ]);
         assert_eq!(*reads.best_by(|value| *value).unwrap(), 1);
+    }
+
+    #[test]
+    fn the_answer_of_two_clouds_is_preferred_to_a_higher_one_and_its_cloud_is_named() {
+        let reads = reads([9, 1, 1].map(|value| (Trust::Healthy, true, Some(value))));
+        assert_eq!(*reads.best_by(|value| reads.support(value, |it| *it)).unwrap(), 1);
+        assert_eq!(*lock(&reads.observers), [CloudId::new("azure").unwrap()].into());
     }
 
     #[test]

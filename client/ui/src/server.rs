@@ -12,6 +12,8 @@ use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
+use futures::TryFutureExt;
+use hyper_util::service::TowerToHyperService;
 use std::io;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -19,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::client::Patience;
 use tercet::http::ATTEMPT_TIMEOUT;
-use tercet::loopback::Guard;
+use tercet::loopback::{self, Callers, Guard};
 use tercet::{Context, Error};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -82,7 +84,7 @@ pub struct Server {
 impl Server {
     /// Opens the port. The cluster does not have to be up.
     pub async fn bind(context: &Context, options: Options) -> Result<Self, Error> {
-        tercet::loopback::parse_listen(&options.listen.to_string()).map_err(Error::Invalid)?;
+        loopback::parse_listen(&options.listen.to_string()).map_err(Error::Invalid)?;
         if options.public_url.is_some() && !options.read_only {
             return Err(Error::Invalid("a dashboard behind a reverse proxy must be read-only".into()));
         }
@@ -146,8 +148,9 @@ impl Server {
     pub async fn run(&self) {
         let Some(listener) = lock(&self.listener).take() else { return };
         let router = Router::new().fallback(handle).with_state(self.app.clone());
+        let accept = || listener.accept().map_ok(|(stream, _)| stream);
         tokio::select! {
-            _ = axum::serve(listener, router).into_future() => {}
+            () = loopback::serve(accept, Callers::AllLocalUsers, TowerToHyperService::new(router)) => {}
             () = monitor::run(&self.app.reader, &self.app.context, &self.app.observed) => {}
         }
     }
@@ -203,7 +206,7 @@ async fn respond(app: Arc<App>, request: Request) -> Response {
             // The header also has the cookies of other local servers, which may hold any bytes.
             let headers = head.headers.get_all(header::COOKIE);
             let cookies: Vec<_> = headers.iter().map(|it| String::from_utf8_lossy(it.as_bytes())).collect();
-            app.session.admit(path, cookies.iter().map(|it| &**it))
+            app.session.admit(path, cookies.iter().map(|it| &**it)).inspect(|_| loopback::admit(&head.extensions))
         }
     };
     let Some(name) = name else {

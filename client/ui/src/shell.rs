@@ -66,6 +66,7 @@ fn render(view: &View, page: &Page, open_alerts: usize) -> Markup {
                 }
                 div #notices .stack role="status" { (notices(view)) }
                 div #page .stack { (page.body) }
+                p #observers .muted.small { (observers(view)) }
             }
         }
     };
@@ -128,6 +129,11 @@ fn age(view: &View, cloud: &CloudId, freshness: Freshness) -> Markup {
     html! { li.(tone.class()) { b { (cloud.as_str()) } " " (said) } }
 }
 
+fn observers(view: &View) -> Markup {
+    let clouds = Vec::from_iter(view.observers().iter().map(CloudId::to_string));
+    html! { @if !clouds.is_empty() { "Observations on this page are as reported by " (clouds.join(" and ")) ". No second cloud confirms them." } }
+}
+
 fn notices(view: &View) -> Markup {
     let result = view.param("done").and_then(|token| view.app.actions.result(token));
     // The Overview says it itself.
@@ -140,6 +146,9 @@ fn notices(view: &View) -> Markup {
             None => {}
         }
         @if let Some(outage) = outage { (notice(outage.tone, html! { b { (outage.sentence) } " " (prose(&outage.consequence)) })) }
+        @for (about, at) in view.unconfirmed().iter().take(MAX_DISAGREEMENTS) {
+            (notice(Tone::Warn, html! { "Two clouds last agreed on " (text(about)) " " (span(at.elapsed().as_millis() as u64)) " ago. This page shows that state." }))
+        }
         @for disagreement in disagreements.iter().take(MAX_DISAGREEMENTS) {
             (notice(Tone::Warn, html! {
                 b { "The clouds disagree about " (text(&disagreement.about)) "." }

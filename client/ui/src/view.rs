@@ -4,20 +4,26 @@ use crate::health::{State, Trust};
 use crate::lock;
 use crate::monitor::Observed;
 use crate::prelude::*;
+use crate::reads::Observers;
 use crate::server::App;
-use crate::sources::{Fetch, Value};
+use crate::sources::{Fetch, Value, is_refusal};
+use bytes::Bytes;
 use futures::FutureExt;
 use serde::de::DeserializeOwned;
 use std::any::TypeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tercet::agreed::Agreed;
+use tercet::exports::Proof;
 use tercet::objects::Author;
 use tercet::status::{ClusterAlerts, ClusterStatus};
 use tercet::{Context, Error};
+use tercet_api::alerts::Alert;
+use tercet_api::objects::Objects;
 use tercet_api::tenants::Tenants;
 use tercet_core::ids::TenantId;
 use tercet_core::time::WallMillis;
@@ -46,6 +52,9 @@ pub struct View {
     /// For each cloud, the state of the oldest data that this page read.
     freshness: Mutex<Vec<Option<Freshness>>>,
     disagreements: Mutex<Vec<Disagreement>>,
+    observers: Observers,
+    /// The objects that no quorum confirms now, each with the time at which one last did.
+    unconfirmed: Mutex<Vec<(String, Instant)>>,
     bypassed_cache: AtomicBool,
 }
 
@@ -62,12 +71,32 @@ pub struct Disagreement {
     pub answers: Vec<(CloudId, String)>,
 }
 
+/// One cloud's answer, and the part of it that a quorum gave.
+struct Confirmed<T, K> {
+    part: Agreed<K>,
+    cloud: CloudId,
+    whole: Arc<T>,
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static, K: PartialEq + Send + Sync + 'static> Confirmed<T, K> {
+    async fn fetch(client: Client, about: String, call: Call, part: fn(&T) -> K) -> Result<Value, Error> {
+        let (client, call) = (&client, &call);
+        let read = |route: Route| async move {
+            let answer = client.send(&route, call).await?;
+            Ok((client.cloud_of(&answer).clone(), answer.json::<T>()?))
+        };
+        let (part, (cloud, whole)) = client.agreed_by(&about, read, |it: &(CloudId, T)| Some(part(&it.1))).await?;
+        Ok(Arc::new(Self { part, cloud, whole: Arc::new(whole) }))
+    }
+}
+
 impl View {
     pub fn new(app: Arc<App>, here: Href) -> Self {
         let observed = app.observed.borrow().clone();
         let freshness = Mutex::new(vec![None; app.clouds.len()]);
-        let (deadline, (disagreements, bypassed_cache)) = (Instant::now() + PAGE_WAIT, Default::default());
-        Self { app, observed, here, deadline, freshness, disagreements, bypassed_cache }
+        let (deadline, (disagreements, observers, unconfirmed, bypassed_cache)) =
+            (Instant::now() + PAGE_WAIT, Default::default());
+        Self { app, observed, here, deadline, freshness, disagreements, observers, unconfirmed, bypassed_cache }
     }
 
     /// This page with its parameters, without the result of the last action.
@@ -184,7 +213,8 @@ impl View {
             }));
         }
         let trust = states.into_iter().map(|state| state.map_or(Trust::Healthy, State::trust));
-        Reads::new(self.clouds().into_iter().zip(trust).zip(slots).map(|((cloud, trust), slot)| (cloud, trust, slot)))
+        let slots = self.clouds().into_iter().zip(trust).zip(slots).map(|((cloud, trust), slot)| (cloud, trust, slot));
+        Reads::new(slots, self.observers.clone())
     }
 
     /// Reads one route.
@@ -197,22 +227,108 @@ impl View {
         .await
     }
 
+    /// The `part` of a route's answer that a quorum of clouds gives, from the shared cache. While none does, it is the last such part.
+    pub async fn agreed<T, K>(&self, about: &str, call: Call, part: fn(&T) -> K) -> Result<K, Failure>
+    where
+        T: DeserializeOwned + Send + Sync + 'static,
+        K: PartialEq + Clone + Send + Sync + 'static,
+    {
+        Ok(K::clone(&self.confirmed(about, call, part).await?.part))
+    }
+
+    /// An answer whose `part` a quorum gives. The rest is one cloud's observation, and the page names that cloud.
+    pub async fn agreed_in_part<T, K>(&self, about: &str, call: Call, part: fn(&T) -> K) -> Result<Arc<T>, Failure>
+    where
+        T: DeserializeOwned + Send + Sync + 'static,
+        K: PartialEq + Send + Sync + 'static,
+    {
+        let confirmed = self.confirmed(about, call, part).await?;
+        self.name_observer(confirmed.cloud.clone());
+        Ok(confirmed.whole.clone())
+    }
+
+    /// The latest versions of an object, the newest first.
+    pub async fn history(&self, kind: &str, name: &str, limit: usize) -> Result<Vec<Object>, Failure> {
+        let call = Call::get(&["v1", "objects", kind, name, "history"]).query("limit", limit);
+        self.agreed(&format!("the history of {kind} {name}"), call, |it: &Objects| it.objects.clone()).await
+    }
+
+    async fn confirmed<T, K>(&self, about: &str, call: Call, part: fn(&T) -> K) -> Result<Arc<Confirmed<T, K>>, Failure>
+    where
+        T: DeserializeOwned + Send + Sync + 'static,
+        K: PartialEq + Send + Sync + 'static,
+    {
+        let key = (format!("{:?} {:?}", call.path, call.query), TypeId::of::<Confirmed<T, K>>());
+        let (client, what) = (self.app.actor.clone(), about.to_owned());
+        let fetch: Fetch =
+            Arc::new(move |_| Confirmed::fetch(client.clone(), what.clone(), call.clone(), part).boxed());
+        let expected = [self.app.actor.is_quorum(self.app.clouds.iter().filter(|cloud| !self.is_lost(cloud)))];
+        let slot = self.app.sources.read(key, EVERY, fetch, &expected, self.deadline).await.remove(0);
+        let old = slot.answered.filter(|at| !slot.is_current() && at.elapsed() > DISAGREEMENT);
+        match (slot.value.and_then(|value| value.downcast().ok()), slot.error) {
+            (Some(confirmed), _) => {
+                lock(&self.unconfirmed).extend(old.map(|at| (about.to_owned(), at)));
+                Ok(confirmed)
+            }
+            (None, Some(error)) if is_refusal(&error) => Err(error.into()),
+            (None, _) => Err(Failure::unavailable(format!(
+                "No two clouds agree on {about} now. The Overview shows the state of each cloud."
+            ))),
+        }
+    }
+
+    /// Fetches a proof and verifies it.
+    pub async fn proof(&self, route: &Route, proof: Proof<'_>) -> Result<Bytes, Failure> {
+        let trust = self.context().trust_bundle().map_err(Error::from)?;
+        Ok(self.client().proof(route, &trust, proof).await?)
+    }
+
+    /// Records that this page shows something on the word of this cloud alone.
+    pub fn name_observer(&self, cloud: CloudId) {
+        lock(&self.observers).insert(cloud);
+    }
+
+    pub fn observers(&self) -> Vec<CloudId> {
+        lock(&self.observers).iter().cloned().collect()
+    }
+
+    pub fn unconfirmed(&self) -> Vec<(String, Instant)> {
+        lock(&self.unconfirmed).clone()
+    }
+
     /// The tenants that the token may read, without those of the cluster itself.
     pub async fn tenants(&self) -> Vec<TenantId> {
-        let known = self.get::<Tenants>(Call::get(&["v1", "tenants"])).await.best_by(|known| known.tenants.len());
+        let known = self.get::<Tenants>(Call::get(&["v1", "tenants"])).await;
+        let known = known.best_by(|it| known.support(it, Tenants::clone));
         let ids = known.iter().flat_map(|known| &known.tenants).map(|tenant| tenant.id.clone());
         ids.filter(|id| !id.is_reserved()).collect()
     }
 
-    /// The active alerts of all clouds, the most severe first.
+    /// The active alerts of all clouds, the most severe first. One that no second cloud confirms names its cloud, and no node.
     pub async fn alerts(&self) -> Result<ClusterAlerts, Failure> {
         let fetch = |client: Client, cloud| async move { client.alerts(&Route::Only(cloud)).await };
         let reads = self.read("alerts", EVERY, fetch).await;
-        // Agreed alerts come from one cloud, because one that is cut off still lists those that were resolved.
-        let best = reads.best()?;
-        let local = reads.credible().flatten().filter(|alert| alert.cloud.is_some());
+        let (shown, best) = reads.of_or_best(None)?;
+        let answers = Vec::from_iter(reads.credible_by_cloud());
+        let mut by_name = BTreeMap::<&str, Vec<(&CloudId, &Alert)>>::new();
+        for &(cloud, listed) in &answers {
+            listed.iter().for_each(|alert| by_name.entry(&alert.name).or_default().push((cloud, alert)));
+        }
+        let is_agreed = |alert: &&Alert| {
+            let listing = by_name[alert.name.as_str()].iter().filter(|(_, other)| other == alert);
+            alert.cloud.is_none() && self.app.reader.is_quorum(listing.map(|(cloud, _)| *cloud))
+        };
+        let mut all = Vec::from_iter(reads.credible().flatten().filter(is_agreed).cloned());
+        let agreed = BTreeSet::from_iter(all.iter().map(|alert| alert.name.clone()));
+        // Alerts that no second cloud confirms come from one cloud, because one that is cut off still lists those that were resolved.
+        let unconfirmed = best.iter().filter(|alert| alert.cloud.is_none() && !agreed.contains(&alert.name));
+        all.extend(unconfirmed.map(|alert| Alert { cloud: Some(shown.clone()), node: None, ..alert.clone() }));
+        for (cloud, listed) in answers.iter().copied().chain([(shown, &*best)]) {
+            let is_own = |alert: &&Alert| alert.cloud.as_ref() == Some(cloud) && alert.node.is_some();
+            all.extend(listed.iter().filter(is_own).cloned());
+        }
         let unanswered = reads.each().filter(|(_, alerts)| alerts.is_none()).map(|(cloud, _)| cloud.clone());
-        Ok(ClusterAlerts::new(best.iter().chain(local).cloned().collect(), unanswered.collect()))
+        Ok(ClusterAlerts::new(all, unanswered.collect()))
     }
 
     /// Tells the user above the page if the clouds have given different answers for a while.

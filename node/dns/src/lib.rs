@@ -1,5 +1,5 @@
 //! DNS for Tercet: a [`Server`] answers queries for [`Zone`]s, and a [`Publisher`] publishes a zone to an external name server.
-//! This crate makes no routing decisions: the caller gives it each host's endpoints and their weights.
+//! This crate makes no routing decisions: each host's endpoints and their weights follow from committed objects.
 
 mod content;
 mod publish;
@@ -9,10 +9,12 @@ mod server;
 mod udp;
 mod value;
 mod wire;
+mod zones;
 
-pub use publish::{Publisher, keep_published, publisher_entries, publishers};
+pub use publish::{Publisher, keep_published, keep_published_confirmed, publisher_entries, publishers};
 pub use server::Server;
 pub use wire::ask;
+pub use zones::zones_of;
 
 use std::net::IpAddr;
 

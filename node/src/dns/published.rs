@@ -58,9 +58,13 @@ impl Publisher for Tracked {
     }
 
     fn publish<'a>(&'a self, zone: &'a Zone) -> BoxFuture<'a, Result<(), String>> {
+        self.publish_over(zone, zone.serial)
+    }
+
+    fn publish_over<'a>(&'a self, zone: &'a Zone, serial: u64) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             lock(&self.state).trying_since.get_or_insert_with(Instant::now);
-            self.publisher.publish(zone).await?;
+            self.publisher.publish_over(zone, serial).await?;
             *lock(&self.state) = State { hosts: Some(zone.hosts.clone()), trying_since: None };
             Ok(())
         })

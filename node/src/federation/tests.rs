@@ -10,6 +10,7 @@ mod sim;
 mod verifying;
 mod versions;
 mod wires;
+mod zones;
 
 use super::PeerCloud;
 use crate::env::Entropy;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tercet_tests::process::Process;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually, programs};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -100,6 +100,7 @@ fn snapshots_chain_and_prove_events_to_an_outsider() {
     no_secret_is_exported(&cluster, &second["snapshot"]["number"]);
     go_reproduces_the_root(&cluster, &second["snapshot"]);
     a_lying_cloud_is_found_out(&cluster);
+    one_cloud_changes_no_export(&cluster);
 
     cluster.kill_cloud("gcp");
     submit(&cli, "order-3", "final");
@@ -179,19 +180,8 @@ fn go_reproduces_the_root(cluster: &Cluster, snapshot: &Value) {
 }
 
 fn a_lying_cloud_is_found_out(cluster: &Cluster) {
-    if !has("python3", "--version") {
-        return;
-    }
-    let mut python = Command::new("python3");
-    python.arg(source("tests/audit/lying_cloud.py")).arg(cluster.data_dir()).args(["gcp-1", &cluster.url("gcp-1")]);
-    let liar = Process::start(python);
-    let url = eventually("the stand-in listens", LIMIT, || {
-        let output = liar.output();
-        output.lines().find_map(|line| Some(line.strip_prefix("listening on ")?.to_owned())).ok_or(output.clone())
-    });
-    let cli = context_with(cluster, "lying.toml", &cluster.url("gcp-1"), &url);
-    let full = ["audit", "verify", "--full", "--cloud", "gcp"];
-    fs::write(cluster.data_dir().join("lie"), "").unwrap();
+    let Some(liar) = StandIn::start(cluster, "gcp-1") else { return };
+    let (cli, full) = (&liar.cli, ["audit", "verify", "--full", "--cloud", "gcp"]);
     cli.run(&full).ok();
     for (lie, why) in [
         ("payload", "order-2 of tenant default): its stored content does not have the hash"),
@@ -200,9 +190,18 @@ fn a_lying_cloud_is_found_out(cluster: &Cluster) {
         ("latest", "gcp lacks snapshot 2"),
         ("first", "snapshot 1 on gcp is not the one"),
     ] {
-        fs::write(cluster.data_dir().join("lie"), lie).unwrap();
-        assert_refused(&cli, &full, why);
+        liar.tell(lie);
+        assert_refused(cli, &full, why);
     }
+}
+
+fn one_cloud_changes_no_export(cluster: &Cluster) {
+    let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
+    liar.replace("order-1", "order-2");
+    let lists = |flags: &[&str]| liar.cli.run(&[&["audit", "log"], flags].concat()).ok().text().contains("order-1");
+    assert_eq!([lists(&["--cloud", "aws"]), lists(&[])], [false, true]);
+    let export = ["audit", "export", "--event", "order-1", "--cloud", "aws"];
+    assert_refused(&liar.cli, &export, "proves something other than what was asked for");
 }
 
 #[test]

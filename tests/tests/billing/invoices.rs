@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_core::billing::Month;
 use tercet_core::time::WallMillis;
 use tercet_tests::process::faketime;
+use tercet_tests::stand_in::StandIn;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
 
@@ -98,6 +99,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let trust = cluster.data_dir().join("trust.json").display().to_string();
     let verified = Cli::offline().run(&["audit", "verify", &bundle, "--trust", &trust]).ok().text();
     assert!(verified.contains("acme") && verified.contains("3.25"), "{verified}");
+    one_cloud_changes_no_closed_invoice(&cluster, &month_text);
 
     let url = cluster.leader_url("aws");
     let get = |token: &str, path: &str| cluster.api().get(&format!("{url}/v1/{path}")).token(token).send();
@@ -119,4 +121,17 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
         [&get(&other, &lists[0]).ok()["reports"], &get(&other, &lists[1]).ok()["invoices"]],
         [&Value::Array(Vec::new()); 2]
     );
+}
+
+fn one_cloud_changes_no_closed_invoice(cluster: &Cluster, month: &str) {
+    let Some(liar) = StandIn::start(cluster, "aws-1") else { return };
+    liar.replace(r"3\.25", "9.75");
+    let run = |words: &[&str]| liar.cli.run(&[&["invoice"], words, &["acme", "--month", month]].concat());
+    assert!(run(&["show", "--cloud", "aws"]).ok().text().contains("9.75"));
+    for words in [&["show"][..], &["export"], &["export", "--cloud", "aws"]] {
+        let text = run(words).ok().text();
+        assert!(text.contains("3.25") && !text.contains("9.75"), "{words:?}: {text}");
+    }
+    assert!(run(&["export", "--format", "bundle", "--cloud", "aws"]).expect(4).stderr.contains("does not verify"));
+    assert!(run(&["export", "--format", "bundle"]).ok().text().contains("3.25"));
 }

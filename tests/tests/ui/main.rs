@@ -6,6 +6,7 @@ mod cluster;
 mod dashboard;
 mod domains;
 mod evidence;
+mod one_cloud;
 mod tour;
 
 use std::time::Duration;

@@ -1,12 +1,13 @@
 //! A file that can be read more than once, as UTF-8. Readers first look at all values to learn their spelling, and then convert them.
 
 use crate::exit::Failure;
-use crate::session::read_at_most;
+use crate::session::read_checked;
 use clap::ValueEnum;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tercet::import::MAX_SKIPPED_BYTES;
 use tercet_core::ids::Hash;
 use tercet_core::text;
 use tercet_core::wire::{sha256, sha256_of};
@@ -51,7 +52,7 @@ impl Input {
             Ok(file) if file.is_file() && path != Path::new("-") => {
                 Ok(Self { path: path.to_owned(), piped: None, length: file.len() })
             }
-            _ => Ok(Self::of(path, &read_at_most(path, MAX_PIPED_BYTES)?)),
+            _ => Ok(Self::of(path, &read_checked(path, MAX_PIPED_BYTES, lines_end())?)),
         }
     }
 
@@ -107,6 +108,19 @@ impl Input {
 
     pub fn unreadable(&self, error: &io::Error) -> Failure {
         Failure::usage(format!("cannot read {}: {error}", self.name()))
+    }
+}
+
+/// Refuses a line without an end, block by block. A JSON array may be one long line, so the end of an object counts too.
+fn lines_end() -> impl FnMut(&[u8]) -> Result<(), String> {
+    let mut length = 0;
+    move |block: &[u8]| {
+        let after_end = block.iter().rev().position(|byte| matches!(byte, b'\n' | b'\r' | b'}'));
+        length = after_end.unwrap_or(length + block.len());
+        if length > MAX_SKIPPED_BYTES {
+            return Err(format!("a line does not end within the limit of {MAX_SKIPPED_BYTES} bytes"));
+        }
+        Ok(())
     }
 }
 

@@ -160,3 +160,9 @@ fn an_ambiguous_date_is_settled_by_its_column_or_refused() {
     assert_eq!(order(&["01.02.2024"]), Ok(Some(Order::Dmy)));
     assert!(order(&["01/02/2024"]).unwrap_err().contains("--date-order dmy if it means 2024-02-01"));
 }
+
+#[test]
+fn an_endless_line_is_refused_at_its_limit() {
+    let refusal = Input::open(Path::new("/dev/zero")).unwrap_err().message;
+    assert!(refusal.contains("a line does not end within the limit of 16777216 bytes"), "{refusal}");
+}

@@ -3,10 +3,12 @@
 use super::changes::{log, time_and_author};
 use crate::health::is_unanswered;
 use crate::prelude::*;
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use tercet_api::alerts::Alert;
-use tercet_api::objects::Objects;
 use tercet_core::alerts::{ACKNOWLEDGEMENT, ALERT, AlertSpec, Severity};
+
+/// How far the clock of a node may be ahead.
+const MAX_SKEW_MS: u64 = 60_000;
 
 pub async fn page(view: &View) -> Result<Page, Failure> {
     if let Some(name) = view.param("name") {
@@ -63,9 +65,10 @@ fn alert_link(name: &str) -> Markup {
 }
 
 fn observer(alert: &Alert) -> String {
-    match alert.cloud.as_ref().zip(alert.node.as_ref()) {
-        Some((cloud, node)) => format!("Observed by {cloud}, node {node}"),
-        None => "Agreed by two clouds".to_owned(),
+    match (&alert.cloud, &alert.node) {
+        (Some(cloud), Some(node)) => format!("Observed by {cloud}, node {node}"),
+        (Some(cloud), None) => format!("Reported by {cloud}, and confirmed by no other cloud"),
+        (None, _) => "Agreed by two clouds".to_owned(),
     }
 }
 
@@ -117,12 +120,10 @@ fn transition(view: &View, version: &Object, previous: Option<&Value>) -> Markup
 
 async fn one(view: &View, name: &str) -> Result<Page, Failure> {
     // One version more than is shown tells what the oldest shown one changed.
-    let versions =
-        |kind| view.get::<Objects>(Call::get(&["v1", "objects", kind, name, "history"]).query("limit", ROWS + 1));
+    let versions = |kind| view.history(kind, name, ROWS + 1);
     let (all, history, acknowledgements) = futures::join!(view.alerts(), versions(ALERT), versions(ACKNOWLEDGEMENT));
     let active: Vec<_> = all?.alerts.into_iter().filter(|alert| alert.name == name).collect();
-    let [history, acknowledgements] = [history, acknowledgements]
-        .map(|reads| reads.best_by(|it| it.height).map(|it| it.objects.clone()).unwrap_or_default());
+    let [history, acknowledgements] = [history, acknowledgements].map(Result::unwrap_or_default);
     let state = html! {
         @if active.is_empty() { (none("This alert is not active.")) }
         @for alert in &active {
@@ -156,14 +157,28 @@ async fn one(view: &View, name: &str) -> Result<Page, Failure> {
 
 pub async fn plan_acknowledge(view: &View) -> Result<Plan, Failure> {
     let name = view.required("name")?;
-    // Several nodes may observe a local alert. The highest version covers them all.
-    let alert = view.alerts().await?.alerts.into_iter().filter(|alert| alert.name == name).max_by_key(|it| it.version);
-    let alert = alert.ok_or_else(|| Failure::not_found(format!("The alert {name} is not active.")))?;
+    let (agreed, local): (Vec<_>, Vec<_>) = view
+        .alerts()
+        .await?
+        .alerts
+        .into_iter()
+        .filter(|alert| alert.name == name)
+        .partition(|alert| alert.cloud.is_none());
+    // The version of a local alert is its time, and the latest covers all nodes. A time in the future would also cover later alerts.
+    let is_past = |alert: &Alert| alert.version == alert.since.0 && alert.version <= view.now().0 + MAX_SKEW_MS;
+    let local = local.into_iter().filter(|alert| alert.node.is_some() && is_past(alert)).max_by_key(|it| it.version);
+    let alert = agreed.into_iter().next().or(local);
+    let alert = alert.ok_or_else(|| {
+        Failure::not_found(format!(
+            "The alert {name} is not active, no two clouds agree on it, or it is dated in the future."
+        ))
+    })?;
     let id = ObjectId::new(ACKNOWLEDGEMENT, name);
-    let before = view.client().object(&view.route(), &id).await?;
-    let edit = Edit { id, before, after: Some(json!({ "alertVersion": alert.version })) };
+    let before = view.client().agreed_object(&id).await?;
+    let edit = Edit::new(id, before, Some(Map::from_iter([("alertVersion".to_owned(), alert.version.into())])));
     let note = html! {
         p { (severity(alert.severity)) " " (prose(&alert.says)) }
+        p.muted { (observer(&alert)) "." }
         p.muted { "The alert stays listed. It counts as acknowledged until it changes or is raised again." }
     };
     Ok(Plan::change(view, format!("Acknowledge {name}"), "Acknowledge", vec![edit]).await?.note(note).back("alerts"))

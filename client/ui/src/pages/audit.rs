@@ -2,13 +2,14 @@
 
 use crate::prelude::*;
 use std::collections::BTreeMap;
+use tercet::exports::Proof;
 use tercet_api::anchors::{AnchorStatus, Anchors};
 use tercet_api::snapshots::{SnapshotList, SnapshotView};
 use tercet_core::certificate::MEDIA_TYPE;
 
 pub async fn page(view: &View) -> Result<Page, Failure> {
     if let Some(number) = view.parsed::<u64>("certificate")? {
-        let certificate = view.client().snapshot_certificate(&view.route(), number).await?;
+        let certificate = view.proof(&view.route(), Proof::Snapshot(number)).await?;
         return Ok(Page::download(&format!("snapshot-{number}.cert"), MEDIA_TYPE, certificate));
     }
     let latest = Call::get(&["v1", "audit", "snapshots"]).query("limit", ROWS);
@@ -19,15 +20,25 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
             .query("after", after)
             .query("limit", (before.saturating_sub(1) - after).max(1))
     });
-    let (latest, shown, anchors) = futures::join!(
-        view.get::<SnapshotList>(latest),
-        view.get::<SnapshotList>(older),
+    // Each cloud learns of anchors at its own time.
+    let decided = |list: &SnapshotList| {
+        (
+            list.auditing,
+            Vec::from_iter(
+                list.snapshots.iter().map(|it| (it.number, it.digest, it.snapshot.digest(), it.provisional)),
+            ),
+        )
+    };
+    let (each, list, shown, anchors) = futures::join!(
+        view.get::<SnapshotList>(latest.clone()),
+        view.agreed_in_part("the snapshots", latest, decided),
+        view.agreed_in_part("the snapshots", older, decided),
         view.get::<Anchors>(Call::get(&["v1", "audit", "anchors"])),
     );
-    view.compare("the latest snapshot", &latest, |list| {
+    view.compare("the latest snapshot", &each, |list| {
         list.snapshots.last().map_or("none".into(), |it| format!("{} ({:.12})", it.number, it.digest.to_string()))
     });
-    let (list, shown) = (latest.best_by(|list| list.latest)?, shown.best_by(|list| list.latest)?);
+    let (list, shown) = (list?, shown?);
     let page = |body| {
         Page::new("Audit", body)
             .lead("Snapshots fix the order of all confirmed events. Anchors prove their age to outsiders.")
@@ -97,29 +108,29 @@ fn anchor_problems(reads: &Reads<Anchors>) -> Markup {
 }
 
 fn anchor_table(view: &View, reads: &Reads<Anchors>, latest: u64) -> Markup {
-    let mut methods = BTreeMap::<&str, Vec<&AnchorStatus>>::new();
-    for status in reads.credible().flat_map(|anchors| &anchors.anchors) {
-        methods.entry(status.method.as_str()).or_default().push(status);
+    let mut methods = BTreeMap::<(&str, &CloudId), &AnchorStatus>::new();
+    for (cloud, anchors) in reads.credible_by_cloud() {
+        methods.extend(anchors.anchors.iter().map(|status| ((status.method.as_str(), cloud), status)));
     }
     if methods.is_empty() {
         return none("No anchor is configured. Name a time-stamping authority or a chain in a cloud's anchors.toml.");
     }
     table(
         "Anchors",
-        &["Method", "State", "Every", ">Snapshot", "Proven time"],
+        &["Method", "Cloud", "State", "Every", ">Snapshot", "Proven time"],
         html! {
-            @for (method, clouds) in methods {
-                @let receipt = clouds.iter().filter_map(|it| it.receipt.as_ref()).max_by_key(|receipt| receipt.snapshot);
-                @let attempts = Vec::from_iter(clouds.iter().flat_map(|it| &it.attempts));
+            @for ((method, cloud), status) in methods {
+                @let (receipt, attempts) = (status.receipt.as_ref(), &status.attempts);
                 tr {
                     td { (name(method)) }
+                    td { (name(cloud.as_str())) }
                     td {
                         @if attempts.iter().any(|attempt| attempt.problem.is_some()) { (badge(Tone::Bad, "failing")) }
                         @else if receipt.is_some_and(|receipt| receipt.snapshot >= latest) { (badge(Tone::Ok, "up to date")) }
                         @else if !attempts.is_empty() { (badge(Tone::Info, "in progress")) }
                         @else { (badge(Tone::Muted, "idle")) }
                     }
-                    td { (text(clouds.iter().find_map(|it| it.every.as_deref()).unwrap_or("–"))) }
+                    td { (text(status.every.as_deref().unwrap_or("–"))) }
                     td.num { (receipt.map_or("–".into(), |receipt| number(receipt.snapshot))) }
                     td.nowrap { @if let Some(receipt) = receipt { (view.ago(receipt.time)) } @else { "–" } }
                 }

@@ -1,8 +1,9 @@
 //! The Changes page: who changed what, the versions of one object, and rolling it back.
 
 use crate::prelude::*;
+use axum::http::StatusCode;
 use serde_json::Value;
-use std::sync::Arc;
+use tercet::plan::spec_of;
 use tercet_api::changes::ChangeLog;
 use tercet_api::kinds;
 use tercet_api::objects::{MAX_OBJECTS, Objects};
@@ -64,17 +65,18 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
 }
 
 /// The page of the change log that `?after=` selects.
-pub async fn log(view: &View, kind: Option<&str>, by_clouds: Option<bool>) -> Result<Arc<ChangeLog>, Failure> {
+pub async fn log(view: &View, kind: Option<&str>, by_clouds: Option<bool>) -> Result<ChangeLog, Failure> {
     let call = Call::get(&["v1", "changes"])
         .query("limit", ROWS)
         .query_unless_empty("kind", kind.unwrap_or_default())
         .query_unless_empty("byClouds", &by_clouds.map(|by| by.to_string()).unwrap_or_default())
         .query_unless_empty("after", view.param("after").unwrap_or_default());
-    let reads = view.get::<ChangeLog>(call).await;
-    if reads.is_refused("not_found") {
-        return Err(Failure::not_found("The nodes are older than 0.2.3 and have no change log; use `tercet history`."));
-    }
-    reads.best()
+    view.agreed("the change log", call, ChangeLog::clone).await.map_err(|failure| match failure.status {
+        StatusCode::NOT_FOUND => {
+            Failure::not_found("The nodes are older than 0.2.3 and have no change log; use `tercet history`.")
+        }
+        _ => failure,
+    })
 }
 
 fn href(kind: &str, name: &str) -> Href {
@@ -123,13 +125,12 @@ fn summary(object: &Object, previous: Option<&Value>) -> Markup {
 
 async fn one(view: &View, id: ObjectId) -> Result<Page, Failure> {
     let page = view.parsed::<usize>("page")?.unwrap_or(1).clamp(1, MAX_OBJECTS / VERSIONS - 1);
+    let latest = view.get::<Objects>(Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", 1));
     // One version more than is shown tells what the oldest shown one changed.
-    let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", page * VERSIONS + 1);
-    let reads = view.get::<Objects>(call).await;
-    let latest = |history: &Objects| history.objects.first().map_or(0, |object| object.version);
-    view.compare(&id.to_string(), &reads, |history| format!("version {}", latest(history)));
-    let history = reads.best_by(|history| history.height)?;
-    let versions = &history.objects;
+    let (reads, versions) = futures::join!(latest, view.history(&id.kind, &id.name, page * VERSIONS + 1));
+    let latest = |versions: &[Object]| versions.first().map_or(0, |object| object.version);
+    view.compare(&id.to_string(), &reads, |history| format!("version {}", latest(&history.objects)));
+    let versions = versions?;
     let newer = (page > 1).then(|| ("Newer", view.here().with("page", page - 1)));
     let has_older = versions.len() > page * VERSIONS && (page + 1) * VERSIONS < MAX_OBJECTS;
     let older = has_older.then(|| ("Older", view.here().with("page", page + 1)));
@@ -152,7 +153,7 @@ async fn one(view: &View, id: ObjectId) -> Result<Page, Failure> {
         }
         (page_links("", newer, older))
     };
-    let lead = format!("{}. {}", plural(latest(&history), "version"), why_not(&id).unwrap_or_default());
+    let lead = format!("{}. {}", plural(latest(&versions), "version"), why_not(&id).unwrap_or_default());
     Ok(Page::new(id.to_string(), body).parent("Changes", "changes").lead(lead))
 }
 
@@ -174,7 +175,7 @@ pub async fn plan_roll_back(view: &View) -> Result<Plan, Failure> {
     if let Some(why) = why_not(&id) {
         return Err(Failure::invalid(why));
     }
-    let versions = view.client().object_history(&view.route(), &id, MAX_OBJECTS).await?;
+    let versions = view.client().agreed_history(&id, MAX_OBJECTS).await?;
     let wanted = versions.iter().find(|object| object.version == to);
     let wanted = wanted.ok_or_else(|| Failure::not_found(format!("{id} has no version {to}.")))?;
     if wanted.spec == versions[0].spec {
@@ -182,6 +183,7 @@ pub async fn plan_roll_back(view: &View) -> Result<Plan, Failure> {
     }
     let note = format!("The spec of version {to} becomes version {}, so the history is kept.", versions[0].version + 1);
     let (title, back) = (format!("Roll back {id} to version {to}"), href(&id.kind, &id.name));
-    let edit = Edit { id, before: Some(versions[0].clone()), after: wanted.spec.clone() };
+    let after = spec_of(Some(wanted));
+    let edit = Edit::new(id, versions.each().next(), after);
     Ok(Plan::change(view, title, "Roll back", vec![edit]).await?.note(note).back(back))
 }

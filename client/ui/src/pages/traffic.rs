@@ -2,6 +2,7 @@
 
 use crate::prelude::*;
 use serde_json::{Map, Value, json};
+use tercet::plan::spec_of;
 use tercet_api::traffic::{HostRoute, ReducedWeight, WeightedRoutes};
 use tercet_core::services::Range;
 use tercet_core::traffic::{Health, ROUTE, Share, Shift};
@@ -21,12 +22,16 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let page = |body| Page::new("Traffic", body).lead("Where DNS sends your visitors, and why.");
     let from = view.param("from").map(|from| Range::try_from(from.to_owned())).transpose();
     let asked = from.as_ref().ok().copied().flatten().map(String::from).unwrap_or_default();
-    let reads = view.get::<WeightedRoutes>(Call::get(&["v1", "routes"]).query_unless_empty("from", &asked)).await;
+    let call = Call::get(&["v1", "routes"]).query_unless_empty("from", &asked);
+    let (reads, all) = futures::join!(
+        view.get::<WeightedRoutes>(call.clone()),
+        view.agreed("the DNS answers", call, WeightedRoutes::clone)
+    );
     if reads.is_refused("forbidden") {
         return Ok(page(none("Your tenants have no routes. Only a cluster administrator sees the other hosts.")));
     }
     view.compare("the version of the DNS answers", &reads, |it| it.routes.height.to_string());
-    let all = reads.best_by(|it| it.routes.height)?;
+    let all = all?;
     if all.routes.hosts.is_empty() {
         return Ok(page(empty(
             "No hosts that you may see. Declare a zone, and a route or endpoints in it.",
@@ -184,8 +189,10 @@ pub async fn plan_release(view: &View) -> Result<Plan, Failure> {
 }
 
 async fn named_host(view: &View) -> Result<HostRoute, Failure> {
-    let mut routes = view.client().routes(&view.route(), Some(view.required("host")?), None).await?;
-    routes.hosts.pop().ok_or_else(|| Failure::not_found("there is no such host"))
+    let (client, host) = (view.client(), view.required("host")?);
+    let read = |route: Route| async move { Ok(client.routes(&route, Some(host), None).await?.hosts.pop()) };
+    let agreed = client.agreed(&format!("the route of {host}"), read).await?;
+    agreed.into_inner().ok_or_else(|| Failure::not_found("there is no such host"))
 }
 
 async fn change_route(
@@ -196,17 +203,17 @@ async fn change_route(
     edit: impl FnOnce(&mut Map<String, Value>),
 ) -> Result<Plan, Failure> {
     let id = ObjectId::new(ROUTE, &host.host);
-    let before = view.client().object(&view.route(), &id).await?;
+    let before = view.client().agreed_object(&id).await?;
     // Anybody may ask for a host's answers, but its route is hidden from other tenants.
     if before.is_none() && is_overridden(host) {
         return Err(Failure::forbidden(format!("only a cluster administrator or its tenant may change {id}")));
     }
-    let stored = before.as_ref().and_then(|it| it.spec.as_ref()?.as_object().cloned()).unwrap_or_default();
+    let stored = spec_of(before.as_deref()).unwrap_or_default();
     let mut spec = stored.clone();
     edit(&mut spec);
     if spec == stored {
         return Err(Failure::invalid(format!("{id} is already like that; there is nothing to change")));
     }
-    let edits = vec![Edit { id, before, after: Some(spec.into()) }];
+    let edits = vec![Edit::new(id, before, Some(spec))];
     Ok(Plan::change(view, title, confirm, edits).await?.back(Href::to("traffic")))
 }

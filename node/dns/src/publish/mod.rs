@@ -10,16 +10,18 @@ mod schedule;
 mod sigv4;
 
 pub use config::{publisher_entries, publishers};
-pub use schedule::keep_published;
+pub use schedule::{keep_published, keep_published_confirmed};
 
 use crate::Zone;
 use futures::future::BoxFuture;
 use std::fmt::Display;
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
 /// For one request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_KEY_FILE_BYTES: u64 = 1 << 20;
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One zone at one name server.
@@ -30,6 +32,11 @@ pub trait Publisher: Send + Sync + Display {
     /// at the server. If the server refuses some records, or foreign ones conflict with them, it publishes the rest and fails. An error
     /// does not name the publisher; call again after one.
     fn publish<'a>(&'a self, zone: &'a Zone) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Like [`Publisher::publish`], but also replaces a higher serial at the server, up to `_serial`.
+    fn publish_over<'a>(&'a self, zone: &'a Zone, _serial: u64) -> BoxFuture<'a, Result<(), String>> {
+        self.publish(zone)
+    }
 
     /// How often an unchanged zone should be compared with the server.
     fn reconcile_interval(&self) -> Duration {
@@ -66,6 +73,10 @@ async fn in_time<T>(request: impl Future<Output = Result<T, String>>) -> Result<
 }
 
 fn read(file: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    let text = std::fs::File::open(file).and_then(|file| std::io::read_to_string(file.take(MAX_KEY_FILE_BYTES + 1)));
+    let text = text.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    if text.len() as u64 > MAX_KEY_FILE_BYTES {
+        return Err(format!("{} is larger than the limit of {MAX_KEY_FILE_BYTES} bytes", file.display()));
+    }
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

@@ -67,13 +67,14 @@ impl Reconciler {
         self.memory().serial_found
     }
 
-    pub async fn publish(&self, mut session: impl Session, zone: &Zone) -> Result<(), String> {
+    /// Changes nothing if the server's serial is higher than both the zone's and `over`.
+    pub async fn publish(&self, mut session: impl Session, zone: &Zone, over: u64) -> Result<(), String> {
         if zone.name != self.zone {
             return Err(format!("this publisher is for zone {}, not {}", self.zone, zone.name));
         }
         let plan = Arc::new(Plan::of(zone)?);
         for _ in 0..MAX_TRIES {
-            match self.attempt(&mut session, &plan).await {
+            match self.attempt(&mut session, &plan, over).await {
                 Ok(left_out) => return report(&left_out),
                 Err(Failure::Overtaken) => {}
                 Err(Failure::Conflict) => return Err(format!("{}: {CONFLICT}", plain(&plan.marker_name))),
@@ -85,10 +86,15 @@ impl Reconciler {
     }
 
     /// Returns the sets that were left out, with the reason.
-    async fn attempt<S: Session>(&self, session: &mut S, plan: &Arc<Plan>) -> Result<BTreeMap<Key, String>, Failure> {
+    async fn attempt<S: Session>(
+        &self,
+        session: &mut S,
+        plan: &Arc<Plan>,
+        over: u64,
+    ) -> Result<BTreeMap<Key, String>, Failure> {
         let marker = session.read_marker(plan).await?;
         self.memory().serial_found = marker.serial;
-        if marker.serial > Some(plan.serial) {
+        if marker.serial > Some(plan.serial.max(over)) {
             return Ok(BTreeMap::new());
         }
         let published = self.memory().published.clone();

@@ -53,7 +53,11 @@ impl Publisher for Rfc2136 {
     }
 
     fn publish<'a>(&'a self, zone: &'a Zone) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move { self.reconciler.publish(self.entry.connect().await?, zone).await })
+        self.publish_over(zone, zone.serial)
+    }
+
+    fn publish_over<'a>(&'a self, zone: &'a Zone, serial: u64) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.reconciler.publish(self.entry.connect().await?, zone, serial).await })
     }
 
     fn serial_found(&self) -> Option<u64> {

@@ -56,7 +56,11 @@ impl Publisher for Route53 {
     }
 
     fn publish<'a>(&'a self, zone: &'a Zone) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.reconciler.publish(HostedZone { api: self, marker: None, listed: BTreeMap::new() }, zone))
+        self.publish_over(zone, zone.serial)
+    }
+
+    fn publish_over<'a>(&'a self, zone: &'a Zone, serial: u64) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.reconciler.publish(HostedZone { api: self, marker: None, listed: BTreeMap::new() }, zone, serial))
     }
 
     fn reconcile_interval(&self) -> Duration {

@@ -83,6 +83,18 @@ async fn of_three_publishers_at_once_the_newest_stays_and_nothing_of_the_others(
 }
 
 #[tokio::test]
+async fn a_higher_serial_is_replaced_only_up_to_the_one_that_was_seen() {
+    let Some(bind) = Bind::start("").await else { return };
+    bind.publisher.publish(&zone(900, &["www A 192.0.2.66", "extra A 192.0.2.66"], &[])).await.unwrap();
+    let wanted = zone(2, &["www A 192.0.2.1"], &[]);
+    bind.publisher.publish_over(&wanted, 899).await.unwrap();
+    assert_eq!(short(bind.at, "www", "A").await, "192.0.2.66");
+    bind.publisher.publish_over(&wanted, 900).await.unwrap();
+    let all = bind.all().await;
+    assert!(all.contains("serial=2 A:www") && !all.contains("192.0.2.66"), "{all}");
+}
+
+#[tokio::test]
 async fn a_name_that_is_taken_stays_and_holds_up_no_other() {
     let Some(bind) = Bind::start("a A 192.0.2.99\nb CNAME a\nc MX 1 ns").await else { return };
     let wanted = zone(1, &["a A 192.0.2.1", "b TXT x", "c CNAME a.test", "d A 192.0.2.4"], &[]);

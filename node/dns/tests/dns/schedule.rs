@@ -3,7 +3,7 @@ use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tercet_dns::{Publisher, Zone, keep_published};
+use tercet_dns::{Publisher, Zone, keep_published, keep_published_confirmed};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -14,6 +14,8 @@ struct Mock {
     fails: bool,
     serial_found: Option<u64>,
     finished: Mutex<Vec<u64>>,
+    /// The serials that were written over a higher one.
+    forced: Mutex<Vec<u64>>,
     reports: Mutex<Vec<Result<(), String>>>,
 }
 
@@ -34,6 +36,11 @@ impl Publisher for Mock {
             self.finished.lock().unwrap().push(zone.serial);
             if self.fails { Err("refused".into()) } else { Ok(()) }
         })
+    }
+
+    fn publish_over<'a>(&'a self, zone: &'a Zone, _: u64) -> BoxFuture<'a, Result<(), String>> {
+        self.forced.lock().unwrap().push(zone.serial);
+        self.publish(zone)
     }
 
     fn reconcile_interval(&self) -> Duration {
@@ -107,4 +114,22 @@ async fn a_server_that_stays_ahead_is_reported() {
     let reports = mock.reports.lock().unwrap();
     assert_eq!(reports[0], Ok(()));
     says(reports[1].as_ref().unwrap_err(), &["serial 900", "serial=0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_higher_serial_is_overwritten_only_by_a_confirmed_zone_that_does_not_catch_up() {
+    for (next, confirmed, expected) in [(2, 2, vec![2]), (2, 1, vec![]), (9, 1, vec![])] {
+        let (mock, (sender, zones)) = (Mock { serial_found: Some(9), ..Mock::default() }, watch::channel(version(1)));
+        let confirm = |serial| std::future::ready(serial == confirmed);
+        let change = async {
+            pass(1).await;
+            sender.send_replace(version(next));
+            pass(2).await;
+        };
+        tokio::select! {
+            () = keep_published_confirmed(&mock, zones, Some(confirm), drop) => {}
+            () = change => {}
+        }
+        assert_eq!(*mock.forced.lock().unwrap(), expected);
+    }
 }

@@ -10,9 +10,10 @@ use serde_json::json;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use tercet::client::Route;
+use tercet::exports::Proof;
 use tercet_core::audit::bundle::{Bundle, Proven, Verified};
 use tercet_core::certificate::{Certificate, TrustBundle};
-use tercet_core::ids::EventKey;
+use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::quote::word;
 
 /// What the server answers while no snapshot covers an event.
@@ -77,6 +78,10 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let verified = Bundle::verify(&bytes, &trust).map_err(|why| {
         Failure::new(REFUSED, format!("the cloud's answer does not verify: {why}; try another --cloud"))
     })?;
+    let (tenant, key) = subject(&cluster, command, held.as_ref())?;
+    Proof::Bundle(&tenant, &key, command.snapshot)
+        .check(&bytes, &trust)
+        .map_err(|why| Failure::new(REFUSED, format!("the cloud's answer is refused: {why}; try another --cloud")))?;
     let (number, is_omission) = (verified.snapshot.number, matches!(verified.subject, Proven::Omission { .. }));
     if is_omission && !globals.is_json() {
         tercet::tell!("warning: the event is MISSING from the audit log; this bundle is the proof of that omission");
@@ -119,9 +124,21 @@ async fn fetch(cluster: &Cluster<'_>, command: &Export, held: Option<&Certificat
     if let Some(certificate) = held {
         return Ok(cluster.client.bundle_for(&route, certificate, command.snapshot).await?.to_vec());
     }
-    let tenant = command.tenant.tenant(&cluster.context)?;
-    let key = EventKey::new(&command.source, command.event.as_deref().unwrap_or_default())?;
+    let (tenant, key) = subject(cluster, command, None)?;
     Ok(cluster.client.bundle(&route, &tenant, &key, command.snapshot).await?.to_vec())
+}
+
+/// The event that the bundle must be about.
+fn subject(
+    cluster: &Cluster<'_>,
+    command: &Export,
+    held: Option<&Certificate>,
+) -> Result<(TenantId, EventKey), Failure> {
+    if let Some(held) = held {
+        return Ok((held.content.tenant.clone(), held.content.key.clone()));
+    }
+    let key = EventKey::new(&command.source, command.event.as_deref().unwrap_or_default())?;
+    Ok((command.tenant.tenant(&cluster.context)?, key))
 }
 
 /// An export never starts auditing, which cannot be turned off again.

@@ -7,9 +7,10 @@ use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tercet::client::{Patience, Route};
+use tercet::client::{Client, Patience, Route};
 use tercet_api::audit_log::{AuditLogEntry, MAX_PAGE};
 use tercet_api::erasure::{AuditLogListing, ErasedEntry};
+use tercet_core::ids::TenantId;
 use tokio::time::{Instant, sleep};
 
 /// The pause before a cloud is asked again for entries that it did not have.
@@ -24,7 +25,8 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(40);
   tercet audit log --tenant shop -o json | jq -r .id
 
 Positions are the same at every cloud. They count the events of all tenants, so one tenant's have gaps. New events are \
-listed about once a minute. With -o json, each event is one line; that of an erased event has `erased` and no `id`.")]
+listed about once a minute. With -o json, each event is one line; that of an erased event has `erased` and no `id`. \
+Two clouds must give the same page, unless --cloud asks for the view of one.")]
 pub struct Log {
     /// Start at this position; to resume, pass the last position that you processed plus one
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -42,6 +44,11 @@ pub struct Log {
 pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
     let (context, mut client) = globals.asking()?;
     let (tenant, route) = (command.tenant.tenant(&context)?, globals.reading());
+    if let Some(cloud) = globals.cloud.as_ref().filter(|_| !globals.is_json()) {
+        tercet::tell!(
+            "note: this is the log as {cloud} alone reports it; without --cloud, a second cloud confirms each page"
+        );
+    }
     let mut end = None;
     if command.cut {
         let patient = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(CUT_TIMEOUT)))?;
@@ -49,7 +56,7 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
     }
     let (mut from, mut table, mut is_empty, mut moved) = (command.from, Growing::default(), true, Instant::now());
     let mut is_told = false;
-    let mut listing = client.audit_log_with_erased(&route, &tenant, from, MAX_PAGE).await?;
+    let mut listing = read(&client, &route, &tenant, from).await?;
     let end = end.unwrap_or(0).max(listing.page.size);
     if command.follow {
         client = globals.client(&context, Patience::through_outages(globals.timeout))?;
@@ -68,7 +75,7 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
             break;
         }
         if moved.elapsed() > globals.timeout.unwrap_or(DEFAULT_TIMEOUT) && !std::mem::replace(&mut is_told, true) {
-            let who = if let Route::Only(cloud) = &route { cloud.as_str() } else { "the cloud that answers" };
+            let who = if let Route::Only(cloud) = &route { cloud.as_str() } else { "a quorum of clouds" };
             let why = format!("{who} does not have the event at position {from} yet; see `tercet status`");
             if !command.follow {
                 return Err(Failure::new(WAITING, format!("{why}, and resume with --from {from}")));
@@ -79,7 +86,7 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
         if !has_advanced {
             sleep(POLL).await;
         }
-        listing = client.audit_log_with_erased(&route, &tenant, from, MAX_PAGE).await?;
+        listing = read(&client, &route, &tenant, from).await?;
     }
     if !globals.is_json() {
         if is_empty {
@@ -89,6 +96,14 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
         tercet::tell!("resume with --from {from}");
     }
     Ok(())
+}
+
+/// A page from a quorum of clouds, unless the user asks for one cloud's view.
+async fn read(client: &Client, route: &Route, tenant: &TenantId, from: u64) -> Result<AuditLogListing, Failure> {
+    Ok(match route {
+        Route::Only(_) => client.audit_log_with_erased(route, tenant, from, MAX_PAGE).await?,
+        _ => client.agreed_audit_log(tenant, from, MAX_PAGE).await?.into_inner(),
+    })
 }
 
 fn lines(listing: &AuditLogListing) -> String {

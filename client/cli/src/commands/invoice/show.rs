@@ -24,7 +24,10 @@ pub struct Show {
 
 pub async fn run(globals: &Globals, command: Show) -> Result<(), Failure> {
     let (_, client) = globals.asking()?;
-    let found = client.invoice(&globals.reading(), &command.customer, command.month).await?;
+    let found = match globals.cloud {
+        Some(_) => client.invoice(&globals.reading(), &command.customer, command.month).await?,
+        None => client.confirmed_invoice(&command.customer, command.month).await?,
+    };
     if globals.is_json() {
         return output::json(&found);
     }

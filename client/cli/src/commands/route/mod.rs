@@ -1,6 +1,7 @@
 //! `tercet route`: inspects and overrides DNS traffic steering.
 
 mod look;
+mod publish;
 mod steer;
 
 use crate::exit::Failure;
@@ -25,6 +26,8 @@ pub enum Command {
     /// Remove a shift, pin or freeze
     #[command(alias = "unpin", alias = "unfreeze")]
     Release(steer::Release),
+    /// Publish zones to external name servers, from outside the clouds
+    Publish(publish::Publish),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -36,5 +39,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Pin(command) => command.run(globals).await,
         Command::Freeze(command) => command.run(globals).await,
         Command::Release(command) => command.run(globals).await,
+        Command::Publish(command) => publish::run(globals, &command).await,
     }
 }

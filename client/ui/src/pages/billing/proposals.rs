@@ -2,7 +2,6 @@
 
 use super::EVERY;
 use crate::prelude::*;
-use tercet::pricing::Update;
 use tercet_api::pricing::{PricingOutcome, PricingProposal, PricingProposals};
 use tercet_core::billing::Money;
 use tercet_core::billing::economics::Outcome;
@@ -102,11 +101,10 @@ async fn plan(view: &View, verdict: Verdict, verb: &'static str, effect: &str) -
         ]))
         p { (effect) }
     };
-    let edits = decision
-        .updates
-        .into_iter()
-        .map(|Update { id, before, spec, .. }| Edit { id, before, after: Some(spec) })
-        .collect();
+    let mut edits = Vec::new();
+    for update in decision.updates {
+        edits.push(view.client().edit_of(update).await?);
+    }
     let plan = Plan::change(view, format!("{verb} a proposal for {}", decision.customer), verb, edits).await?;
     Ok(plan.note(note).back(Href::to("billing").with("tab", "proposals")))
 }

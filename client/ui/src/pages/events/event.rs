@@ -4,6 +4,7 @@ use super::{href, level_badges, look_up};
 use crate::health::State;
 use crate::prelude::*;
 use serde_json::Value;
+use tercet::exports::Proof;
 use tercet_api::events::{Envelope, Event, EventVote, is_final, level_name};
 use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
@@ -28,7 +29,7 @@ pub async fn page(view: &View, tenant: &TenantId, id: &str) -> Result<Page, Fail
         let missing = format!("No cloud has an event with this id {with}. It appears here as soon as one accepts it.");
         return Ok(page(html! { (look_up(&view.tenants().await, tenant, id, source)) (none(missing)) }));
     }
-    let event = reads.best_by(|event| (rank(event.level), event.votes.len()))?;
+    let event = reads.best_by(|event| reads.support(event, |it| (it.level, it.content_hash)))?;
     view.compare(&format!("event {id} of {tenant}"), &reads, |event| {
         let content = event.content_hash.map(|hash| format!(" with content {:.12}", hash.to_string()));
         format!("{}{}", level_name(event.level), content.unwrap_or_default())
@@ -167,11 +168,11 @@ fn as_text(encoded: &str) -> Option<String> {
 }
 
 async fn download(view: &View, tenant: &TenantId, key: &EventKey, what: &str) -> Result<Page, Failure> {
-    let (client, route) = (view.client(), view.route());
-    let (extension, bytes) = match what {
-        "certificate" => ("cert", client.certificate(&route, tenant, key).await?),
-        "bundle" => ("bundle", client.bundle(&route, tenant, key, None).await?),
+    let (extension, proof) = match what {
+        "certificate" => ("cert", Proof::Certificate(tenant, key)),
+        "bundle" => ("bundle", Proof::Bundle(tenant, key, None)),
         _ => return Err(Failure::not_found("An event has a `certificate` and a `bundle` to download.")),
     };
+    let bytes = view.proof(&view.route(), proof).await?;
     Ok(Page::download(&format!("{}.{extension}", key.id()), "application/octet-stream", bytes))
 }

@@ -4,6 +4,7 @@ use crate::prelude::*;
 use crate::view::EVERY;
 use std::collections::BTreeMap;
 use tercet::evidence::EvidenceSummary;
+use tercet::exports::Proof;
 
 pub async fn list(view: &View) -> Result<Markup, Failure> {
     let fetch = |client: Client, cloud| async move { client.evidence_list(&Route::Only(cloud)).await };
@@ -55,6 +56,6 @@ fn meaning(kind: &str) -> &'static str {
 
 pub async fn download(view: &View, id: &str) -> Result<Page, Failure> {
     let route = super::listing_cloud(view).map_or_else(|| view.route(), Route::Prefer);
-    let bytes = view.client().evidence(&route, id).await?;
+    let bytes = view.proof(&route, Proof::Evidence(id)).await?;
     Ok(Page::download(&format!("{id:.12}.evidence"), "application/octet-stream", bytes))
 }

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tercet::leases::{AgentView, Holder};
-use tercet_api::agents::{Agents, Leader, ListedLeader};
+use tercet_api::agents::{Agents, ListedLeader};
 use tercet_core::agents::{Candidate, Status};
 use tercet_core::ids::{HolderId, TenantId};
 use tercet_core::time::WallMillis;
@@ -105,12 +105,21 @@ async fn list(client: Client, cloud: CloudId) -> Result<Listed, tercet::Error> {
 impl<'a> Role<'a> {
     /// `last` is used when no cloud has a current answer. It never makes a holder.
     fn of(id: &'a str, reads: &'a Reads<Listed>, last: &'a Listed, clouds: usize) -> Option<Self> {
-        let answers = Vec::from_iter(reads.credible().filter_map(|listed| listed.get(id)));
-        let listed = answers.iter().copied().max_by_key(|it| it.summary.fencing_token).or(last.get(id))?;
-        let vote =
-            |Leader { cloud, leader, fencing_token, .. }: &'a Leader| (cloud, leader.as_ref().zip(*fencing_token));
-        let votes = Vec::from_iter(answers.iter().map(|it| vote(&it.summary)));
-        Some(Self { id, listed, holder: Holder::of(&listed.scope, clouds, &votes) })
+        let answers =
+            Vec::from_iter(reads.credible_by_cloud().filter_map(|(cloud, listed)| Some((cloud, listed.get(id)?))));
+        // A false scope would let one cloud's vote make a holder.
+        let support = |it: &ListedLeader| answers.iter().filter(|(_, other)| other.scope == it.scope).count();
+        let known = answers.iter().rev().map(|(_, it)| *it).max_by_key(|it| support(it)).or(last.get(id))?;
+        let votes = Vec::from_iter(
+            answers.iter().map(|&(cloud, it)| (cloud, it.summary.leader.as_ref().zip(it.summary.fencing_token))),
+        );
+        let holder = Holder::of(&known.scope, clouds, &votes);
+        let names_holder = |it: &&ListedLeader| {
+            it.scope == known.scope
+                && matches!(holder, Holder::Held(_, token) if it.summary.fencing_token == Some(token))
+        };
+        let listed = answers.iter().map(|(_, it)| *it).find(names_holder).unwrap_or(known);
+        Some(Self { id, listed, holder })
     }
 
     fn holder(&self) -> Option<(&HolderId, u64)> {

@@ -16,7 +16,7 @@ pub async fn page(view: &View, role: &Role<'_>) -> Result<Page, Failure> {
         tenures::card_of(view, std::slice::from_ref(role)),
         agents(view, [summary.tenant.clone()].into()),
     );
-    let record = tenures::fullest(&reads)?;
+    let record = tenures::fullest(&reads, role)?;
     let (holder, token) =
         role.holder().map_or(("–", "–".into()), |(holder, token)| (holder.as_str(), number(token)));
     let body = html! {

@@ -45,9 +45,11 @@ pub async fn read(view: &View, role: &Role<'_>) -> Reads<Record> {
     view.read(format!("role {}", role.id), EVERY, read).await
 }
 
-/// A cloud that was away has missed tenures, so the one that saw most of the latest ones is used.
-pub fn fullest(reads: &Reads<Record>) -> Result<Arc<Record>, Failure> {
-    reads.best_by(|record| (record.lease.vote.as_ref().map(|vote| vote.token), record.lease.lease_transitions))
+/// A cloud that was away has missed tenures, so one that voted for the holder is used, or else one that another cloud agrees with.
+pub fn fullest(reads: &Reads<Record>, role: &Role<'_>) -> Result<Arc<Record>, Failure> {
+    let token = |record: &Record| record.lease.vote.as_ref().map(|vote| vote.token);
+    let held = role.holder().map(|(_, token)| token);
+    reads.best_by(|record| (token(record).is_some(), token(record) == held, reads.support(record, token)))
 }
 
 pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
@@ -57,7 +59,7 @@ pub async fn card_of(view: &View, roles: &[Role<'_>]) -> Markup {
     }
     let mut lanes = Vec::new();
     for (role, reads) in roles.iter().zip(join_all(reading).await) {
-        let Ok(record) = fullest(&reads) else { continue };
+        let Ok(record) = fullest(&reads, role) else { continue };
         let lease_ms = record.lease.lease_duration_ms.into();
         let renewed = record.lease.vote.as_ref().and_then(|vote| WallMillis::from_rfc3339(&vote.voted_at));
         // Without a holder now, the last tenure ended one lease after its last renewal.

@@ -45,6 +45,7 @@ pub async fn page(view: &View) -> Result<Page, Failure> {
     let lists = Vec::from_iter(reads.credible());
     let answers = |queue: &QueueStats| Vec::from_iter(lists.iter().filter_map(|listed| listed.get(&queue.name)));
     let mut queues = all_queues(&reads, &best);
+    queues.iter().for_each(|queue| view.name_observer(queue.counted_at.clone()));
     let dead = queues.iter().map(|queue| count(most_dead(queue, &answers(queue)), Stage::Dead)).sum();
     let sum = |stage| number(queues.iter().map(|queue| count(queue, stage)).sum());
     let stuck = queues.iter().filter(|queue| state(queue) == State::Stuck).count() as u64;

@@ -33,6 +33,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
     let (best, answers) = (reads.best()?, Vec::from_iter(reads.credible()));
     let queue = telling(&best, answers.iter().copied());
     let failed = most_dead(queue, &answers);
+    [queue, failed].into_iter().for_each(|it| view.name_observer(it.counted_at.clone()));
     let letters = if count(failed, Stage::Dead) > 0 {
         dead_letters(view, &named, failed).await
     } else {
@@ -152,10 +153,11 @@ pub async fn plan_redrive(view: &View) -> Result<Plan, Failure> {
         }
     };
     let back = Href::to("queues").with("name", &queue.name);
+    let at = queue.counted_at.clone();
     let run = move |_why: String| async move {
         let unsigned = Err(tercet::Error::Invalid("a redrive publishes nothing".into()));
         let moved = client.queue_with(named, unsigned).await?.redrive(None).await?;
-        Ok(format!("Redrove {}.", plural(moved, "message")))
+        Ok(format!("Redrove {}. That is the word of {at}, which alone delivers them.", plural(moved, "message")))
     };
     Ok(Plan::new("Redrive dead letters", body, "Redrive", run).without_reason().back(back))
 }

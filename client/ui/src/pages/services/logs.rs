@@ -20,7 +20,8 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
     let (mut lines, mut problems) = (Vec::new(), Vec::new());
     for (device, page) in devices.iter().zip(join_all(reading).await) {
         match page {
-            Ok(page) => {
+            Ok((page, cloud)) => {
+                view.name_observer(cloud);
                 problems.extend(page.error.map(|why| format!("{device}: {why}")));
                 lines.extend(page.lines.into_iter().map(|line| (device, line)));
             }
@@ -51,10 +52,10 @@ pub async fn section(view: &View, id: &str) -> Result<Markup, Failure> {
     })
 }
 
-async fn read(view: &View, id: &str, device: &DeviceId) -> Result<LogPage, tercet::Error> {
+async fn read(view: &View, id: &str, device: &DeviceId) -> Result<(LogPage, CloudId), tercet::Error> {
     let query = LogQuery::new(device.clone(), DEFAULT_LINES, None);
     let silent =
         || tercet::Error::NoQuorum("the device did not answer; check that `tercet device run` runs there".into());
     let answer = tokio::time::timeout(DEVICE_TIMEOUT, view.client().logs(&view.route(), id, &query)).await;
-    Ok(answer.map_err(|_| silent())??.0)
+    answer.map_err(|_| silent())?
 }

@@ -2,6 +2,7 @@
 
 use super::{diversity, logs, replica_tone, score, slo, versions};
 use crate::prelude::*;
+use serde_json::json;
 use tercet_api::rollouts::{Rollout, RolloutState};
 use tercet_api::services::{Compliance, ServiceDetails};
 use tercet_core::services::rollout::Stage;
@@ -16,15 +17,22 @@ pub fn call(id: &str, end: &[&str]) -> Result<Call, Failure> {
 }
 
 pub async fn page(view: &View, id: &str) -> Result<Page, Failure> {
-    let (details, rollout, compliance) = futures::join!(
+    let declared = |it: &ServiceDetails| {
+        let devices = Vec::from_iter(it.summary.devices.iter().map(|replica| &replica.device));
+        json!([it.summary.service, it.summary.guarantees, it.definition, devices])
+    };
+    let progress = |it: &Rollout| (it.wanted_version, it.stable_version, it.state.as_str());
+    let (service, its_rollout) = (format!("service {id}"), format!("the rollout of {id}"));
+    let (each, details, rollout, compliance) = futures::join!(
         view.get::<ServiceDetails>(call(id, &[])?),
-        view.get::<Rollout>(call(id, &["rollout"])?),
+        view.agreed_in_part(&service, call(id, &[])?, declared),
+        view.agreed_in_part(&its_rollout, call(id, &["rollout"])?, progress),
         view.get::<Compliance>(call(id, &["compliance"])?),
     );
-    view.compare(&format!("the devices of {id}"), &details, |it| {
+    view.compare(&format!("the devices of {id}"), &each, |it| {
         Vec::from_iter(it.summary.devices.iter().map(|replica| replica.device.as_str())).join(", ")
     });
-    let (details, rollout, compliance) = (details.best()?, rollout.best_by(|it| it.height)?, compliance.best()?);
+    let (details, rollout, compliance) = (details?, rollout?, compliance.best()?);
     let tab = TABS.iter().map(|(key, _)| *key).find(|key| view.param("tab") == Some(key)).unwrap_or(TABS[0].0);
     let content = match tab {
         "slo" => slo::section(view, id, &compliance).await?,

@@ -1,15 +1,15 @@
 //! A service's declared versions, and the rollback to one of them.
 
 use crate::prelude::*;
-use tercet_api::objects::{MAX_OBJECTS, Objects};
+use tercet::plan::spec_of;
+use tercet_api::objects::MAX_OBJECTS;
 use tercet_api::rollouts::Rollout;
 use tercet_core::services::kind::SERVICE;
 
 pub async fn section(view: &View, id: &str, rollout: &Rollout) -> Result<Markup, Failure> {
-    let call = Call::get(&["v1", "objects", SERVICE, id, "history"]).query("limit", ROWS);
-    let history = view.get::<Objects>(call).await.best_by(|history| history.height)?;
+    let history = view.history(SERVICE, id, ROWS).await?;
     let rows = html! {
-        @for version in &history.objects {
+        @for version in &history {
             @let is_declared = version.version == rollout.wanted_version;
             tr {
                 td {
@@ -36,22 +36,22 @@ pub async fn section(view: &View, id: &str, rollout: &Rollout) -> Result<Markup,
 /// Without `to`, the version before the latest.
 pub async fn plan_rollback(view: &View) -> Result<Plan, Failure> {
     let id = ObjectId::new(SERVICE, view.required("name")?);
-    let latest = view.client().object(&view.route(), &id).await?;
+    let latest = view.client().agreed_object(&id).await?;
     let latest = latest.ok_or_else(|| Failure::not_found(format!("there is no {id}")))?;
     let to = view.parsed::<u64>("to")?.unwrap_or(latest.version - 1);
     let needed = latest.version.saturating_sub(to).min(MAX_OBJECTS as u64) as usize + 1;
-    let versions = view.client().object_history(&view.route(), &id, needed).await?;
-    let spec = versions.into_iter().find(|version| version.version == to).and_then(|version| version.spec);
+    let versions = view.client().agreed_history(&id, needed).await?;
+    let spec = spec_of(versions.iter().find(|version| version.version == to));
     let spec = spec.ok_or_else(|| {
         Failure::invalid(format!("{id} has no version {to} to return to; it is at version {}", latest.version))
     })?;
-    if latest.spec.as_ref() == Some(&spec) {
+    if spec_of(Some(&latest)).as_ref() == Some(&spec) {
         return Err(Failure::invalid(format!("{id} is already declared as in version {to}")));
     }
     let note = html! {
         p { "Version " (to) " is declared again as version " (latest.version + 1) ", and rolled out like any other update." }
     };
     let (title, back) = (format!("Roll back {} to version {to}", id.name), Href::to("services").with("name", &id.name));
-    let edit = Edit { id, before: Some(latest), after: Some(spec) };
+    let edit = Edit::new(id, Some(latest), Some(spec));
     Ok(Plan::change(view, title, "Roll back", vec![edit]).await?.note(note).back(back))
 }

@@ -10,6 +10,8 @@ use crate::output;
 use crate::session::Globals;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
+use tercet::client::Route;
+use tercet::exports::Proof;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_core::billing::rating::{Line, LineKind, Unpriced};
 use tercet_core::billing::{Dimensions, Money, Month, customer_name};
@@ -24,7 +26,8 @@ const MILLION: i128 = 1_000_000;
   tercet invoice export code --month 2026-11 --format focus --issuer 'Acme Inc.' --out focus.csv
   tercet invoice export code --month 2026-11 --out invoice.bundle
 
-No export contains costs or margins. A month that is not closed yet is exported as a draft, and has no bundle.")]
+No export contains costs or margins. A month that is not closed yet is exported as a draft, and has no bundle.
+A closed invoice is exported only if two clouds give the same one.")]
 pub struct Export {
     /// The customer
     #[arg(value_name = "CUSTOMER", value_parser = customer_name)]
@@ -70,15 +73,24 @@ enum Format {
 pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let (out, route) = (command.out.as_deref(), globals.reading());
     let format = command.format.map_or_else(|| format_of(out), Ok)?;
-    let (_, client) = globals.asking()?;
-    let view = client.invoice(&route, &command.customer, command.month).await?;
+    let (context, client) = globals.asking()?;
+    let named = match &route {
+        Route::Only(_) => Some(client.invoice(&route, &command.customer, command.month).await?),
+        _ => None,
+    };
+    // Only a draft is exported on one cloud's word.
+    let view = match named.filter(|view| view.status == InvoiceStatus::Draft) {
+        Some(draft) => draft,
+        None => client.confirmed_invoice(&command.customer, command.month).await?,
+    };
     let bytes = match format {
         Format::Html => page::html(&view, &command.letterhead).into_bytes(),
         Format::Csv => tables::csv(&view),
         Format::Focus => tables::focus(&view, &command.letterhead),
         Format::Bundle => {
             output::check_binary("a bundle", out)?;
-            client.invoice_bundle(&route, &command.customer, view.invoice.month).await?
+            let proof = Proof::Invoice(&command.customer, view.invoice.month);
+            client.proof(&route, &context.trust_bundle()?, proof).await?.to_vec()
         }
     };
     match out {

@@ -1,5 +1,7 @@
-"""Stands in for one node of a test cluster, and lies about the audit log in the way that the file `lie` names."""
-import http.client, http.server, json, pathlib, ssl, sys, urllib.parse
+"""Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads.
+
+A lie of two lines, a regular expression and its replacement, applies to each request's path and each answer's body."""
+import http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
 
 data, node, url = pathlib.Path(sys.argv[1]), sys.argv[2], urllib.parse.urlsplit(sys.argv[3])
 
@@ -31,11 +33,14 @@ def tamper(answer, lie):
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         real = http.client.HTTPSConnection(url.netloc, context=ssl.create_default_context(cafile=data / "ca/client.pem"))
-        real.request("GET", self.path, headers={"Authorization": self.headers["Authorization"]})
+        lie = (data / "lie").read_text()
+        pattern, _, replacement = lie.encode().partition(b"\n")
+        replaced = lambda text: re.sub(pattern, replacement, text) if replacement else text
+        real.request("GET", replaced(self.path.encode()).decode(), headers={"Authorization": self.headers["Authorization"]})
         answer = real.getresponse()
-        body, media_type = answer.read(), answer.headers["Content-Type"]
+        body, media_type = replaced(answer.read()), answer.headers["Content-Type"]
         if media_type == "application/json":
-            body = json.dumps(tamper(json.loads(body), (data / "lie").read_text())).encode()
+            body = json.dumps(tamper(json.loads(body), lie)).encode()
         self.send_response(answer.status)
         self.send_header("Content-Type", media_type)
         self.send_header("Content-Length", str(len(body)))

@@ -1,0 +1,43 @@
+//! Builds zones from committed objects. Nodes and the publisher outside the clouds share this, so they publish the same records.
+
+use crate::{Answer, Host, Near, Record, Zone};
+use std::collections::{BTreeMap, BTreeSet};
+use tercet_core::services::Range;
+use tercet_core::traffic::Traffic;
+
+/// `height` is that of the latest link that changed any object of `traffic`. It becomes the serial.
+pub fn zones_of(traffic: &Traffic, height: u64) -> Vec<Zone> {
+    let mut zones = BTreeMap::new();
+    for (name, spec) in &traffic.zones {
+        let records = spec.records.iter().map(|it| Record {
+            name: it.name_in(name),
+            kind: it.r#type.to_uppercase(),
+            value: it.value.clone(),
+        });
+        let (ttl, name_servers) = ((spec.ttl_ms / 1000) as u32, spec.name_servers.clone());
+        let zone = Zone {
+            name: name.clone(),
+            serial: height,
+            ttl,
+            name_servers,
+            records: records.collect(),
+            hosts: Vec::new(),
+        };
+        zones.insert(name.as_str(), zone);
+    }
+    for (name, zone) in traffic.hosts() {
+        zones.entry(zone).and_modify(|zone| zone.hosts.push(host(traffic, name)));
+    }
+    zones.into_values().collect()
+}
+
+fn host(traffic: &Traffic, name: &str) -> Host {
+    let answers = |from| {
+        let shares = traffic.shares(name, from).into_iter().filter(|share| share.permille > 0);
+        shares.map(|share| Answer { endpoint: share.endpoint, target: share.address, weight: share.permille }).collect()
+    };
+    let ranges: BTreeSet<Range> =
+        traffic.endpoints_of(name).flat_map(|(_, endpoint)| &endpoint.near).copied().collect();
+    let near = ranges.into_iter().map(|it| Near { first: it.first(), bits: it.bits(), answers: answers(Some(it)) });
+    Host { name: name.into(), answers: answers(None), near: near.collect() }
+}

@@ -1,0 +1,46 @@
+//! A stand-in for a cloud's only node, which changes its answers to reads (`stand_in.py`).
+
+use crate::process::Process;
+use crate::{Cli, Cluster, eventually};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+pub struct StandIn {
+    /// Reaches the stand-in instead of the node.
+    pub cli: Cli,
+    lie: PathBuf,
+    _process: Process,
+}
+
+impl StandIn {
+    /// It is honest at first. `None` without Python.
+    pub fn start(cluster: &Cluster, node: &str) -> Option<Self> {
+        if Command::new("python3").arg("--version").output().is_err() {
+            eprintln!("skipped in part: python3 is not installed");
+            return None;
+        }
+        let [lie, real, context] = ["lie", "context.toml", "lying.toml"].map(|name| cluster.data_dir().join(name));
+        fs::write(&lie, "").unwrap();
+        let mut python = Command::new("python3");
+        python.args(["-c", include_str!("stand_in.py")]).arg(cluster.data_dir()).args([node, &cluster.url(node)]);
+        let process = Process::start(python);
+        let url = eventually("the stand-in listens", Duration::from_secs(20), || {
+            let output = process.output();
+            output.lines().find_map(|line| Some(line.strip_prefix("listening on ")?.to_owned())).ok_or(output.clone())
+        });
+        fs::write(&context, fs::read_to_string(real).unwrap().replace(&cluster.url(node), &url)).unwrap();
+        Some(Self { cli: Cli::with_context(context), lie, _process: process })
+    }
+
+    /// One of the lies that the script knows by name.
+    pub fn tell(&self, lie: &str) {
+        fs::write(&self.lie, lie).unwrap();
+    }
+
+    /// Replaces a regular expression in each path and each answer.
+    pub fn replace(&self, pattern: &str, replacement: &str) {
+        self.tell(&format!("{pattern}\n{replacement}"));
+    }
+}
