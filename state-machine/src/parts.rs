@@ -306,6 +306,8 @@ kinds! {
         queues::HomeSpec;
         audit::Cut;
         secrets::SecretSpec;
+        secrets::SealingKey;
+        secrets::ReshareSpec;
         anchors::Receipt;
         billing::BillingSpec;
         billing::MeterSpec;
@@ -334,6 +336,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: agents::AGENT, most: agents::MAX_AGENTS, is_per_tenant: true },
     Limit { kind: erasure::ERASURE, most: erasure::MAX_ERASURES, is_per_tenant: true },
     Limit { kind: secrets::SECRET, most: secrets::MAX_SECRETS, is_per_tenant: true },
+    Limit { kind: secrets::RESHARE, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
     Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },
     Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },

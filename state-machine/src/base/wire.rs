@@ -37,6 +37,9 @@ pub mod domain {
     pub const BOUND_TOKEN: &str = "tercet/v1/bound-token";
     pub const CHALLENGE: &str = "tercet/v1/challenge";
     pub const DEVICE_REQUEST: &str = "tercet/v1/device-request";
+    pub const SEALING_SEED: &str = "tercet/v1/sealing-seed";
+    pub const SEALING_KEY: &str = "tercet/v1/sealing-key";
+    pub const SHARE: &str = "tercet/v1/share";
     pub const SNAPSHOT: &str = "tercet/v1/snapshot";
     pub const BUNDLE: &str = "tercet/v1/bundle";
     pub const MEMBERS: &str = "tercet/v1/members";

@@ -16,6 +16,7 @@ mod field;
 mod pricing;
 mod queues;
 mod schema;
+mod sealing;
 mod services;
 mod sets;
 mod snapshots;
@@ -46,6 +47,7 @@ pub type Spec = Map<String, Value>;
 pub fn all() -> impl Iterator<Item = &'static Kind> {
     let domains: &[&[Kind]] = &[
         tenants::KINDS,
+        sealing::KINDS,
         devices::KINDS,
         services::KINDS,
         traffic::KINDS,

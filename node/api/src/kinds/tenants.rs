@@ -96,9 +96,7 @@ const SECRET: Kind = Kind::of::<SecretSpec>(
     Scope::Tenant,
     "A credential of services. No file holds one: use `tercet secret set NAME --file -`.",
 )
-.fields(&[Field::new("value_id", Text, "Identifies a value that was set before, and reveals nothing of it.")
-    .required()
-    .example(HASH)])
+.fields(super::sealing::VALUE)
 .on_delete("every cloud erases all of its values; this cannot be undone");
 
 const AUTHENTICATION: Kind = Kind::of::<AuthenticationSpec>(

@@ -1,14 +1,21 @@
 //! Secrets of services: passwords, keys and registry credentials.
 //!
-//! A `secret` object is public within its tenant and holds only the id of a value. The value is an event of its own that no route
-//! returns (`register/values.rs`). A device gets it by proving that it holds its agent's key (`proof.rs`).
+//! A `secret` object is public within its tenant. It holds the id of a value, and the sealed shares of that value's key (`shares.rs`).
+//! The encrypted value is an event of its own that no route returns (`register/values.rs`). A device gets it, and a share from each
+//! cloud, by proving that it holds its agent's key (`proof.rs`).
 
 mod proof;
+mod shares;
 
 pub use proof::{Proof, Purpose};
+pub use shares::{
+    MAX_RESHARED, MAX_SEALING_KEYS, MAX_SERIAL, RESHARE, ReshareSpec, SEALING_KEY, SHARED_SINCE, SealedShare,
+    SealingKey, Share, Shares,
+};
 
-use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, since_unless};
 use crate::base::ids::{Hash, HolderId};
+use crate::base::rejection::Answer;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -20,6 +27,8 @@ pub const MAX_VALUE_BYTES: usize = 64 << 10;
 /// The most secrets of one tenant.
 pub const MAX_SECRETS: usize = 1_000;
 const SALT_BYTES: usize = 32;
+/// An encrypted value has these bytes and its tag in place of a salt, so it is stored and copied as a whole one is.
+const ENCRYPTED: &[u8; 16] = b"tercet/encrypted";
 /// The register rules that brought secrets.
 pub(crate) const SINCE: u32 = 6;
 
@@ -30,11 +39,22 @@ pub(crate) const SINCE: u32 = 6;
 pub struct SecretSpec {
     /// The id of the event that holds the value.
     pub value_id: Hash,
+    /// Empty if the value is stored whole, so that every cloud can read it.
+    #[serde(default, skip_serializing_if = "Shares::is_empty")]
+    pub shares: Shares,
+}
+
+/// The spec that programs before rules 9 read.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct WholeSpec {
+    #[serde(rename = "valueId")]
+    _value_id: Hash,
 }
 
 impl SecretSpec {
     pub fn new(value_id: Hash) -> Self {
-        Self { value_id }
+        Self { value_id, shares: Shares::new() }
     }
 }
 
@@ -42,16 +62,30 @@ impl Declared for SecretSpec {
     const KIND: &'static str = SECRET;
     const SINCE: u32 = SINCE;
 
+    fn since(spec: &[u8]) -> u32 {
+        since_unless::<WholeSpec>(spec, SHARED_SINCE)
+    }
+
+    fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
+        let mut puts = edits.iter().filter_map(|edit| Some((edit.id, edit.after.as_ref()?)));
+        puts.try_for_each(|(id, spec)| shares::check_current(id, spec, objects))
+    }
+
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let (tenant, name) = id.in_tenant()?;
         HolderId::new(name)
             .map_err(|_| "a secret's name has 1 to 64 lowercase letters, digits and '-', as in shop/db-password")?;
+        if !self.shares.is_empty() {
+            shares::check_form(&self.shares)?;
+        }
+        let other_clouds = self.shares.keys().cloned().collect();
         let objects = vec![ObjectId::new("tenant", tenant.as_str())];
-        Ok(Needs { tenant: Some(tenant), objects, ..Needs::default() })
+        Ok(Needs { tenant: Some(tenant), objects, other_clouds, ..Needs::default() })
     }
 }
 
-/// A secret's value behind 32 random bytes, so that no hash of it lets anyone test a guess. In JSON it is one base64 string.
+/// A secret's value as clouds store it: encrypted, or whole behind 32 random bytes. Either way, no hash of it lets anyone test a guess.
+/// In JSON it is one base64 string.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct SaltedValue(Vec<u8>);
@@ -66,6 +100,16 @@ impl SaltedValue {
         }
     }
 
+    pub fn encrypted(tag: [u8; 16], ciphertext: &[u8]) -> Result<Self, String> {
+        Self::new([*ENCRYPTED, tag].as_flattened().try_into().expect("32 bytes"), ciphertext)
+    }
+
+    /// The authentication tag of an encrypted value; `None` for a whole one.
+    pub fn tag(&self) -> Option<&[u8]> {
+        self.0[..SALT_BYTES].strip_prefix(ENCRYPTED)
+    }
+
+    /// The ciphertext, if the value is encrypted.
     pub fn value(&self) -> &[u8] {
         &self.0[SALT_BYTES..]
     }
