@@ -1,18 +1,57 @@
-//! Sets the values of secrets. No call reads a value back. To list or delete secrets, use the objects API with the kind `secret`.
+//! Sets the values of secrets, so that no single cloud can read them. No call reads a value back. To list or delete secrets, use the objects API with the kind `secret`.
 
-use crate::client::{Client, Route};
+use crate::agreed::Agreed;
+use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::http::Call;
 use crate::objects::{Author, Draft};
+use futures::future::join_all;
 use reqwest::Method;
 use serde_json::value::to_raw_value;
+use std::time::Duration;
 use tercet_api::objects::ChangeAnswer;
-use tercet_api::secrets::SetSecretRequest;
+use tercet_api::secrets::{Sealing, SetSecretRequest};
+use tercet_core::certificate::TrustBundle;
 use tercet_core::declared::ObjectId;
-use tercet_core::ids::Hash;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, Hash};
 use tercet_core::register::change::Operation;
 use tercet_core::register::values;
-use tercet_core::secrets::{SECRET, SaltedValue, SecretSpec};
+use tercet_core::secrets::{SECRET, SaltedValue, SecretSpec, Shares};
+use tercet_sealing::Subject;
+
+/// How long the third cloud may take to contradict two that know no sealing keys.
+const OBJECTION: Duration = Duration::from_secs(1);
+
+/// How a value is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Storage {
+    /// Encrypted, under a key that needs the shares of two clouds.
+    Shared,
+    /// Readable by every cloud, as [`NewSecret::whole`] asks.
+    Whole,
+    /// Whole, because a device has no key with which to ask for shares.
+    WholeForKeylessDevice,
+    /// Whole, because the cluster is older than shares, and has not run `tercet secret reshare`.
+    WholeWithoutSealingKeys,
+}
+
+impl Storage {
+    /// Why the value is stored whole, and what helps. `None` if it is shared.
+    pub fn warning(self) -> Option<&'static str> {
+        match self {
+            Self::Shared => None,
+            Self::Whole => Some("as requested"),
+            Self::WholeForKeylessDevice => Some(
+                "a device's agent has no signing key; follow the advice of `tercet doctor`, and then set a new value",
+            ),
+            Self::WholeWithoutSealingKeys => {
+                Some("the cluster has no sealing keys; run `tercet secret reshare`, and then set a new value")
+            }
+        }
+    }
+}
 
 /// A new value for a secret.
 #[derive(Debug, Clone)]
@@ -20,6 +59,11 @@ use tercet_core::secrets::{SECRET, SaltedValue, SecretSpec};
 pub struct NewSecret {
     id: ObjectId,
     value: SaltedValue,
+    shares: Shares,
+    /// `None` until it is sealed.
+    storage: Option<Storage>,
+    /// Stores the value so that every cloud can read it, and one cloud is enough to fetch it.
+    pub whole: bool,
     /// The hash of the version that it replaces, even of a deleted one.
     pub replaces: Option<Hash>,
     /// The height of the register when `replaces` was read.
@@ -37,20 +81,53 @@ impl NewSecret {
         let mut salt = [0; 32];
         getrandom::fill(&mut salt).expect("the operating system has random bytes");
         let value = SaltedValue::new(salt, value).map_err(Error::Invalid)?;
-        Ok(Self { id, value, replaces: None, after: 0, why: String::new() })
+        Ok(Self {
+            id,
+            value,
+            shares: Shares::new(),
+            storage: None,
+            whole: false,
+            replaces: None,
+            after: 0,
+            why: String::new(),
+        })
     }
 
-    /// The operation that sets it, for a dry run. It holds no value.
+    /// The operation that sets it, for a dry run. It holds no value. After [`Client::seal_secret`] it is the one that is submitted.
     pub fn operation(&self) -> Result<Operation, Error> {
-        let (_, spec) = values::event(&self.id.name, &self.value).map_err(Error::Invalid)?;
+        let (_, mut spec) = values::event(&self.id.name, &self.value).map_err(Error::Invalid)?;
+        spec.shares = self.shares.clone();
         let spec = Some(to_raw_value(&spec).expect("specs are plain JSON"));
         Ok(Operation { kind: self.id.kind.clone(), name: self.id.name.clone(), replaces: self.replaces, spec })
     }
 }
 
 impl Client {
-    /// Sets a secret, and waits as [`Client::change`] does.
-    pub async fn set_secret(&self, route: &Route, author: &Author, secret: NewSecret) -> Result<ChangeAnswer, Error> {
+    /// The clouds' sealing keys, and whether a device lacks a key, from a quorum of clouds. The caller verifies the keys.
+    pub async fn agreed_sealing(&self) -> Result<Agreed<Sealing>, Error> {
+        self.agreed("the sealing keys", |route| self.sealing(route, self.patience())).await
+    }
+
+    /// Encrypts the value and seals its shares, unless it has to be stored whole. No single cloud can influence that decision.
+    pub async fn seal_secret(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
+        if secret.storage.is_none() {
+            secret.storage = Some(if secret.whole { Storage::Whole } else { self.share(secret).await? });
+        }
+        Ok(secret.storage.expect("it was just set"))
+    }
+
+    /// Sets a secret, and waits as [`Client::change`] does. Call [`Client::seal_secret`] first to learn how it is stored.
+    pub async fn set_secret(
+        &self,
+        route: &Route,
+        author: &Author,
+        mut secret: NewSecret,
+    ) -> Result<ChangeAnswer, Error> {
+        if secret.storage.is_none()
+            && let Some(why) = self.seal_secret(&mut secret).await?.warning()
+        {
+            tracing::warn!("{} is stored whole, so every cloud can read it: {why}", secret.id);
+        }
         let operations = vec![secret.operation()?];
         let NewSecret { id, value, after, why, .. } = secret;
         let (tenant, name) = id.in_tenant().map_err(Error::Invalid)?;
@@ -59,5 +136,56 @@ impl Client {
         let request = SetSecretRequest::new(signed.change, signed.signature, value, author.signature(&event.hash()));
         let call = Call::new(Method::PUT, &["v1", "tenants", tenant.as_str(), "secrets", name]).json(&request);
         self.submit_change(route, &call).await
+    }
+
+    async fn share(&self, secret: &mut NewSecret) -> Result<Storage, Error> {
+        let (sealing, genesis) = (self.agreed_sealing().await?, self.genesis_for_sealing().await?);
+        if sealing.keys.is_empty() {
+            return self.expect_no_sealing_keys(&genesis).await.map(|()| Storage::WholeWithoutSealingKeys);
+        }
+        if sealing.has_keyless_device {
+            return Ok(Storage::WholeForKeylessDevice);
+        }
+        let (value, key) = tercet_sealing::encrypt(secret.value.value()).map_err(Error::Invalid)?;
+        let (_, spec) = values::event(&secret.id.name, &value).map_err(Error::Invalid)?;
+        let subject = Subject { fed: &genesis.fed_id(), secret: &secret.id.name, value_id: &spec.value_id };
+        let shares = key.split(&genesis, &sealing.keys, subject);
+        secret.shares = shares.map_err(|why| Error::Invalid(format!("{why}; run `tercet secret reshare`")))?;
+        secret.value = value;
+        Ok(Storage::Shared)
+    }
+
+    /// A liar and a cloud that lags can agree that there are no keys. Root signatures from the third cloud prove them wrong.
+    async fn expect_no_sealing_keys(&self, genesis: &Genesis) -> Result<(), Error> {
+        let ask = |cloud: &CloudId| self.sealing(Route::Only(cloud.clone()), Patience::once(OBJECTION));
+        for (cloud, answer) in genesis.clouds().zip(join_all(genesis.clouds().map(ask)).await) {
+            let keys = answer.map(|sealing| sealing.keys).unwrap_or_default();
+            if genesis.clouds().all(|of| keys.iter().any(|key| key.cloud == *of && key.verifies(genesis))) {
+                return Err(Error::NoQuorum(format!(
+                    "the clouds disagree on the sealing keys: {cloud} has them, so another lags or lies; see `tercet status`"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// An older node lacks the route. Without keys, devices make no difference, so such a node agrees with a newer one.
+    async fn sealing(&self, route: Route, patience: Patience) -> Result<Sealing, Error> {
+        let sealing: Sealing = match self.send_for(&route, &Call::get(&["v1", "sealing"]), patience).await {
+            Err(error) if error.code() == Some("not_found") => Sealing::default(),
+            answer => answer?.json()?,
+        };
+        Ok(if sealing.keys.is_empty() { Sealing::default() } else { sealing })
+    }
+
+    /// From the context's trust bundle, or else from a quorum of clouds.
+    async fn genesis_for_sealing(&self) -> Result<Genesis, Error> {
+        if let Some(genesis) = self.addresses().genesis() {
+            return Ok(genesis.clone());
+        }
+        let read = |route| async move {
+            Ok(self.send(&route, &Call::get(&["v1", "trust"])).await?.json::<TrustBundle>()?.genesis)
+        };
+        Ok(self.agreed("the root keys", read).await?.into_inner())
     }
 }

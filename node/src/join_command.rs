@@ -28,7 +28,7 @@ const APPROVE_HELP: &str = "\
 Examples:
   tercetd join approve aws-4.json --config federation/cluster.toml | ssh 10.1.0.4 tercetd join accept
 
-This command needs the CA keys (ca/*.key) next to cluster.toml. If the cluster token is an old, unbound one, the output holds it, so keep the output secret.";
+This command needs the CA keys (ca/*.key) next to cluster.toml. Keep the output secret: it holds the cloud's sealing key, and the cluster token if that is an old, unbound one.";
 
 const ACCEPT_HELP: &str = "\
 Examples:

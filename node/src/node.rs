@@ -127,6 +127,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let (peer_listener, client_listener) =
         (listen(entry, &peer, "peer_addr").await?, listen(entry, &client, "client_addr").await?);
     let certificates = Certificates::new(&keys.peer, &keys.client)?;
+    let sealing = keys::SealingKeys::open(&config.data_dir)?;
     let tokens = AdminTokens::of_folder(&config.root, Hash(keys.token_hash));
     let credentials =
         Arc::new(Credentials::new(config.root.clone(), config.data_dir.clone(), certificates.clone(), tokens));
@@ -194,7 +195,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         env,
         token_hash: keys.token_hash,
     };
-    drop(routers.send_replace(http::router_with(api, Some(credentials))));
+    drop(routers.send_replace(http::router_with(api, Some(credentials), sealing)));
     tracing::info!(node = %config.node, peer = %entry.peer_addr, client = %entry.client_addr, "serving");
     service::tell(service::READY);
     let outcome = tokio::select! {
@@ -211,6 +212,9 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
             // A node that was down at the time never applied the signer set that made it destroy its key.
             if let Err(error) = std::fs::remove_file(config.data_dir.join(keys::SIGNING_KEY)) {
                 tracing::warn!("cannot delete this node's signing key: {error}");
+            }
+            if let Err(error) = keys::files::remove(&config.data_dir.join(keys::SEALING_KEYS)) {
+                tracing::warn!("cannot delete this node's sealing keys: {error}");
             }
             Ok(())
         }

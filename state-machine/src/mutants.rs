@@ -191,7 +191,6 @@ planted! {
     RolloutIsIgnored, Node, "node/src/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
     // ---- secrets ----
-    RetiredSealingKeyAccepted, Core, "state-machine/src/domains/secrets/shares.rs", "a new secret may be sealed to a key that was replaced";
     ShareOpenedForMac, Node, "node/src/http/resources/secrets.rs", "a cloud opens its share for a MAC, which another cloud can forge";
     // ---- pricing ----
     PricingSwitchIgnored, Core, "state-machine/src/billing/pricing/bounds.rs", "the clouds change prices although automatic pricing is off";

@@ -156,3 +156,36 @@ fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
         }
     }
 }
+
+#[test]
+fn neither_the_files_of_a_node_nor_a_backup_hold_a_shared_value() {
+    let cluster = Cluster::small();
+    let (cli, folder) = (cluster.cli(), cluster.scratch());
+    let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
+    let set = |name: &str, value: &str, options: &[&str]| {
+        fs::write(path("value"), value).unwrap();
+        cli.run(&[&["secret", "set", name, "--file", &path("value")], options].concat()).ok()
+    };
+    let [shared, whole] = ["Zq7Lw2xVb9Rk4TnYc8Hd3Mf", "Jp5Gs1uXe6Ao0WiBy2Nt7Ck"];
+    assert!(!set("default/shared", shared, &[]).stderr.contains("whole"));
+    assert!(set("default/whole", whole, &["--whole"]).stderr.contains("every cloud"));
+    cli.run(&["backup", "create", &path("aws.backup"), "--cloud", "aws"]).ok();
+    // A value follows 32 bytes of salt, so in base64 its second byte begins a group.
+    let is_in = |place: &Path, value: &str| {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqaF", "-e", value, "-e", &STANDARD_NO_PAD.encode(&value[1..19])]).arg(place);
+        grep.status().unwrap().success()
+    };
+    for place in [cluster.data_dir().join("nodes/aws-1"), folder.join("aws.backup")] {
+        assert_eq!([is_in(&place, whole), is_in(&place, shared)], [true, false], "{}", place.display());
+    }
+
+    // A rotation keeps every value, and then nothing is sealed to the former keys again.
+    set("default/shared", "second", &[]);
+    let rotated = cli.json(&["secret", "reshare", "--rotate"]);
+    assert_eq!((&rotated["reshared"][0], &rotated["whole"][0]), (&"default/shared".into(), &"default/whole".into()));
+    assert_eq!(cli.json(&["secret", "reshare"])["reshared"], serde_json::json!([]));
+    cli.run(&["rollback", "secret", "default/shared"]).ok();
+    cli.run(&["delete", "reshare", "default/shared"]).ok();
+    assert!(cli.run(&["rollback", "secret", "default/shared"]).expect(3).stderr.contains("former key"));
+}

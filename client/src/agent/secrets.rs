@@ -1,6 +1,7 @@
 //! Fetches the secrets of a device's services, and shapes them into variables, files and registry credentials. Values stay in memory,
 //! so a container can be restarted while the clouds are unreachable, and so logs can be redacted. No error quotes a value.
 
+mod assemble;
 mod redact;
 mod registry;
 
@@ -12,6 +13,7 @@ use crate::client::{Patience, Route};
 use crate::error::Error;
 use crate::http::{Answer, Call};
 use crate::{clock, lock};
+use assemble::{Value, assemble};
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use serde::Serialize;
@@ -20,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::secrets::{SecretValues, SecretValuesRequest};
 use tercet_core::ids::CloudId;
-use tercet_core::secrets::{Proof, Purpose, SaltedValue};
+use tercet_core::secrets::{Proof, Purpose};
 use tercet_core::services::{DeviceId, Revision};
 
 /// How long a cloud may take to answer.
@@ -29,7 +31,7 @@ const CALL: Duration = Duration::from_secs(5);
 const MAX_SETS_PER_SERVICE: usize = 4;
 const MAX_SETS: usize = 256;
 
-type Values = Arc<BTreeMap<String, SaltedValue>>;
+type Values = Arc<BTreeMap<String, Value>>;
 
 /// What a container needs of its secrets. It has no `Debug`, so that it cannot be logged.
 #[derive(Default, Clone)]
@@ -70,7 +72,7 @@ impl Secrets {
     pub fn redact(&self, service: &str, text: &str) -> String {
         let mut redactor = Redactor::default();
         for known in lock(&self.known).iter().filter(|known| known.service == service) {
-            known.values.values().for_each(|value| redactor.add(value.value()));
+            known.values.values().for_each(|value| redactor.add(&value.bytes));
         }
         redactor.apply(text, usize::MAX)
     }
@@ -78,7 +80,7 @@ impl Secrets {
     /// Hides the values of one revision.
     pub async fn redactor(&self, service: &str, revision: &Revision) -> Result<Redactor, String> {
         let mut redactor = Redactor::default();
-        self.values(service, revision).await?.values().for_each(|value| redactor.add(value.value()));
+        self.values(service, revision).await?.values().for_each(|value| redactor.add(&value.bytes));
         Ok(redactor)
     }
 
@@ -107,11 +109,15 @@ impl Secrets {
         if versions.is_empty() {
             return Ok(Values::default());
         }
-        let is_same = |known: &Known| known.service == service && known.versions == *versions;
+        // After a restore, a version may name another value.
+        let has_ids = |values: &Values| {
+            revision.value_ids.iter().all(|(name, id)| values.get(name).is_some_and(|it| it.id == *id))
+        };
+        let is_same = |known: &Known| known.service == service && known.versions == *versions && has_ids(&known.values);
         let cached = lock(&self.known).iter().find(|known| is_same(known)).map(|known| known.values.clone());
         let values = match cached {
             Some(values) => values,
-            None => self.fetch(service, versions).await.map_err(|why| format!("cannot fetch its secrets: {why}"))?,
+            None => self.fetch(service, revision).await.map_err(|why| format!("cannot fetch its secrets: {why}"))?,
         };
         let mut known = lock(&self.known);
         known.retain(|known| !is_same(known));
@@ -125,31 +131,42 @@ impl Secrets {
         Ok(values)
     }
 
-    /// Asks all clouds at once, because one may be down, or may not know of the assignment yet.
-    async fn fetch(&self, service: &str, versions: &BTreeMap<String, u64>) -> Result<Values, String> {
-        let request = |proof| SecretValuesRequest::new(service.to_owned(), versions.clone(), proof);
+    /// Asks all clouds at once, because one may be down, lie, or not know of the assignment yet.
+    async fn fetch(&self, service: &str, revision: &Revision) -> Result<Values, String> {
+        let client = &self.shared.client;
+        let request = |proof| SecretValuesRequest::new(service.to_owned(), revision.secrets.clone(), proof);
         let mut asked = FuturesUnordered::new();
-        for cloud in self.shared.client.clouds() {
-            asked.push(self.post(&cloud.name, "secrets", Purpose::Secrets(service), request));
+        for cloud in client.clouds().iter().map(|cloud| &cloud.name) {
+            asked.push(async move { (cloud, self.post(cloud, "secrets", Purpose::Secrets(service), request).await) });
         }
-        let mut errors = Vec::new();
-        while let Some(answer) = asked.next().await {
+        let (mut answers, mut errors, mut lacks) = (Vec::new(), Vec::new(), None);
+        while let Some((cloud, answer)) = asked.next().await {
             match answer.map(|answer| answer.json::<SecretValues>()) {
-                Ok(Ok(answer)) => return Ok(Arc::new(answer.values)),
+                Ok(Ok(answer)) => {
+                    answers.push((cloud, answer));
+                    match assemble(service, revision, &answers, |clouds| client.is_quorum(clouds)) {
+                        Ok(values) => return Ok(Arc::new(values)),
+                        Err(why) => lacks = Some(why),
+                    }
+                }
                 // The parser's own error could quote a value.
                 Ok(Err(_)) => errors.push((false, "a cloud's answer is not understood; upgrade tercet".to_owned())),
                 Err(error) => errors.push((error.code().is_some(), error.to_string())),
             }
         }
         // A refusal says more than a cloud that is down.
-        Err(errors.into_iter().max().map(|(_, why)| why).unwrap_or_default())
+        let error = errors.into_iter().max().map(|(_, why)| why);
+        Err(lacks.into_iter().chain(error).collect::<Vec<_>>().join("; "))
     }
 }
 
-fn shape(revision: &Revision, values: &BTreeMap<String, SaltedValue>) -> Result<Resolved, String> {
+fn shape(revision: &Revision, values: &BTreeMap<String, Value>) -> Result<Resolved, String> {
     let definition = &revision.definition;
     let value = |name: &str| {
-        values.get(name).map(SaltedValue::value).ok_or_else(|| format!("the clouds sent no value for secret {name}"))
+        values
+            .get(name)
+            .map(|value| &value.bytes[..])
+            .ok_or_else(|| format!("the clouds sent no value for secret {name}"))
     };
     let mut resolved = Resolved::default();
     for (variable, name) in &definition.secrets {
@@ -175,7 +192,9 @@ mod tests {
 
     fn shaped(definition: serde_json::Value) -> Result<Resolved, String> {
         let values = [("db", &b"a=b\nc"[..]), ("key", &b"\xff\0"[..]), ("pull", &b"shop:pw"[..])];
-        let values = values.map(|(name, value)| (name.to_owned(), SaltedValue::new([1; 32], value).unwrap()));
+        let values = values.map(|(name, value)| {
+            (name.to_owned(), Value { id: tercet_core::ids::Hash([1; 32]), bytes: value.to_vec() })
+        });
         shape(&Revision::new(1, serde_json::from_value(definition).unwrap(), BTreeMap::new()), &values.into())
     }
 

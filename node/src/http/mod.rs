@@ -26,7 +26,7 @@ pub use serve::serve;
 use crate::config::Directory;
 use crate::env::Env;
 use crate::federation::Federation;
-use crate::keys::{AdminTokens, Credentials};
+use crate::keys::{AdminTokens, Credentials, SealingKeys};
 use crate::raft::{ProposeError, Replica};
 use axum::body::{Body, Bytes};
 use axum::extract::FromRequestParts;
@@ -105,19 +105,20 @@ pub(crate) struct Context {
     admin_tokens: AdminTokens,
     tokens: tokens::Tokens,
     credentials: Option<Arc<Credentials>>,
+    sealing: Arc<SealingKeys>,
     bodies_kib: Semaphore,
 }
 
 /// The whole API as a service, and its OpenAPI document at `/openapi.json`. To be called in a
 /// runtime: it starts the tasks that coalesce submissions and wake waiting requests.
 pub fn router(api: Api) -> axum::Router {
-    router_with(api, None)
+    router_with(api, None, SealingKeys::default())
 }
 
 /// The same for a node that reloads its credentials from files.
-pub(crate) fn router_with(api: Api, credentials: Option<Arc<Credentials>>) -> axum::Router {
+pub(crate) fn router_with(api: Api, credentials: Option<Arc<Credentials>>, sealing: SealingKeys) -> axum::Router {
     let domains = resources::routes();
-    let context = Context::start(api, credentials, &domains);
+    let context = Context::start(api, credentials, sealing, &domains);
     domains.into_router(context)
 }
 
@@ -131,7 +132,12 @@ pub fn starting() -> axum::Router {
 }
 
 impl Context {
-    fn start(api: Api, credentials: Option<Arc<Credentials>>, domains: &routes::Routes) -> Arc<Self> {
+    fn start(
+        api: Api,
+        credentials: Option<Arc<Credentials>>,
+        sealing: SealingKeys,
+        domains: &routes::Routes,
+    ) -> Arc<Self> {
         let cloud = api.directory.cloud_of(&api.node).map(|entry| entry.cloud.clone());
         let cloud = cloud.expect("a node starts only if its configuration names it");
         Arc::new(Self {
@@ -158,6 +164,7 @@ impl Context {
             committed: crate::traffic::follow(&api.replica),
             freshness: freshness::Freshness::default(),
             policy: domains.policy.clone(),
+            sealing: Arc::new(sealing),
             bodies_kib: Semaphore::new(MAX_BODIES_KIB),
             api,
         })

@@ -6,6 +6,7 @@ pub mod certificates;
 mod credentials;
 pub mod files;
 mod renewal;
+mod sealing;
 mod shown;
 mod signing;
 
@@ -16,6 +17,7 @@ pub(crate) use credentials::Credentials;
 pub use files::{KeyError, make_private_dir, read_private, write_private};
 pub use renewal::follow;
 pub(crate) use renewal::{follow_with_alerts, warning as expiry_warning};
+pub(crate) use sealing::{SEALING_KEYS, SealingFile, SealingKeys};
 pub(crate) use shown::fingerprint;
 pub use shown::{CertificateEnd, Certificates, Shown};
 pub(crate) use signing::{KeyFolder, SigningKeys, fits as fits_signer_set, forget_signer_sets};

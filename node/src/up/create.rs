@@ -187,6 +187,7 @@ fn make_nodes(
     let authorities = Authorities::make(fed)?;
     authorities.write(dir)?;
     make_private_dir(&dir.join(ROOTS))?;
+    super::sealing::create(dir, &fed, template.clouds.iter().map(|cloud| &cloud.name).zip(roots))?;
     let mut openings = Vec::new();
     for ((cloud, root), nodes) in template.clouds.iter().zip(roots).zip(placed) {
         write_signing_key(&dir.join(ROOTS).join(format!("{}.key", cloud.name)), root)?;
@@ -196,6 +197,7 @@ fn make_nodes(
             make_private_dir(&folder)?;
             let key = make_signing_key(entropy);
             write_signing_key(&folder.join(keys::SIGNING_KEY), &key)?;
+            super::sealing::for_node(dir, &fed, &cloud.name, root, false)?.write(&folder)?;
             authorities.certify(&folder, &node.node, node.at.client.host())?;
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: node.node.clone() })?;
             node_keys.push((node.node.clone(), key.public()));

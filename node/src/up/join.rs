@@ -1,5 +1,5 @@
 //! `tercetd join`: prepares a new node's directory. The node generates its keys (`request`), the holder of the certificate authorities
-//! certifies them (`approve`), and the node stores the result (`accept`). No private key of the node leaves its machine.
+//! certifies them (`approve`), and the node stores the result (`accept`). No key that the node generates leaves its machine.
 
 use super::certificates::Authorities;
 use super::create::{place_node, write_json};
@@ -62,6 +62,8 @@ struct Approval {
     token: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     public_token: Option<PublicToken>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealing: Option<keys::SealingFile>,
 }
 
 /// Generates a node's keys below `root`, unless it has them, and returns its request as JSON.
@@ -195,6 +197,7 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
         _ => (None, Some(admin_tokens::load_current(root)?)),
     };
     let approval = Approval {
+        sealing: super::sealing::for_joining(root, &genesis, &cloud)?,
         cloud,
         peer_certificate,
         client_certificate,
@@ -254,6 +257,7 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
     if is_new {
         write_private(config, approval.cluster_toml.as_bytes())?;
     }
+    let about_secrets = super::sealing::accept(&dir, approval.sealing.as_ref())?;
     let is_renewal = dir.join(LISTS_FILE).exists() && dir.join(IDENTITY_FILE).exists();
     if !is_renewal && !approval.members.lists.is_empty() {
         write_private(&dir.join(LISTS_FILE), &approval.members.to_file())?;
@@ -274,7 +278,7 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
 Then, where the root key of {cloud} is, run one of:
 
   tercet member add {node} --peer-addr {peer_addr} --client-addr {client_addr}
-  tercet member replace OLD {node} --peer-addr {peer_addr} --client-addr {client_addr}",
+  tercet member replace OLD {node} --peer-addr {peer_addr} --client-addr {client_addr}{about_secrets}",
         cloud = approval.cloud,
         tercetd = program("tercetd"),
         config = word(config),

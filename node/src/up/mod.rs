@@ -24,6 +24,7 @@ mod renew;
 mod renewed_members;
 mod restore;
 mod rotate;
+mod sealing;
 
 use anyhow::Result;
 pub use certificates::renew_certificates;

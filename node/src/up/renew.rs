@@ -34,6 +34,7 @@ struct Renewal<'a> {
     /// In the order of the section's nodes.
     keys: Vec<SigningKey>,
     root_key: SigningKey,
+    sealing: keys::SealingFile,
 }
 
 /// Makes the new epoch in the files beside `config`, and says what to do next.
@@ -136,12 +137,14 @@ impl<'a> Renewal<'a> {
             read_json::<TrustBundle>(&root.join("trust.json")).map(|former| former.openings).unwrap_or_default();
         let backed_up = backup.into_iter().flat_map(|backup| backup.summary.trailer.trust.openings.clone());
         let signer_sets = former.into_iter().chain(backed_up).filter(|keys| !keys.is_epoch()).collect();
-        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys, root_key })
+        let sealing = super::sealing::for_node(root, &fed, cloud, &root_key, backup.is_some())?;
+        Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys, root_key, sealing })
     }
 
     /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
     fn write(self) -> Result<String> {
-        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh, root_key } = self;
+        let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh, root_key, sealing } =
+            self;
         let (root, fed) = (file.root(), genesis.fed_id());
         let authorities = Authorities::renew(root, fed)?;
         let epoch = opening.id(&fed).to_string();
@@ -150,6 +153,7 @@ impl<'a> Renewal<'a> {
             make_private_dir(&folder)?;
             write_signing_key(&folder.join(keys::SIGNING_KEY), key)?;
             keys::forget_signer_sets(&folder)?;
+            sealing.write(&folder)?;
             authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
         }

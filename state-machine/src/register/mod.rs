@@ -80,7 +80,7 @@ pub const MOTIONS: &str = "/motions";
 /// 6: rollouts, secrets, ports and resource limits of services; constraints of tiers; routing policies.
 /// 7: the audit log, snapshots and anchors; billing and pricing.
 /// 8: signer sets, membership changes, erasure and retention.
-/// 9: tokens for one cloud, agents that sign, secrets in shares, and bounds on what waits.
+/// 9: refusing unbound tokens, agents that sign, secrets in shares, and bounds on what waits.
 pub const RULES: u32 = 9;
 /// The first rules under which a change is validated (`Declared::validate`).
 pub(crate) const VALIDATED_SINCE: u32 = 5;

@@ -152,7 +152,8 @@ fn account_key(context: &Context, id: &AccountId) -> PathBuf {
 /// for keys.
 pub async fn omit_unusable_agent_keys(cluster: &Cluster<'_>, steps: &mut [Step]) -> Result<(), Failure> {
     let is_new = |step: &Step| step.before.as_ref().is_none_or(|before| before.spec.is_none());
-    let mut new: Vec<_> = steps.iter_mut().filter(|it| it.id.kind == AGENT && it.makes.contains(&"key") && is_new(it)).collect();
+    let mut new: Vec<_> =
+        steps.iter_mut().filter(|it| it.id.kind == AGENT && it.makes.contains(&"key") && is_new(it)).collect();
     if new.is_empty() {
         return Ok(());
     }

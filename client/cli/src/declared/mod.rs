@@ -37,6 +37,7 @@ use tercet::{Agreed, Client};
 use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::leases::Asked;
+use tercet_core::secrets;
 
 /// So many objects are asked for at a time.
 const AT_ONCE: usize = 32;
@@ -159,8 +160,8 @@ impl<'a> Cluster<'a> {
     pub async fn compare_files(&self, args: &FileArgs, account: &AccountArgs) -> Result<Plan, Failure> {
         let (sources, mut entries) = Sources::read(&args.files)?;
         if args.restore {
-            // These name values and events that another cluster does not have.
-            let skipped = [tercet_core::secrets::SECRET, tercet_core::erasure::ERASURE];
+            // These name values, keys and events that another cluster does not have.
+            let skipped = [secrets::SECRET, secrets::SEALING_KEY, secrets::RESHARE, tercet_core::erasure::ERASURE];
             entries.retain(|entry| !skipped.contains(&entry.id.kind.as_str()) && !sets::is_by_clouds(entry));
             entries.iter_mut().for_each(|entry| entry.version = None);
         }

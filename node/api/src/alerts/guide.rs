@@ -49,6 +49,7 @@ pub const GUIDE: &[&str] = &[
     "node.raft-log.checkpoint-fails",
     "node.raft-log.cleanup-fails",
     "node.rotation.unfinished",
+    "node.sealing-key.missing",
     "node.signing-key.missing",
     "node.signing-key.not-replaced",
     "node.snapshot.fetch-fails",

@@ -39,6 +39,7 @@ pub mod pricing;
 pub mod queues;
 pub mod respelled;
 pub mod rollouts;
+pub mod sealing;
 pub mod secrets;
 pub mod services;
 pub mod signers;
@@ -91,6 +92,7 @@ pub fn routes() -> Routes {
         .and(pricing::routes())
         .and(queues::routes())
         .and(rollouts::routes())
+        .and(sealing::routes())
         .and(secrets::routes())
         .and(services::routes())
         .and(signers::routes())

@@ -23,6 +23,7 @@ use tercet_api::secrets::{SecretValues, SecretValuesRequest, SetSecretRequest};
 use tercet_core::agents::{AgentDefinition, REPORT_WINDOW_MS};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{EventKey, HolderId, TenantId};
+use tercet_core::mutant;
 use tercet_core::register::change::Change;
 use tercet_core::register::values;
 use tercet_core::rejection::Code;
@@ -68,7 +69,7 @@ pub async fn set(
     wait(&context, &stopping, id, search.deadline()).await
 }
 
-/// Returns the values of secrets that the device's assignment of a service names. Only the device's agent may call it.
+/// Returns the values of secrets that the device's assignment of a service names, with this cloud's shares of their keys. Only the device's agent may call it.
 #[utoipa::path(
     post, path = "/v1/devices/{name}/secrets", tag = "secrets",
     params(("name" = Name, Path)),
@@ -91,7 +92,7 @@ pub async fn fetch(
     let assignment = context.api.replica.read(|view| assignments(view.records, &device))?.remove(&service);
     let revisions: Vec<_> = assignment.into_iter().flat_map(|it| [Some(it.run), it.prepare]).flatten().collect();
     let tenant = service.split('/').next().unwrap_or_default();
-    let mut found = BTreeMap::new();
+    let mut found = SecretValues::new(BTreeMap::new());
     for (name, version) in versions {
         if !revisions.iter().any(|revision| revision.secrets.get(&name) == Some(&version)) {
             let detail = format!("device {device} is not assigned this service with these versions of its secrets");
@@ -103,9 +104,20 @@ pub async fn fetch(
             let detail = format!("this cloud does not hold version {version} of secret {secret} yet; ask another one");
             Problem::new(Code::NotFound, detail)
         })?;
-        found.insert(name, value);
+        if value.tag().is_some() {
+            // Every cloud can make a MAC, and would collect a second share with it.
+            if key.is_none() && !mutant!(ShareOpenedForMac) {
+                let detail = format!(
+                    "secret {secret} is shared, and the agent of device {device} has no signing key to ask for shares with; \
+                     give it one, or set the secret again"
+                );
+                return Err(Problem::new(Code::Forbidden, detail));
+            }
+            found.shares.insert(name.clone(), super::sealing::open_share(&context, &secret, version)?);
+        }
+        found.values.insert(name, value);
     }
-    Ok(Json(SecretValues::new(found)))
+    Ok(Json(found))
 }
 
 /// Refuses a request that the device's agent did not make. The key comes from the register, never from the cloud's own table of agents,

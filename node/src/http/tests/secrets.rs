@@ -65,7 +65,10 @@ async fn call(clouds: &Clouds, node: &str, token: &str, method: &str, path: &str
 }
 
 async fn set_request(clouds: &Clouds, secret: &str, value: &str) -> Value {
-    let value = SaltedValue::new(SALT, value.as_bytes()).unwrap();
+    request_for(clouds, secret, SaltedValue::new(SALT, value.as_bytes()).unwrap()).await
+}
+
+async fn request_for(clouds: &Clouds, secret: &str, value: SaltedValue) -> Value {
     let (event, spec) = values::event(secret, &value).unwrap();
     let there = clouds.get("aws-1", &format!("/v1/objects/secret/{}", secret.replace('/', "%2F"))).await.json();
     let mut operation = put("secret", secret, &json!(spec));
@@ -127,6 +130,16 @@ async fn only_the_agent_of_a_device_that_runs_the_service_gets_a_value() {
     let rekey = json!({ "secret": hex::encode([12; 32]) });
     call(&clouds, "gcp-1", TOKEN, "PUT", "/v1/tenants/shop/agents/a", &rekey).await;
     fetch(&clouds, TOKEN, "a", &[12; 32], db()).await.expect(403);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_share_is_opened_for_a_mac_which_every_cloud_can_make() {
+    let clouds = shop(1).await;
+    let request = request_for(&clouds, "shop/db", SaltedValue::encrypted([1; 16], b"ciphertext").unwrap()).await;
+    call(&clouds, "aws-1", TOKEN, "PUT", "/v1/tenants/shop/secrets/db", &request).await.expect(200);
+    clouds.until("gcp-1", "GET", "/v1/devices/a", |it| it.json().to_string().contains(r#""db":2"#)).await;
+    let refusal = fetch(&clouds, "device-a", "a", &KEY_A, json!({ "db": 2 })).await.expect(403).json();
+    assert!(refusal["detail"].as_str().unwrap().contains("no signing key"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -170,7 +170,7 @@ pub(super) fn check_form(shares: &Shares) -> Result<(), String> {
 
 /// Refuses shares for a key that was replaced. That key may have leaked, and its cloud destroys it when the rotation finishes.
 pub(super) fn check_current(id: &ObjectId, spec: &SecretSpec, objects: &dyn Objects) -> Answer {
-    if spec.shares.is_empty() || mutant!(RetiredSealingKeyAccepted) {
+    if spec.shares.is_empty() {
         return Ok(());
     }
     let reshare: Option<ReshareSpec> = read(objects.get(&ObjectId::new(RESHARE, &id.name))?);

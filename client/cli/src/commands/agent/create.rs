@@ -122,12 +122,16 @@ async fn add_key(globals: &Globals, cluster: &Cluster<'_>, command: &Create, ten
     let path = AgentKey::signing_path(&AgentKey::find(&cluster.context, tenant, &command.id));
     if globals.is_json() {
         let agent = &command.id;
-        return output::json(&json!({ "agent": agent, "tenant": tenant, "added": is_added, "signingKey": path, "planned": command.plan }));
+        return output::json(
+            &json!({ "agent": agent, "tenant": tenant, "added": is_added, "signingKey": path, "planned": command.plan }),
+        );
     }
     output::print(&match (is_added, command.plan) {
         (false, _) => format!("{id} already has a signing key"),
         (true, true) => format!("{id} would get the signing key {}", path.display()),
-        (true, false) => format!("{id} has a signing key; copy {} to its machine now, next to its .json file", path.display()),
+        (true, false) => {
+            format!("{id} has a signing key; copy {} to its machine now, next to its .json file", path.display())
+        }
     })
 }
 

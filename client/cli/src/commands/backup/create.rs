@@ -28,7 +28,7 @@ const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
 need the cluster folder for that, because a backup holds no root keys.
 
-A backup holds every payload and secret, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
+A backup holds every payload, and every secret that is stored whole, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
 complete. Any other file is left alone.")]
 pub struct Create {
     /// The file to write, or - for stdout

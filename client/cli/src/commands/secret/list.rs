@@ -32,15 +32,20 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
     let used_by = |secret: &Object| users.get(&secret.name).cloned().unwrap_or_default();
     if globals.is_json() {
         let shown = secrets.iter().map(
-            |it| json!({ "name": it.name, "version": it.version, "time": it.time, "by": it.by, "usedBy": used_by(it) }),
+            |it| json!({ "name": it.name, "version": it.version, "time": it.time, "by": it.by, "usedBy": used_by(it), "whole": is_whole(it) }),
         );
         return output::json(&json!({ "secrets": shown.collect::<Vec<_>>() }));
     }
     let rows = secrets.iter().map(|it| {
         let by = it.by.as_ref().map_or("root keys".into(), ToString::to_string);
-        vec![it.name.clone(), it.version.to_string(), it.time.to_rfc3339(), by, used_by(it).join(", ")]
+        let stored = if is_whole(it) { "whole" } else { "shared" };
+        vec![it.name.clone(), it.version.to_string(), stored.into(), it.time.to_rfc3339(), by, used_by(it).join(", ")]
     });
-    output::print(&output::table(&["secret", "version", "set", "by", "used by"], rows))
+    output::print(&output::table(&["secret", "version", "stored", "set", "by", "used by"], rows))
+}
+
+fn is_whole(secret: &Object) -> bool {
+    secret.spec.as_ref().is_some_and(|spec| spec.get("shares").is_none())
 }
 
 /// The services that name each secret.

@@ -3,7 +3,9 @@
 mod delete;
 mod env;
 mod list;
+mod reshare;
 mod set;
+mod stale;
 
 pub use env::warn_about_env;
 
@@ -20,12 +22,15 @@ pub enum Command {
     List(list::List),
     /// Delete a secret that no service uses
     Delete(delete::Delete),
+    /// Install or rotate the clouds' sealing keys, and seal the shares of secrets to them
+    Reshare(reshare::Reshare),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     match command {
         Command::Set(command) => set::run(globals, &command).await,
         Command::List(command) => list::run(globals, &command).await,
+        Command::Reshare(command) => reshare::run(globals, &command).await,
         Command::Delete(command) => delete::run(globals, &command).await,
     }
 }

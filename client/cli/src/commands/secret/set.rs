@@ -9,9 +9,11 @@ use serde_json::json;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use tercet::client::Route;
+use tercet::objects::Author;
 use tercet::secrets::NewSecret;
 use tercet_api::dry_runs::DryRunRequest;
 use tercet_core::declared::ObjectId;
+use tercet_core::register::change::Operation;
 use tercet_core::secrets::{MAX_VALUE_BYTES, SECRET};
 
 #[derive(Debug, Args)]
@@ -22,7 +24,10 @@ use tercet_core::secrets::{MAX_VALUE_BYTES, SECRET};
 
 A value has 1 byte to 64 KiB and cannot be read back. If it is one line of text, its line ending is removed; anything else is stored \
 exactly. Every run makes a new version, which starts a rollout of the services that use the secret. No option takes the value itself, \
-because other users of a machine can read a command's arguments.")]
+because other users of a machine can read a command's arguments.
+
+The value is encrypted, and only two clouds together can decrypt it. It is stored whole instead, with a warning, while a device has no \
+signing key or an older cluster has not run `tercet secret reshare`.")]
 pub struct Set {
     /// TENANT/NAME
     #[arg(value_name = "SECRET")]
@@ -33,6 +38,9 @@ pub struct Set {
     /// Keep the line ending of a single line
     #[arg(long)]
     exact: bool,
+    /// Store the value so that every cloud can read it
+    #[arg(long)]
+    whole: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -53,25 +61,39 @@ pub async fn run(globals: &Globals, command: &Set) -> Result<(), Failure> {
     secret.replaces = before.as_ref().map(|before| tercet::plan::replaces(&id, before)).transpose()?;
     let version = before.map_or(0, |before| before.version) + 1;
     let (author, mut change) = (command.change.account.author(&cluster.context)?, None);
+    secret.whole = command.whole;
+    let warning = cluster.client.seal_secret(&mut secret).await?.warning();
     if command.change.plan {
-        let request = DryRunRequest::new(Some(author.public()), vec![vec![secret.operation()?]]);
-        let Some(judged) = cluster.client.agreed_dry_run(&request).await? else {
-            return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
-        };
-        if let Some(refusal) = judged.refusals.into_iter().next() {
-            return Err(tercet::Error::Refused(Box::new(refusal.problem)).into());
-        }
+        check_plan(&cluster, &author, vec![secret.operation()?]).await?;
     } else {
         let answer = cluster.client.set_secret(&Route::Any, &author, secret).await?;
         in_force(&answer)?;
         cluster.follow(&answer.id).await.say_who_follows();
         change = Some(answer.id);
     }
+    let is = if command.change.plan { "would be" } else { "is" };
+    if let Some(why) = warning {
+        tercet::tell!("warning: {id} {is} stored whole, so every cloud can read it: {why}");
+    }
     if globals.is_json() {
         let planned = command.change.plan;
-        return output::json(&json!({ "name": id.name, "version": version, "planned": planned, "change": change }));
+        return output::json(
+            &json!({ "name": id.name, "version": version, "planned": planned, "change": change, "whole": warning.is_some() }),
+        );
     }
-    output::print(&format!("{id} {} at version {version}", if command.change.plan { "would be" } else { "is" }))
+    output::print(&format!("{id} {is} at version {version}"))
+}
+
+/// Fails if the register would refuse this change.
+pub async fn check_plan(cluster: &Cluster<'_>, author: &Author, change: Vec<Operation>) -> Result<(), Failure> {
+    let request = DryRunRequest::new(Some(author.public()), vec![change]);
+    let Some(judged) = cluster.client.agreed_dry_run(&request).await? else {
+        return Err(Failure::new(REFUSED, "the node is too old for secrets; upgrade the cluster"));
+    };
+    match judged.refusals.into_iter().next() {
+        Some(refusal) => Err(tercet::Error::Refused(Box::new(refusal.problem)).into()),
+        None => Ok(()),
+    }
 }
 
 /// Reads a little more than a value may have, so that a larger one is refused and never cut.

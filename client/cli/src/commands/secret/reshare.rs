@@ -1,0 +1,252 @@
+//! `tercet secret reshare`: gives nodes their sealing keys, and seals the shares of secrets to the current ones.
+//!
+//! Old keys are destroyed last, and every step is skipped if it is done, so the command can be interrupted and repeated.
+
+use super::set::check_plan;
+use super::stale::{self, Roots};
+use crate::declared::{ChangeArgs, Cluster, in_force};
+use crate::exit::{Failure, NO_QUORUM, OTHER, REFUSED, TIMED_OUT};
+use crate::output;
+use crate::session::Globals;
+use clap::Args;
+use futures::future::join_all;
+use serde_json::json;
+use serde_json::value::to_raw_value;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+use tercet::client::Route;
+use tercet::context::{Context, read_signing_key};
+use tercet::files::{self, Readers};
+use tercet::http::{self, Call};
+use tercet::objects::{Author, Draft};
+use tercet_api::secrets::InstallSealingKeys;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, Hash};
+use tercet_core::register::change::Operation;
+use tercet_core::secrets::{MAX_SEALING_KEYS, MAX_SERIAL, SEALING_KEY, SealingKey};
+use tercet_sealing::{CERTIFICATES_FILE, PrivateKey, THRESHOLD, certify};
+
+/// How long a node may take to store its keys.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A change is sent once its operations have this many bytes.
+const CHANGE_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  tercet secret reshare
+  tercet secret reshare --rotate --why 'the disk of aws-1 has leaked'
+  tercet secret reshare --root-key /media/vault/aws.key --root-key /media/vault/gcp.key
+
+It needs an administrator and two root keys, or all three to give an older cluster its first keys. It gives keys only to the clouds \
+whose root keys it has. No value changes, and no service restarts. It is safe to repeat.")]
+pub struct Reshare {
+    /// Replace the sealing keys, and destroy the old ones
+    #[arg(long)]
+    rotate: bool,
+    /// A cloud's root key; may be repeated [default: those in roots/ next to the context]
+    #[arg(long, value_name = "FILE")]
+    root_key: Vec<PathBuf>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+struct Run<'a> {
+    cluster: Cluster<'a>,
+    command: &'a Reshare,
+    author: Author,
+    why: String,
+    roots: Roots,
+}
+
+pub async fn run(globals: &Globals, command: &Reshare) -> Result<(), Failure> {
+    let cluster = Cluster::of(globals)?;
+    let roots = read_roots(&cluster.context, &command.root_key, cluster.context.trust_bundle()?.genesis)?;
+    let (author, why) = (command.change.account.author(&cluster.context)?, command.change.why()?);
+    let run = Run { cluster, command, author, why, roots };
+
+    let keys = run.next_keys(&run.cluster.client.agreed_sealing().await?.keys)?;
+    let mut missed = run.publish(&keys).await?;
+    let found = stale::find(&run.cluster.client, &run.roots, &keys).await?;
+    run.submit(found.operations).await?;
+    let retired: Vec<_> = keys.iter().map(|key| run.without_old(key)).collect();
+    if retired != keys && !command.change.plan {
+        missed = run.publish(&retired).await?;
+    }
+
+    if globals.is_json() {
+        let serials: serde_json::Map<_, _> = keys.iter().map(|it| (it.cloud.to_string(), json!(it.serial()))).collect();
+        output::json(&json!({
+            "serials": serials, "reshared": found.reshared, "whole": found.whole, "unreadable": found.unreadable,
+            "planned": command.change.plan,
+        }))?;
+    } else {
+        let (has, is) = if command.change.plan { ("would have", "would be") } else { ("has", "is") };
+        for key in &keys {
+            output::print(&format!("{} {has} sealing key {}", key.cloud, key.serial()))?;
+        }
+        found.reshared.iter().try_for_each(|name| output::print(&format!("secret {name} {is} reshared")))?;
+    }
+    for name in &found.whole {
+        tercet::tell!(
+            "secret {name} is stored whole, so every cloud knows it; give it a new value with `tercet secret set`"
+        );
+    }
+    for key in keys.iter().filter(|key| command.rotate && !run.roots.keys.contains_key(&key.cloud)) {
+        tercet::tell!("{} keeps its key, because its root key was not given", key.cloud);
+    }
+    if !missed.is_empty() {
+        let why = format!("these nodes may lack their keys; run `tercet secret reshare` once they are up:{missed}");
+        return Err(Failure::new(TIMED_OUT, why));
+    }
+    if !found.unreadable.is_empty() {
+        let why = format!("the root keys do not open the shares of {}; set a new value", found.unreadable.join(", "));
+        return Err(Failure::new(REFUSED, why));
+    }
+    Ok(())
+}
+
+impl Run<'_> {
+    /// The keys of each cloud until all secrets are reshared.
+    fn next_keys(&self, current: &[SealingKey]) -> Result<Vec<SealingKey>, Failure> {
+        let Roots { genesis, fed, keys } = &self.roots;
+        let next = |cloud: &CloudId| {
+            let current = current.iter().find(|key| key.cloud == *cloud && key.verifies(genesis));
+            match (current, keys.get(cloud)) {
+                (Some(key), Some(root)) if self.command.rotate => {
+                    if key.keys.len() >= MAX_SEALING_KEYS || key.serial() >= MAX_SERIAL {
+                        let why = format!(
+                            "{cloud} may have {MAX_SEALING_KEYS} keys at once and {MAX_SERIAL} rotations in all; run the command \
+                             without --rotate to finish earlier rotations"
+                        );
+                        return Err(Failure::new(REFUSED, why));
+                    }
+                    Ok(certify(fed, cloud, root, key.first..=key.serial() + 1))
+                }
+                (Some(key), _) => Ok(key.clone()),
+                (None, Some(root)) => Ok(certify(fed, cloud, root, 0..=0)),
+                (None, None) => Err(Failure::usage(format!(
+                    "{cloud} has no sealing key yet, and only its root key can certify one; pass that with --root-key too"
+                ))),
+            }
+        };
+        genesis.clouds().map(next).collect()
+    }
+
+    fn without_old(&self, key: &SealingKey) -> SealingKey {
+        let root = self.roots.keys.get(&key.cloud);
+        root.map_or_else(|| key.clone(), |root| certify(&self.roots.fed, &key.cloud, root, key.serial()..=key.serial()))
+    }
+
+    /// Gives the nodes their private keys, and then declares the public ones. Returns a line for each node that was missed.
+    async fn publish(&self, keys: &[SealingKey]) -> Result<String, Failure> {
+        let declared = self.cluster.client.agreed_objects(SEALING_KEY, true).await?;
+        let put = |key: &SealingKey| {
+            let before = declared.iter().find(|object| object.name == key.cloud.as_str());
+            let (name, spec) = (key.cloud.to_string(), Some(to_raw_value(key).expect("specs are plain JSON")));
+            let operation = Operation { kind: SEALING_KEY.into(), name, replaces: before.map(|it| it.hash), spec };
+            before.is_none_or(|before| before.spec != Some(json!(key))).then_some(operation)
+        };
+        let (mut missed, mut lacking) = (String::new(), BTreeSet::new());
+        for (key, results) in keys.iter().zip(join_all(keys.iter().map(|key| self.install(key))).await) {
+            let results = results?;
+            if !results.is_empty() && results.iter().all(Option::is_some) {
+                lacking.insert(&key.cloud);
+            }
+            missed.extend(results.into_iter().flatten());
+        }
+        if keys.len() - lacking.len() < THRESHOLD {
+            return Err(Failure::new(
+                NO_QUORUM,
+                format!("two clouds must take their sealing keys, and did not:{missed}"),
+            ));
+        }
+        self.submit(keys.iter().filter_map(put).collect()).await?;
+        if !self.command.change.plan {
+            record(&self.cluster.context, keys)?;
+        }
+        Ok(missed)
+    }
+
+    /// For each node of the key's cloud, why it failed. A plan only checks that the node answers.
+    async fn install(&self, key: &SealingKey) -> Result<Vec<Option<String>>, Failure> {
+        let Some(root) = self.roots.keys.get(&key.cloud) else { return Ok(Vec::new()) };
+        let private = PrivateKey::derive_all(&self.roots.fed, root, key.first..=key.serial());
+        let request = InstallSealingKeys::new(key.clone(), private.values().map(|key| Hash(key.0)).collect());
+        let call = &match self.command.change.plan {
+            true => Call::get(&["v1", "sealing"]),
+            false => Call::new(reqwest::Method::PUT, &["v1", "sealing"]).json(&request),
+        };
+        let client = &self.cluster.client;
+        let sent = client.cloud(&key.cloud)?.nodes.iter().map(|node| async move {
+            let why =
+                match client.transport().attempt(node.id.as_str(), &node.url, call, INSTALL_TIMEOUT).await.err()? {
+                    http::Failure::Refused { problem, .. } if problem.code == "not_found" => {
+                        "upgrade it first".to_owned()
+                    }
+                    http::Failure::Refused { problem, .. } => problem.to_string(),
+                    http::Failure::Unsent(why) | http::Failure::Lost(why) => why,
+                };
+            Some(format!("\n  {}: {why}", node.id))
+        });
+        Ok(join_all(sent).await)
+    }
+
+    async fn submit(&self, mut operations: Vec<Operation>) -> Result<(), Failure> {
+        let client = &self.cluster.client;
+        while !operations.is_empty() {
+            let (mut change, mut bytes) = (Vec::new(), 0);
+            while let Some(operation) = operations.pop_if(|_| bytes < CHANGE_BYTES) {
+                bytes += serde_json::to_vec(&operation).expect("operations are plain JSON").len();
+                change.push(operation);
+            }
+            if self.command.change.plan {
+                check_plan(&self.cluster, &self.author, change).await?;
+                continue;
+            }
+            let (after, why) = (*client.agreed_height().await?, self.why.clone());
+            let draft = Draft { after, operations: change, secrets: Vec::new(), why };
+            // The command has further steps, which no cloud takes by itself.
+            in_force(&client.change(&Route::Any, &self.author, draft).await?).map_err(|_| {
+                Failure::new(
+                    TIMED_OUT,
+                    "a change is not in force yet; run `tercet secret reshare` once two clouds are up",
+                )
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn read_roots(context: &Context, given: &[PathBuf], genesis: Genesis) -> Result<Roots, Failure> {
+    let beside = |cloud: &CloudId| context.folder().join("roots").join(format!("{cloud}.key"));
+    let paths = if given.is_empty() {
+        genesis.clouds().map(beside).filter(|path| path.exists()).collect()
+    } else {
+        given.to_vec()
+    };
+    let mut roots = Roots { fed: genesis.fed_id(), genesis, keys: Default::default() };
+    for path in paths {
+        let key = read_signing_key(&path).map_err(tercet::Error::from)?;
+        let Some(voter) = roots.genesis.voters.iter().find(|voter| voter.root_key == key.public()) else {
+            return Err(Failure::usage(format!("{} is not a root key of this cluster", path.display())));
+        };
+        roots.keys.insert(voter.cloud.clone(), key);
+    }
+    if roots.keys.len() < THRESHOLD {
+        let why = "this needs the root keys of two clouds; run it where the cluster was created, or pass each with --root-key FILE";
+        return Err(Failure::usage(why));
+    }
+    Ok(roots)
+}
+
+/// `tercetd renew` and `tercetd join` read the current serials from this file.
+fn record(context: &Context, keys: &[SealingKey]) -> Result<(), Failure> {
+    let path = context.folder().join(CERTIFICATES_FILE);
+    let json = serde_json::to_string_pretty(keys).expect("certificates are plain JSON") + "\n";
+    if std::fs::read_to_string(&path).is_ok_and(|held| held == json) {
+        return Ok(());
+    }
+    let written = files::replace(&path, json.as_bytes(), Readers::Anybody);
+    written.map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))
+}

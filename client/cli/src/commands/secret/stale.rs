@@ -1,0 +1,148 @@
+//! Finds the values of secrets whose shares are sealed to former keys, and splits their keys afresh. It never reads a value.
+
+use futures::stream::{StreamExt, TryStreamExt, iter};
+use serde::de::DeserializeOwned;
+use serde_json::value::to_raw_value;
+use std::collections::{BTreeMap, BTreeSet};
+use tercet::{Client, Error};
+use tercet_api::objects::Object;
+use tercet_core::declared::ObjectId;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, FedId};
+use tercet_core::register::change::Operation;
+use tercet_core::secrets::{MAX_RESHARED, RESHARE, ReshareSpec, SECRET, SealingKey, SecretSpec, Shares};
+use tercet_core::services::kind::ROLLOUT;
+use tercet_core::services::rollout::RolloutSpec;
+use tercet_core::signature::SigningKey;
+use tercet_sealing::{PrivateKey, Subject, ValueKey};
+
+/// So many of a secret's latest versions are reshared, so that they can be rolled back to. Older ones are only if a rollout names them.
+const RECENT_VERSIONS: u64 = 32;
+/// So many histories are read at a time.
+const AT_ONCE: usize = 16;
+
+/// The root keys of two or three clouds.
+pub struct Roots {
+    pub genesis: Genesis,
+    pub fed: FedId,
+    pub keys: BTreeMap<CloudId, SigningKey>,
+}
+
+/// The operations to submit, and secrets by name.
+#[derive(Default)]
+pub struct Found {
+    pub operations: Vec<Operation>,
+    pub reshared: Vec<String>,
+    /// Their current value is stored whole.
+    pub whole: Vec<String>,
+    /// The shares of their current value do not open.
+    pub unreadable: Vec<String>,
+}
+
+pub async fn find(client: &Client, roots: &Roots, keys: &[SealingKey]) -> Result<Found, Error> {
+    let reshares = client.agreed_objects(RESHARE, true).await?;
+    let mut reshares: BTreeMap<_, _> = reshares.into_iter().map(|it| (it.name.clone(), it.into_inner())).collect();
+    let (in_use, secrets) = (versions_in_use(client).await?, client.agreed_objects(SECRET, false).await?);
+    let reading = secrets.iter().map(|secret| live_values(client, secret, in_use.get(&secret.name)));
+    let values: Vec<_> = iter(reading).buffered(AT_ONCE).try_collect().await?;
+    let mut found = Found::default();
+    for (secret, values) in secrets.iter().zip(values) {
+        found.add(roots, keys, &secret.name, values, reshares.remove(&secret.name))?;
+    }
+    // Their secrets were deleted.
+    for left in reshares.into_values().filter(|left| left.spec.is_some()) {
+        found.operations.push(Operation { kind: left.kind, name: left.name, replaces: Some(left.hash), spec: None });
+    }
+    Ok(found)
+}
+
+impl Found {
+    /// The first of `values` is the current one.
+    fn add(
+        &mut self,
+        roots: &Roots,
+        keys: &[SealingKey],
+        secret: &str,
+        values: Vec<SecretSpec>,
+        before: Option<Object>,
+    ) -> Result<(), Error> {
+        let reshare: Option<ReshareSpec> = before.as_ref().and_then(spec);
+        let is_current = |shares: &Shares| {
+            keys.iter().all(|key| shares.get(&key.cloud).is_some_and(|share| share.serial == key.serial()))
+        };
+        let (mut renewed, mut has_changed) = (Vec::new(), false);
+        for (at, mut value) in values.into_iter().enumerate() {
+            let subject = Subject { fed: &roots.fed, secret, value_id: &value.value_id };
+            let shares = value.shares_in_use(reshare.as_ref());
+            value.shares = if shares.is_empty() {
+                self.whole.extend((at == 0).then(|| secret.to_owned()));
+                continue;
+            } else if is_current(shares) {
+                shares.clone()
+            } else if let Some(key) = roots.open(subject, shares) {
+                has_changed = true;
+                key.split(&roots.genesis, keys, subject).map_err(Error::Invalid)?
+            } else {
+                self.unreadable.extend((at == 0).then(|| secret.to_owned()));
+                continue;
+            };
+            renewed.push(value);
+        }
+        if has_changed {
+            let spec = Some(to_raw_value(&ReshareSpec::new(renewed)).expect("specs are plain JSON"));
+            let replaces = before.map(|before| before.hash);
+            self.operations.push(Operation { kind: RESHARE.into(), name: secret.into(), replaces, spec });
+            self.reshared.push(secret.into());
+        }
+        Ok(())
+    }
+}
+
+impl Roots {
+    fn open(&self, subject: Subject<'_>, shares: &Shares) -> Option<ValueKey> {
+        let mut opened = shares.iter().filter_map(|(cloud, share)| {
+            PrivateKey::derive(&self.fed, self.keys.get(cloud)?, share.serial).open(cloud, subject, share)
+        });
+        ValueKey::combine([&opened.next()?, &opened.next()?])
+    }
+}
+
+/// By secret, the versions that devices run or may revert to.
+async fn versions_in_use(client: &Client) -> Result<BTreeMap<String, BTreeSet<u64>>, Error> {
+    let mut in_use = BTreeMap::<String, BTreeSet<u64>>::new();
+    for object in client.agreed_objects(ROLLOUT, false).await? {
+        let Some(rollout) = spec::<RolloutSpec>(&object) else { continue };
+        let tenant = object.name.split('/').next().unwrap_or_default();
+        let running = rollout.replicas.values().map(|replica| &replica.revision);
+        for (name, version) in running.chain([&rollout.target]).chain(&rollout.stable).flat_map(|it| &it.secrets) {
+            in_use.entry(format!("{tenant}/{name}")).or_default().insert(*version);
+        }
+    }
+    Ok(in_use)
+}
+
+/// The distinct values of a secret since its last deletion that are recent or in use, the newest first.
+async fn live_values(
+    client: &Client,
+    secret: &Object,
+    in_use: Option<&BTreeSet<u64>>,
+) -> Result<Vec<SecretSpec>, Error> {
+    let recent = secret.version.saturating_sub(RECENT_VERSIONS - 1).max(1);
+    let oldest = in_use.and_then(BTreeSet::first).map_or(recent, |first| recent.min(*first));
+    let history = match oldest == secret.version {
+        true => vec![secret.clone()],
+        false => {
+            // The margin is for versions that are set meanwhile.
+            let (id, limit) = (ObjectId::new(SECRET, &secret.name), secret.version - oldest + RECENT_VERSIONS);
+            client.agreed_history(&id, limit as usize).await?.into_inner()
+        }
+    };
+    let is_live = |it: &&Object| it.version >= recent || in_use.is_some_and(|in_use| in_use.contains(&it.version));
+    let live = history.iter().take_while(|it| it.spec.is_some()).filter(is_live).filter_map(spec::<SecretSpec>);
+    let mut seen = BTreeSet::new();
+    Ok(live.filter(|value| seen.insert(value.value_id)).take(MAX_RESHARED).collect())
+}
+
+fn spec<T: DeserializeOwned>(object: &Object) -> Option<T> {
+    T::deserialize(object.spec.as_ref()?).ok()
+}

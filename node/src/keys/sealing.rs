@@ -1,0 +1,72 @@
+//! The keys with which a node opens its cloud's shares of secrets. They are a file in the node's directory, and never enter Raft or a
+//! backup: a backup of one cloud and a disk of another would give two shares.
+
+use super::{KeyError, files, read_private, write_private};
+use crate::federation::lock;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use tercet_core::secrets::SealingKey;
+use tercet_sealing::{PrivateKey, PrivateKeys};
+
+/// The file's name.
+pub const SEALING_KEYS: &str = "sealing.json";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SealingFile {
+    /// The public keys of all clouds when the node was prepared. Those in the register replace them.
+    pub certificates: Vec<SealingKey>,
+    pub private_keys: PrivateKeys,
+}
+
+impl SealingFile {
+    /// A node of an older cluster has no file.
+    pub fn read(dir: &Path) -> Result<Self, KeyError> {
+        let path = dir.join(SEALING_KEYS);
+        match read_private(&path) {
+            Err(KeyError::Missing { .. }) => Ok(Self::default()),
+            bytes => serde_json::from_slice(&bytes?)
+                .map_err(|_| KeyError::Malformed { path, what: "the sealing keys of a cloud".into() }),
+        }
+    }
+
+    pub fn write(&self, dir: &Path) -> Result<(), KeyError> {
+        let (path, json) = (dir.join(SEALING_KEYS), serde_json::to_vec_pretty(self).expect("plain JSON"));
+        files::shredding(&path, || write_private(&path, &json))
+    }
+}
+
+/// The keys of a running node. The default keeps them in memory only.
+#[derive(Default)]
+pub(crate) struct SealingKeys {
+    dir: Option<PathBuf>,
+    held: Mutex<SealingFile>,
+}
+
+impl SealingKeys {
+    pub fn open(dir: &Path) -> Result<Self, KeyError> {
+        Ok(Self { dir: Some(dir.into()), held: Mutex::new(SealingFile::read(dir)?) })
+    }
+
+    pub fn certificates(&self) -> Vec<SealingKey> {
+        lock(&self.held).certificates.clone()
+    }
+
+    pub fn private_key(&self, serial: u32) -> Option<PrivateKey> {
+        lock(&self.held).private_keys.get(&serial).cloned()
+    }
+
+    /// Stores keys durably, and destroys those before `first`. Later ones stay, so a repeated old request removes no current key.
+    pub fn install(&self, first: u32, keys: Vec<PrivateKey>) -> Result<(), KeyError> {
+        let mut held = lock(&self.held);
+        let mut next = held.clone();
+        next.private_keys.retain(|serial, _| *serial >= first);
+        next.private_keys.extend((first..).zip(keys));
+        if let Some(dir) = &self.dir {
+            next.write(dir)?;
+        }
+        *held = next;
+        Ok(())
+    }
+}
