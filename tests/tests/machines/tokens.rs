@@ -161,11 +161,26 @@ fn who_follows_the_doctor_is_left_without_old_credentials() {
     let machines = Machines::start(|folder| {
         std::fs::remove_file(folder.join("admin.pub")).unwrap();
         write(&folder.join("admin.token"), OLD[0]);
+        for (path, _) in files_of(folder).iter().filter(|(path, _)| path.contains("/sealing")) {
+            std::fs::remove_file(path).unwrap();
+        }
     });
     let (dir, cli) = (&machines.dir, machines.administer());
     let tokens = json!({ "-my/laptop": { "hash": sha256(OLD[1].as_bytes()), "expires": "2200-01-01T00:00:00Z" } });
     write(&dir.join("old.json"), &json!({ "account": { "name": "ann", "tokens": tokens } }).to_string());
     cli.run(&["apply", "-f", dir.join("old.json").to_str().unwrap()]).ok();
+    // A device whose agent has a secret and no key, and a value that is stored whole.
+    cli.run(&["agent", "create", "new"]).ok();
+    let secret = cli.json(&["get", "agent", "default/new"])["spec"]["secret"].take();
+    let device = json!({ "name": "old", "cloud": "aws", "agent": "default/old" });
+    write(
+        &dir.join("old.json"),
+        &json!({ "agent": { "name": "default/old", "secret": secret }, "device": device }).to_string(),
+    );
+    cli.run(&["apply", "-f", dir.join("old.json").to_str().unwrap()]).ok();
+    write(&dir.join("FILE"), "hunter2");
+    let set = cli.run(&["secret", "set", "default/db", "--file", dir.join("FILE").to_str().unwrap()]).ok();
+    assert!(set.stderr.contains("no sealing keys"), "{}", set.stderr);
     let (api, url) =
         (Api::new(dir), format!("https://{}/v1/status", address(&machines.config, "gcp-1", "client_addr")));
     let status = |token: &str| api.get(&url).token(token).send().status;
@@ -187,7 +202,9 @@ fn who_follows_the_doctor_is_left_without_old_credentials() {
         }
         check(listed.is_empty(), || format!("{listed:#?}"))
     });
-    assert!(followed.iter().any(|command| command.contains("rotate token finish")), "{followed:#?}");
+    for step in ["rotate token finish", "--add-key", "secret reshare", "secret set"] {
+        assert!(followed.iter().any(|command| command.contains(step)), "{step}: {followed:#?}");
+    }
     eventually("the old tokens are refused", LIMIT, || check(OLD.map(status) == [401; 2], String::new));
 
     // Nothing that is left needs an unbound token.

@@ -3,12 +3,15 @@
 
 use super::nodes::{answered, is_local};
 use super::{Check, Finding, Fix, Observed, Status, count, named};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use tercet::Client;
 use tercet::agreed::Agreed;
 use tercet_core::accounts::{ACCOUNT, Account, Token};
+use tercet_core::agents::{AGENT, AgentDefinition};
 use tercet_core::ids::NodeId;
 use tercet_core::quote::{shown, word};
+use tercet_core::secrets::{SECRET, SecretSpec};
 use tercet_core::time::WallMillis;
 
 /// The most credentials that are listed at once.
@@ -21,22 +24,41 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 #[derive(Debug, Default)]
 pub struct Declared {
     pub accounts: BTreeMap<String, Account>,
+    /// As `TENANT/NAME`, like the secrets.
+    pub keyless_agents: Vec<String>,
+    pub whole_secrets: Vec<String>,
+    pub lacks_sealing_keys: bool,
     pub now: WallMillis,
 }
 
 impl Declared {
     pub async fn read(client: &Client) -> Result<Self, tercet::Error> {
-        let accounts = client.agreed_objects(ACCOUNT, false).await?.into_iter().map(Agreed::into_inner);
-        let accounts = accounts.filter_map(|object| Some((object.name, serde_json::from_value(object.spec?).ok()?)));
-        Ok(Self { accounts: accounts.collect(), now: tercet::clock::now() })
+        let (accounts, agents, secrets, sealing) = tokio::try_join!(
+            specs(client, ACCOUNT),
+            specs::<AgentDefinition>(client, AGENT),
+            specs::<SecretSpec>(client, SECRET),
+            client.agreed_sealing()
+        )?;
+        Ok(Self {
+            accounts,
+            keyless_agents: agents.into_iter().filter(|(_, it)| it.key.is_none()).map(|(name, _)| name).collect(),
+            whole_secrets: secrets.into_iter().filter(|(_, it)| it.shares.is_empty()).map(|(name, _)| name).collect(),
+            lacks_sealing_keys: sealing.keys.is_empty(),
+            now: tercet::clock::now(),
+        })
     }
+}
+
+async fn specs<T: DeserializeOwned>(client: &Client, kind: &str) -> Result<BTreeMap<String, T>, tercet::Error> {
+    let objects = client.agreed_objects(kind, false).await?.into_iter().map(Agreed::into_inner);
+    Ok(objects.filter_map(|object| Some((object.name, serde_json::from_value(object.spec?).ok()?))).collect())
 }
 
 pub(super) fn credentials(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("credentials");
     let mut old = Vec::from_iter(cluster_token(&mut check, seen));
     match &seen.credentials {
-        Ok(declared) => old.extend(tokens(seen, declared)),
+        Ok(declared) => old.extend(tokens(seen, declared).into_iter().chain(keys_and_secrets(seen, declared))),
         Err(why) => check.unknown(seen, [("the accounts".to_owned(), why.clone())]),
     }
     let more = old.len().saturating_sub(MAX_LISTED);
@@ -103,4 +125,24 @@ fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
         }
     }
     old
+}
+
+/// In the order in which to fix them: a value is shared only once every device has a key, and the clouds have theirs.
+fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
+    let agents = declared.keyless_agents.iter().filter_map(|agent| {
+        let (tenant, name) = agent.split_once('/')?;
+        let add = seen.tercet(&format!("agent create {} --tenant {} --add-key", word(name), word(tenant)));
+        let fix = Fix::new("upgrade its machine, run this, and copy the new key file there at once", add);
+        Some((format!("agent {agent} has no signing key, so any cloud can speak for it"), fix))
+    });
+    let sealing = declared.lacks_sealing_keys.then(|| {
+        let fix = Fix::new("with all three root keys", seen.tercet("secret reshare"));
+        ("the clouds have no sealing keys, so each can read every new secret".to_owned(), fix)
+    });
+    let secrets = declared.whole_secrets.iter().map(|secret| {
+        let set = seen.tercet(&format!("secret set {} --file FILE", word(secret)));
+        let fix = Fix::new("after the steps above, give it a new value", set);
+        (format!("secret {secret} is stored whole, so every cloud knows it"), fix)
+    });
+    agents.chain(sealing).chain(secrets).collect()
 }
