@@ -189,7 +189,7 @@ fn a_token_belongs_to_an_account_until_it_is_revoked() {
     let cluster = Cluster::small();
     let cli = cluster.cli();
     let made = cli.json(&["token", "create", "laptop", "--expires", "30d"]);
-    assert_eq!((made["account"].as_str(), made["token"].as_str().map(str::len)), (Some("admin"), Some(64)));
+    assert_eq!((made["account"].as_str(), made["token"].as_str().map(str::len)), (Some("admin"), Some(142)));
     let names = || -> Vec<Value> {
         cli.json(&["token", "list"])["tokens"].as_array().unwrap().iter().map(|token| token["name"].clone()).collect()
     };

@@ -10,6 +10,7 @@ mod script;
 use script::Step;
 use std::process::Command;
 use std::time::Duration;
+use tercet::tenants::write_secret;
 use tercet_core::signature::SigningKey;
 use tercet_tests::cluster::read_context;
 use tercet_tests::process::Process;
@@ -141,7 +142,7 @@ impl Run {
     fn take(&mut self, step: Step) {
         eprintln!("{step:?}");
         match &step {
-            Step::File(name, text) => std::fs::write(self.cluster.scratch().join(name), text).unwrap(),
+            Step::File(name, text) => write_secret(&self.cluster.scratch().join(name), text.as_bytes()).unwrap(),
             Step::Setup(command) => drop(self.cluster.cli().run(&words(command)).ok()),
             Step::Background(command) => self.background.push(self.deceived.start(&words(command))),
             Step::Command(command) => {

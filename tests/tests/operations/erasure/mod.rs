@@ -165,10 +165,10 @@ fn expired_events_and_the_values_of_deleted_secrets_are_in_no_file() {
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     };
-    // A value is stored in Base64, behind a salt of 32 bytes.
+    // A whole value is stored in Base64, behind a salt of 32 bytes. An encrypted one is erased in the same way, but cannot be searched for.
     let password = format!("!{}", trace("password"));
     let stored = base64::engine::general_purpose::STANDARD.encode(&password[1..49]);
-    cli.run(&["secret", "set", "default/db", "--file", &write("password", &password)]).ok();
+    cli.run(&["secret", "set", "default/db", "--whole", "--file", &write("password", &password)]).ok();
     submit(&cluster, "old", 0);
     let traces = || search(&nodes, [&stored, &trace("old")]);
     assert!(traces().iter().all(|hits| is_on_every_node(&cluster, hits)), "{:?}", traces());
