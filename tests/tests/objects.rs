@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
-use tercet::tenants::write_secret;
-use tercet_core::signature::SigningKey;
 use tercet::client::{Patience, Route};
 use tercet::objects::{Author, Draft};
 use tercet::plan::Edit;
+use tercet::tenants::write_secret;
 use tercet_api::objects::Standing;
 use tercet_core::declared::ObjectId;
+use tercet_core::signature::SigningKey;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cli, Cluster, eventually};
 

@@ -144,6 +144,7 @@ impl Run {
         match &step {
             Step::File(name, text) => write_secret(&self.cluster.scratch().join(name), text.as_bytes()).unwrap(),
             Step::Setup(command) => drop(self.cluster.cli().run(&words(command)).ok()),
+            Step::Refused(command) => assert_ne!(self.deceived.run(&words(command)).code, 0, "{command}"),
             Step::Background(command) => self.background.push(self.deceived.start(&words(command))),
             Step::Command(command) => {
                 let done = self.deceived.run(&words(command));

@@ -61,6 +61,9 @@ class Relay(http.server.BaseHTTPRequestHandler):
         real.request(self.command, self.path, body or None, {name: value for name, value in self.headers.items() if name.lower() != "host"})
         response = real.getresponse()
         answer = status, media_type, text = response.status, response.headers["Content-Type"] or "", response.read()
+        if path.endswith("/leases/vault") and status == 200:
+            held = {"scope": "cloud:" + node.split("-")[0], "holderIdentity": "forged", "fencingToken": 1}
+            return status, media_type, json.dumps(json.loads(text) | held).encode()
         first = first_answers.setdefault((self.command, self.path), answer)
         # A cloud may refuse an event or a message; that harms nobody, and no second cloud can contradict it.
         if lie == "refuse" and re.match("/v1/(objects|changes|dry-runs|devices|routes)", path):

@@ -7,6 +7,7 @@ pub enum Step {
     File(String, String),
     Setup(String),
     Command(String),
+    Refused(String),
     Background(String),
     Action(String),
     Request { method: String, path: String, body: String },
@@ -43,6 +44,7 @@ pub fn read(variables: &[(&str, &str)]) -> Vec<Step> {
             "file" => Step::File(rest.to_owned(), String::new()),
             "setup" => Step::Setup(rest.to_owned()),
             "$" => Step::Command(rest.to_owned()),
+            "!" => Step::Refused(rest.to_owned()),
             "&" => Step::Background(rest.to_owned()),
             "dashboard" => Step::Action(rest.to_owned()),
             "PUT" | "POST" | "DELETE" => {

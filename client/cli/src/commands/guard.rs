@@ -1,14 +1,17 @@
 //! `tercet guard`: runs a command only on the holder of a role.
 
 use crate::commands::role::{parse_holder, parse_lease};
-use crate::exit::{Failure, NOT_LEADER};
+use crate::exit::{Failure, NOT_LEADER, REFUSED};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use tercet::Client;
+use tercet::client::Route;
 use tercet::leases::Views;
-use tercet_core::ids::{HolderId, LeaseId};
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tercet_core::leases::Scope;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -35,7 +38,13 @@ pub struct Guard {
 pub async fn run(globals: &Globals, guard: &Guard) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let tenant = guard.tenant.tenant(&context)?;
-    let views = Views::ask(&client, &tenant, &guard.name).await?;
+    let mut views = Views::ask(&client, &tenant, &guard.name).await?;
+    // The scope says how many votes make a holder, so one cloud must not choose it.
+    views.expect_one_kind()?;
+    if let Scope::Cloud(voter) = views.scope() {
+        expect_scope(&client, &tenant, &guard.name, &views.scope()).await?;
+        views.views.iter_mut().filter(|view| view.cloud != voter).for_each(|view| view.holder_identity = None);
+    }
     if let Some(unknown) = views.unknown(client.clouds().len()) {
         return Err(unknown.into());
     }
@@ -51,4 +60,22 @@ pub async fn run(globals: &Globals, guard: &Guard) -> Result<(), Failure> {
     command.args(arguments).env("TERCET_ROLE", guard.name.as_str()).env("TERCET_FENCING_TOKEN", token.to_string());
     // This process becomes the command, so a signal to it cannot leave the command running.
     Err(Failure::usage(format!("cannot run {}: {}", program.to_string_lossy(), command.exec())))
+}
+
+/// Two clouds must not contradict the scope. A role of one cloud may exist in that cloud alone.
+async fn expect_scope(client: &Client, tenant: &TenantId, role: &LeaseId, scope: &Scope) -> Result<(), Failure> {
+    let read = |route| async move {
+        let Route::Only(cloud) = route else { unreachable!("each cloud is asked by itself") };
+        match client.lease(&cloud, tenant, role, None, client.patience()).await {
+            Err(error) if error.code() == Some("unknown_lease") => Ok(true),
+            view => Ok(view?.scope == *scope),
+        }
+    };
+    match *client.agreed(&format!("the scope of role {role}"), read).await? {
+        true => Ok(()),
+        false => Err(Failure::new(
+            REFUSED,
+            format!("the clouds disagree on the scope of role {role}; see `tercet role show`"),
+        )),
+    }
 }

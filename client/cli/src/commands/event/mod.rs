@@ -172,5 +172,7 @@ async fn confirm_level(
     wait: Wait,
 ) -> Result<(), Failure> {
     let confirmed = client.confirm_level(tenant, key, content, wait).await;
-    confirmed.map_err(|error| Failure::new(TIMED_OUT, format!("one cloud reported the level {}, but {error}", wait.as_str())).with_key(key))
+    confirmed.map_err(|error| {
+        Failure::new(TIMED_OUT, format!("one cloud reported the level {}, but {error}", wait.as_str())).with_key(key)
+    })
 }
