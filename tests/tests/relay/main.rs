@@ -8,6 +8,7 @@ mod dashboard;
 mod script;
 
 use script::Step;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::time::Duration;
 use tercet::tenants::write_secret;
@@ -74,8 +75,8 @@ struct Run {
 }
 
 fn run(liar: &'static str) {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return eprintln!("skipped: python3 is not installed");
+    if ["python3", "curl"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+        return eprintln!("skipped: python3 or curl is not installed");
     }
     let engine = Engine::some::<1>();
     let forged_key = SigningKey::from_seed(&[6; 32]).public().to_string();
@@ -163,9 +164,10 @@ impl Run {
                 assert_eq!(self.dashboard.post(&self.dashboard.origin, plan.plan(), "").status, 303);
             }
             Step::Request { method, path, body } => {
-                let mut curl = Command::new("curl");
-                curl.args(["-s", "--fail-with-body", "--retry", "5", "--retry-connrefused", "--unix-socket"]);
-                curl.arg(self.cluster.scratch().join("proxy.sock")).args(["-X", method, "-d", body]);
+                let (mut curl, socket) = (Command::new("curl"), self.cluster.scratch().join("proxy.sock"));
+                eventually("the proxy listens", LIMIT, || UnixStream::connect(&socket).map_err(|it| it.to_string()));
+                curl.args(["-s", "--fail-with-body", "--retry", "5", "--unix-socket"]);
+                curl.arg(socket).args(["-X", method, "-d", body]);
                 let done = curl.arg(format!("http://proxy/v1/{path}")).output().unwrap();
                 assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
             }
