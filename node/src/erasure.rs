@@ -80,6 +80,9 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
         if cursor.is_none() {
             applied.mark_unchanged();
         }
+        for rejection in replica.read(|view| erasure::rejections(view.state, view.records, cursor.as_deref()))? {
+            has_failed |= replica.propose(None, Command::Events(rejection)).await.is_err();
+        }
         let due = replica.read(|view| erasure::due((view.state, view.state.queues()), view.records, &mut cursor))?;
         let mut has_advanced = false;
         for command in due.into_iter().chain(replica.read(|view| erasure::expiring(view.records))?) {

@@ -90,8 +90,9 @@ impl<'a, 't> Eraser<'a, 't> {
 
     fn erase(&mut self, tenant: &TenantId, order: Order, record: EventRecord, body: &Body) -> Result<(), Broken> {
         self.bytes += body.content.payload.len();
-        let usage =
-            if mutant!(ErasedUsageLost) { Vec::new() } else { self.meters.usage_of(&body.content, order.height) };
+        // No meter ever reads a QUARANTINED event.
+        let is_counted = record.settled.is_some() && !mutant!(ErasedUsageLost);
+        let usage = if is_counted { self.meters.usage_of(&body.content, order.height) } else { Vec::new() };
         self.mark(record, Marker { tenant: tenant.clone(), order, usage })
     }
 

@@ -3,7 +3,8 @@
 //! There are three kinds of **order** (`audit/erasure.rs`): an `erasure` object names one tag; an `expiry`, which two clouds derive
 //! from a tenant's `retention` (`retention.rs`), names a position of the audit log; and the deletion of a secret covers its values.
 //! A cloud erases an event once it is SEALED and every cloud has seen the order's link, because until then the link can be rolled
-//! back (`waiting.rs`). The record keeps the tag and the votes, and a **marker** says why the rest is gone.
+//! back (`waiting.rs`). An event that waits for a manual decision is rejected first, and erased once it can no longer become FINAL.
+//! The record keeps the tag and the votes, and a **marker** says why the rest is gone.
 //!
 //! A cloud without the body, such as a renewed one, cannot tell whose tag an order names. It takes the marker from the other clouds
 //! instead (`peers.rs`).
@@ -23,7 +24,7 @@ pub use crate::audit::erasure::{MAX_ERASURES, erasure_id, expiry_id, retention_i
 pub use peers::{Holding, agreed_marker, holding, unexplained};
 pub use retention::{due_expiry, expiring};
 pub use status::{Progress, Summary, is_erased, obstacle, progress_of, refusal, summary};
-pub use waiting::{Obstacle, due};
+pub use waiting::{Obstacle, due, rejections};
 
 use crate::base::declared::ObjectId;
 use crate::base::ids::{Tag, TenantId};

@@ -5,7 +5,7 @@
 //! If one cloud lies and the other does not know the event, the liar held the only copy and could have withheld it anyway.
 
 use super::MAX_PAGE;
-use super::waiting::confirmed_place;
+use super::waiting::{confirmed_place, is_never_final};
 use crate::audit::erasure::{Marker, marker};
 use crate::base::ids::Tag;
 use crate::base::records::{Broken, Records};
@@ -48,12 +48,16 @@ pub fn agreed_marker<'a>(answers: impl IntoIterator<Item = &'a Holding>) -> Opti
     agreed
 }
 
-/// A quorum must have confirmed the event. Otherwise a lying cloud could block an id before its owner uses it.
+/// A quorum must have confirmed the event, or all clouds have decided against it. Otherwise a lying cloud could block an id before its owner uses it.
 pub(super) fn may_adopt(ledger: &Ledger, records: &dyn Records, record: &EventRecord) -> Result<bool, Broken> {
-    Ok(record.level >= Level::Final && !record.is_erased() && confirmed_place(ledger, records, record)?.is_none())
+    let lacks_body = match record.level >= Level::Final {
+        true => confirmed_place(ledger, records, record)?.is_none(),
+        false => record.contents.is_empty() && is_never_final(ledger, records, record)?,
+    };
+    Ok(lacks_body && !record.is_erased())
 }
 
-/// The confirmed events in the page of missing bodies behind `cursor`. The cursor is `None` before the first page and after the last.
+/// The decided events in the page of missing bodies behind `cursor`. The cursor is `None` before the first page and after the last.
 pub fn unexplained(ledger: &Ledger, records: &dyn Records, cursor: &mut Option<Tag>) -> Result<Vec<Tag>, Broken> {
     use std::ops::Bound::{Excluded, Unbounded};
     let missing = ledger.memory.missing.range((cursor.map_or(Unbounded, Excluded), Unbounded));

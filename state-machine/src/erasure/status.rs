@@ -38,7 +38,7 @@ pub fn progress_of(
     Ok(Progress::Ordered(order, waits_for(state, records, &waiting)?))
 }
 
-/// What would keep this cloud from erasing an event, if it were ordered now.
+/// What would keep this cloud from erasing an event that is ordered now, once all clouds have voted on it.
 pub fn obstacle(
     (ledger, queues): (&Ledger, &Queues),
     records: &dyn Records,
@@ -47,9 +47,6 @@ pub fn obstacle(
 ) -> Result<Option<Obstacle>, Broken> {
     let record = ledger.tag(tenant, key).map(|tag| ledger.record(records, &tag)).transpose()?.flatten();
     let Some(record) = record else { return Ok(Some(Obstacle::BodyMissing)) };
-    if !waiting::is_settled(ledger, &record) {
-        return Ok(Some(Obstacle::NotSealed));
-    }
     waiting::user_of(queues, records, &Waiting { tenant: tenant.clone(), tag: record.tag, secret: None }, key)
 }
 

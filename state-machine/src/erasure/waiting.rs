@@ -7,14 +7,22 @@ use crate::base::declared::{ObjectId, read_spec};
 use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::table::{Record, Table, named};
+use crate::base::transparency;
 use crate::domains::secrets::SECRET;
 use crate::domains::services::kind::ROLLOUT;
 use crate::domains::services::rollout::RolloutSpec;
-use crate::finality::events::{Body, EventRecord, Level};
+use crate::domains::tenants::Confirm;
+use crate::finality::events::{self, Body, EventRecord, Level};
 use crate::finality::ledger::{Ledger, Tx};
 use crate::queues::{QueueName, Queues};
 use crate::register::{self, SYSTEM, values};
 use serde::{Deserialize, Serialize};
+
+/// The register rules from which on a QUARANTINED event can be erased.
+const QUARANTINED_SINCE: u32 = 9;
+
+/// The waiting events that the leader looks at under one lock. Each of them may have its body read.
+const PAGE: usize = 64;
 
 /// By tenant and tag.
 pub(super) const WAITING: Table<Waiting> = Table::new(b'4');
@@ -45,7 +53,7 @@ pub(super) fn key(tenant: &TenantId, tag: &Tag) -> Vec<u8> {
 pub enum Obstacle {
     #[error("not every cloud has seen the order yet; all three must be up")]
     OrderNotSeen,
-    #[error("the event is not SEALED")]
+    #[error("the event is neither SEALED nor rejected yet; all three clouds must vote on it")]
     NotSealed,
     #[error("this cloud lacks the event, and waits for it or for the other clouds to confirm its erasure")]
     BodyMissing,
@@ -58,7 +66,7 @@ pub enum Obstacle {
 }
 
 pub(super) enum Verdict {
-    /// With the body that a quorum confirmed.
+    /// With the body that a quorum confirmed, or any body of a QUARANTINED event.
     Erase(Order, Box<EventRecord>, Box<Body>),
     Wait(Obstacle),
     /// It is erased already, belongs to another tenant, or its order was rolled back.
@@ -129,10 +137,14 @@ pub(super) fn judge_under(
         return Ok(Verdict::Wait(Obstacle::OrderNotSeen));
     }
     let Some(record) = record else { return Ok(Verdict::Wait(Obstacle::BodyMissing)) };
-    if !is_settled(ledger, &record) {
+    let place = if is_never_final(ledger, records, &record)? {
+        (!record.contents.is_empty()).then_some(0)
+    } else if is_settled(ledger, &record) {
+        confirmed_place(ledger, records, &record)?
+    } else {
         return Ok(Verdict::Wait(Obstacle::NotSealed));
-    }
-    Ok(match confirmed_place(ledger, records, &record)? {
+    };
+    Ok(match place {
         Some(at) => {
             let body = ledger.body(records, &record, at)?;
             Verdict::Erase(order, record.into(), body.into())
@@ -142,8 +154,20 @@ pub(super) fn judge_under(
 }
 
 /// Nothing becomes SEALED without the third cloud, so FINAL suffices once one is convicted.
-pub(super) fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
+fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
     record.level == Level::Sealed || (record.level == Level::Final && !ledger.memory.flagged.is_empty())
+}
+
+/// Whether no further vote can make the event FINAL, not even a second vote of a lying cloud. Either all clouds have audited all three
+/// votes, so that they would convict the liar, or every cloud that is not convicted has rejected it. Erasing any earlier could leave
+/// the audit log with an entry that no cloud can meter.
+pub(super) fn is_never_final(ledger: &Ledger, records: &dyn Records, record: &EventRecord) -> Result<bool, Broken> {
+    let rejects =
+        |cloud| record.vote_of(cloud).is_some_and(|vote| vote.verdict() == transparency::Verdict::RejectOperator);
+    let is_rejected = || ledger.genesis().clouds().all(|cloud| ledger.is_flagged(cloud) || rejects(cloud));
+    Ok(record.level == Level::Quarantined
+        && (record.marks.actionable || is_rejected())
+        && register::rules::learnt(records)? >= QUARANTINED_SINCE)
 }
 
 /// The place of the body that the audit log lists, or else that a quorum confirmed; `None` if it is not here.
@@ -203,6 +227,34 @@ pub(super) fn judge_fully(
     Ok(user_of(queues, records, waiting, &body.content.key)?.map_or(verdict, Verdict::Wait))
 }
 
+/// This cloud's votes against the events on the page behind `cursor` that are to be erased and still wait for a manual decision.
+pub fn rejections(
+    ledger: &Ledger,
+    records: &dyn Records,
+    cursor: Option<&[u8]>,
+) -> Result<Vec<events::Command>, Broken> {
+    let mut commands = Vec::new();
+    for (_, waiting) in WAITING.starting(records, &[], cursor, PAGE)? {
+        let is_manual = ledger.tenant(&waiting.tenant).is_some_and(|tenant| tenant.confirm == Confirm::Manual);
+        if !is_manual || !ledger.may_vote() {
+            continue;
+        }
+        let is_open = |record: &EventRecord| record.level < Level::Final && !record.has_vote_of(&ledger.me);
+        if let Some(record) = ledger.record(records, &waiting.tag)?.filter(is_open)
+            && let (Some((tenant, key)), Some(&content)) = (record.key, record.contents.first())
+            && matches!(judge(ledger, records, &waiting)?, Verdict::Wait(Obstacle::NotSealed))
+        {
+            commands.push(events::Command::Decide {
+                tenant,
+                key,
+                content,
+                verdict: transparency::Verdict::RejectOperator,
+            });
+        }
+    }
+    Ok(commands)
+}
+
 /// Looks at the page of waiting events behind `cursor`, and returns the command for those that are due. The cursor is `None` before
 /// the first page and after the last.
 pub fn due(
@@ -210,8 +262,6 @@ pub fn due(
     records: &dyn Records,
     cursor: &mut Option<Vec<u8>>,
 ) -> Result<Option<Command>, Broken> {
-    /// Each of them may have its body read.
-    const PAGE: usize = 64;
     let page = WAITING.starting(records, &[], cursor.as_deref(), PAGE)?;
     *cursor = page.get(PAGE - 1).map(|(key, _)| key.clone());
     let mut events = Vec::new();

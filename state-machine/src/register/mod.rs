@@ -29,7 +29,7 @@ mod read;
 mod rights;
 pub mod roots;
 mod round;
-mod rules;
+pub(crate) mod rules;
 mod stateful;
 mod tiers;
 pub mod tokens;

@@ -35,7 +35,7 @@ struct Learnt(u32);
 
 impl Record for Learnt {}
 
-pub(super) fn learnt(records: &dyn Records) -> Result<u32, Broken> {
+pub(crate) fn learnt(records: &dyn Records) -> Result<u32, Broken> {
     Ok(LEARNT.get(records, &[])?.map_or(LEAST, |learnt| learnt.0))
 }
 

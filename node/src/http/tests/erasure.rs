@@ -62,3 +62,29 @@ async fn a_viewer_sees_what_is_left_of_an_erased_event_and_another_tenant_nothin
         assert!(!seen.contains(before["tag"].as_str().unwrap()) && !seen.contains("\"erased\":1"), "{path}: {seen}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_undecided_event_is_rejected_and_erased_and_a_quarantined_one_raises_an_alert() {
+    let clouds = Clouds::administered().await;
+    let secret = tercet_core::register::change::secret_content(&[1; 32]).key.id().to_owned();
+    let tenant = json!({ "confirm": "manual", "keys": [], "maxPending": 100, "secret": secret, "unsigned": true });
+    clouds.declare_with("tenant", "left", tenant, &[[1; 32]]).await;
+    let status = format!("{EVENT}/erasure");
+    clouds.post("aws-1", "/v1/tenants/left/events", &json!({ "id": "jane", "payload": "Jane Doe" })).await.expect(201);
+    let tag = clouds.until("gcp-1", "GET", &status, |it| it.json()["level"] == "PENDING").await.json()["tag"].take();
+    clouds.declare("erasure", &format!("left/{}", tag.as_str().unwrap()), json!({})).await;
+    for cloud in CLOUDS {
+        clouds.until(&format!("{cloud}-1"), "GET", &status, |it| it.json()["nodes"][0]["stage"] == "gone").await;
+        assert!(!clouds.get(&format!("{cloud}-1"), &format!("{EVENT}/contents")).await.text().contains("Jane"));
+    }
+
+    let event = clouds.post("aws-1", "/v1/tenants/left/events", &json!({ "id": "bob", "payload": 1 })).await.json();
+    let rejection = json!({ "contentHash": event["contentHash"], "verdict": "reject" });
+    for node in CLOUDS.map(|cloud| format!("{cloud}-1")) {
+        clouds.until(&node, "GET", "/v1/tenants/left/events/bob", |it| it.status.is_success()).await;
+        clouds.post(&node, "/v1/tenants/left/events/bob/decision", &rejection).await.expect(200);
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(140)).await;
+    let alerts = clouds.get("aws-1", "/v1/alerts").await.text();
+    assert!(alerts.contains("events.quarantined") && alerts.contains("1 event is QUARANTINED"), "{alerts}");
+}

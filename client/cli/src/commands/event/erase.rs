@@ -11,6 +11,7 @@ use clap::Args;
 use serde_json::json;
 use tercet_api::erasure::EventErasure;
 use tercet_core::erasure::erasure_id;
+use tercet_core::events::Level;
 use tercet_core::ids::{EventKey, TenantId};
 
 #[derive(Debug, Args)]
@@ -19,8 +20,8 @@ use tercet_core::ids::{EventKey, TenantId};
   tercet event erase order-17 --why 'request 2041'
   tercet event erase order-17 --source /shop --timeout 5m
 
-An erasure cannot be undone. It needs the admin right in the tenant, a SEALED event and all three clouds. The command \
-waits until the payload is gone from every node's files. If the timeout comes first, it exits with 7 and the clouds go \
+An erasure cannot be undone. It needs the admin right in the tenant and all three clouds. Clouds that still wait for a manual \
+decision reject the event. The command waits until the payload is gone from every node's files. If the timeout comes first, it exits with 7 and the clouds go \
 on. The text of --why is kept forever, so put no personal data in it. Backups made earlier still hold the payload.")]
 pub struct Erase {
     #[command(flatten)]
@@ -65,12 +66,15 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     erasure::report(&cluster, &Subject { tenant, key: Some(key), args: &command.key.tenant }, true).await
 }
 
+const REJECTS: &str = "it at every cloud that waits for a manual decision, so it may never become FINAL";
+
 fn effects(tenant: &TenantId, key: &EventKey, event: &EventErasure) -> String {
     let size = event.payload_bytes.map_or_else(String::new, |bytes| format!(" ({} bytes)", grouped(bytes)));
     let entry = event.position.map_or_else(String::new, |at| format!(", and entry {at} of the audit log"));
     let usage = if event.usage { "its customer, day, dimensions and quantity, because a meter reads it" } else { "" };
     output::fields(&[
         ("event", format!("{key} of tenant {tenant}, {}", tercet::events::level_name(event.level))),
+        ("rejects", if event.level == Level::Pending { REJECTS.into() } else { String::new() }),
         ("erases", format!("its payload{size}, id, attributes, signature and content hash")),
         ("keeps", format!("its tag, its salted hash, {} votes{entry}", event.votes.len())),
         ("keeps for billing", usage.to_owned()),
