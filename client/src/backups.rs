@@ -33,13 +33,35 @@ impl Download {
     }
 }
 
+/// What kind of backup to take.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// The `backup-policy` to whose recipients the node encrypts it. It then arrives in a `tercet_backup::envelope`.
+    pub policy: Option<String>,
+    /// Accept a cloud that is cut off from the others.
+    pub allow_stale: bool,
+}
+
 impl Client {
     /// Starts a backup at the leader of the first cloud that can make one. It needs an administrator's token and, unless the cluster has
     /// no accounts, an administrator as `author`.
     pub async fn download_backup(&self, route: &Route, author: Option<&Author>) -> Result<Download, Error> {
+        self.download_backup_with(route, author, &BackupOptions::default()).await
+    }
+
+    /// The same with options. Under a policy, the token of its account is enough.
+    pub async fn download_backup_with(
+        &self,
+        route: &Route,
+        author: Option<&Author>,
+        options: &BackupOptions,
+    ) -> Result<Download, Error> {
         let (begun, patience) = (Instant::now(), self.patience());
         loop {
             let mut call = Call::get(&["v1", "backups", "stream"]);
+            call.query.extend(options.policy.clone().map(|policy| ("policy", policy)));
+            call.query.extend(options.allow_stale.then(|| ("allowStale", true.to_string())));
             if let Some(author) = author {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 let request = BackupRequest::new(WallMillis(now.as_millis() as u64), |hash| author.signature(hash));
@@ -66,7 +88,7 @@ impl Client {
         }
     }
 
-    /// Tells a cloud that its backup was stored and verified. Only for administrators.
+    /// Tells a cloud that its backup was stored and verified. For administrators and the accounts of backup policies.
     pub async fn record_backup(&self, cloud: &CloudId, record: &BackupRecord) -> Result<Backups, Error> {
         let call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
         self.send(&Route::Only(cloud.clone()), &call).await?.json()

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
+use tercet_api::health::UNLESS_CUT_OFF_HEADER;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::register::roots::Pass;
 use tercet_core::signature::SigningKey;
@@ -229,14 +230,15 @@ impl Client {
         // What another round has to have left. A cloud without a quorum refuses after seconds; a request that is given up
         // before that answer leaves open what happened.
         let mut needed = ATTEMPT_MIN;
+        let mut call = std::borrow::Cow::Borrowed(call);
         loop {
-            let (mut pause, clouds) = (None, self.clouds());
+            let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
             let mut last = None;
             let mut turns: VecDeque<_> =
                 self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
             while let Some((cloud, mut queue)) = turns.pop_front() {
                 let asked = Instant::now();
-                match self.visit(cloud, &mut queue, !turns.is_empty(), call, deadline).await {
+                match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
                     Ok(answer) => return Ok(answer),
                     Err(Ok((mut refusal, lost))) => {
                         if (unknown || lost) && call.method != Method::GET {
@@ -252,6 +254,7 @@ impl Client {
                         if miss.problem.is_some() {
                             needed = needed.max(asked.elapsed());
                         }
+                        met_cut_off |= miss.problem.as_ref().is_some_and(|problem| problem.text("stale").is_some());
                         unknown |= miss.unknown;
                         ever_listened |= miss.listened;
                         pause = pause.max(miss.retry_after);
@@ -264,6 +267,13 @@ impl Client {
                 }
                 if deadline.is_some_and(|deadline| Instant::now() + ATTEMPT_MIN >= deadline) {
                     break;
+                }
+            }
+            // No other cloud took the call, so the one that is cut off may.
+            if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
+                call.to_mut().headers.remove(at);
+                if deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline) {
+                    continue;
                 }
             }
             // Another program may have learned of new nodes while this one was idle.

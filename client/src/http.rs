@@ -79,6 +79,13 @@ impl From<Failure> for Missed {
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Call {
+    /// Prefers any other cloud to one that is cut off. A queue's home does not learn there that it was replaced.
+    #[must_use]
+    pub fn avoiding_cut_off(mut self) -> Self {
+        self.headers.push((tercet_api::health::UNLESS_CUT_OFF_HEADER, "true".into()));
+        self
+    }
+
     pub fn new(method: Method, path: &[&str]) -> Self {
         Self {
             method,

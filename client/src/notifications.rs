@@ -2,9 +2,12 @@
 
 use crate::client::{Client, Node};
 use crate::error::Error;
-use crate::http::{ATTEMPT_TIMEOUT, Answer, Call, Failure};
+use crate::http::{Answer, Call, Failure};
 use reqwest::Method;
 use tercet_api::notifications::{Receivers, TestResult};
+
+/// A receiver has 20 s to answer.
+const TEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
 
 impl Client {
     /// Has the node read its file again.
@@ -14,11 +17,12 @@ impl Client {
 
     /// Has the node send one test notification.
     pub async fn test_receiver(&self, node: &Node, receiver: &str) -> Result<TestResult, Error> {
-        self.ask_once(node, &Call::new(Method::POST, &["v1", "receivers", receiver, "test"])).await?.json()
+        let call = Call::new(Method::POST, &["v1", "receivers", receiver, "test"]).attempt_timeout(TEST_TIMEOUT);
+        self.ask_once(node, &call).await?.json()
     }
 
     async fn ask_once(&self, node: &Node, call: &Call) -> Result<Answer, Error> {
-        let answer = self.transport().attempt(node.id.as_str(), &node.url, call, ATTEMPT_TIMEOUT).await;
+        let answer = self.transport().attempt(node.id.as_str(), &node.url, call, call.attempt_timeout).await;
         answer.map_err(|failure| match failure {
             Failure::Unsent(why) => Error::NoQuorum(why),
             Failure::Lost(why) => Error::OutcomeUnknown(why),

@@ -214,7 +214,7 @@ impl Queue {
     }
 
     fn post(&self, end: &str, body: &impl Serialize) -> Call {
-        call(Method::POST, self.name(), &[end]).json(body)
+        call(Method::POST, self.name(), &[end]).json(body).avoiding_cut_off()
     }
 
     async fn settle(&self, end: &str, mut asked: Settle) -> Result<BTreeMap<String, Problem>, Error> {

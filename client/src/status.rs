@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clocks;
+mod verdict;
 
 use crate::client::{Client, Cloud, Node};
 use crate::http::{Call, Failure, Missed};
@@ -12,8 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
+use tercet_api::health::NO_SIGNING_KEY;
 pub use tercet_api::status::{CertificateEnd, Disk, Finality};
 use tercet_core::ids::{CloudId, NodeId};
+pub use verdict::CloudState;
 
 /// How long one node may take to answer before it counts as unreachable.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -103,7 +106,7 @@ pub struct ClusterStatus {
 #[serde(rename_all = "camelCase")]
 pub struct CloudStatus {
     pub cloud: CloudId,
-    /// It has a leader that says it is ready.
+    /// It has a leader that says it is ready, and enough nodes that can sign.
     pub ready: bool,
     pub leader: Option<String>,
     pub epoch: Option<String>,
@@ -294,7 +297,16 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
         .collect();
     let longest = || mirrors.iter().map(|(_, seen)| seen).max_by_key(|seen| seen.size).cloned();
     let head = own.and_then(seen_by).or_else(longest);
-    let leader_ready = nodes.iter().any(|asked| asked.ready && asked.status.as_ref().is_ok_and(|s| s.role == "leader"));
+    // A leader without its key still collects the others' signatures.
+    let only_lacks_key = |asked: &Asked<'_>| {
+        let lacks_key =
+            |status: &NodeStatus| status.waits_for.as_ref().is_some_and(|why| why.starts_with(NO_SIGNING_KEY));
+        asked.status.as_ref().is_ok_and(|status| lacks_key(status) && status.refusals.is_empty())
+    };
+    let leads = |asked: &Asked<'_>| asked.status.as_ref().is_ok_and(|status| status.role == "leader");
+    let leader_ready = nodes.iter().any(|asked| leads(asked) && (asked.ready || only_lacks_key(asked)));
+    let can_sign =
+        !nodes.iter().any(only_lacks_key) || 2 * nodes.iter().filter(|asked| asked.ready).count() > nodes.len();
     let line = |asked: &Asked<'_>| NodeLine {
         id: asked.node.id.clone(),
         role: asked.status.as_ref().ok().map(|status| status.role.clone()),
@@ -321,7 +333,7 @@ fn merge(cloud: &CloudId, nodes: Vec<Asked<'_>>, views: &[(CloudId, NodeStatus)]
     let flagged = views.iter().filter_map(|(_, status)| seen_by(status)).any(|seen| seen.flagged);
     CloudStatus {
         cloud: cloud.clone(),
-        ready: leader_ready && !flagged,
+        ready: leader_ready && can_sign && !flagged,
         leader: own.and_then(|status| status.leader.clone()),
         epoch: head.as_ref().and_then(|seen| seen.epoch.clone()),
         size: head.as_ref().map(|seen| seen.size),

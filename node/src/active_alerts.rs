@@ -6,6 +6,7 @@ use crate::local_alerts::LocalAlert;
 use tercet_api::alerts::Alert;
 use tercet_core::alerts::{self, ACKNOWLEDGEMENT, ALERT, AcknowledgementSpec, AlertSpec, SILENCE, SilenceSpec};
 use tercet_core::declared::ObjectId;
+use tercet_core::ids::NodeId;
 use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::time::WallMillis;
@@ -29,8 +30,14 @@ pub fn agreed(shared: &Shared) -> Result<Vec<Alert>, Broken> {
 
 /// The local alerts of all nodes of this cloud.
 pub async fn local(shared: &Shared) -> Result<Vec<Alert>, Broken> {
+    Ok(local_and_silent(shared).await?.0)
+}
+
+/// The same, and the nodes whose alerts are missing because they did not answer.
+pub async fn local_and_silent(shared: &Shared) -> Result<(Vec<Alert>, Vec<NodeId>), Broken> {
     let (mut shown, now) = (Vec::new(), shared.env.wall.now());
-    for (node, LocalAlert { name, severity, message, since }) in shared.local_alerts().await {
+    let (alerts, silent) = shared.local_alerts().await;
+    for (node, LocalAlert { name, severity, message, since }) in alerts {
         let alert = shared.replica.read(|view| {
             let (subject, what) = name.rsplit_once('.').unwrap_or_default();
             for (_, agreed) in SUPERSEDED.iter().filter(|(local, _)| *local == what) {
@@ -54,7 +61,7 @@ pub async fn local(shared: &Shared) -> Result<Vec<Alert>, Broken> {
         })?;
         shown.extend(alert);
     }
-    Ok(shown)
+    Ok((shown, silent))
 }
 
 /// Those of these agreed alerts that are active.

@@ -34,6 +34,7 @@ pub(crate) const TOPICS: &[Topic] = &[
     topic::<crate::dns::confirm::AskSerial>(),
     topic::<restore::Continuations>(),
     topic::<restore::ClosedChunk>(),
+    topic::<crate::backups::AskLatest>(),
 ];
 
 /// The requests that this cloud's leader answers for its followers.
@@ -52,6 +53,7 @@ pub(crate) fn lead(shared: &Arc<Shared>, tasks: &mut JoinSet<()>) {
     tasks.spawn(notifications::lead(shared.clone()));
     tasks.spawn(queues::lead(shared.clone()));
     tasks.spawn(audit::lead(shared.clone()));
+    tasks.spawn(crate::backups::lead(shared.clone()));
 }
 
 /// Answers a domain's request from a node of version 0.2.0 or earlier, which has no topics.

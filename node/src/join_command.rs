@@ -11,12 +11,15 @@ use tercetd::up;
 
 pub const HELP: &str = "\
 Examples:
+  tercetd join export --node aws-1 --config federation/cluster.toml | ssh 10.1.0.1 tercetd join accept
+
+To add a node to a running cluster:
   tercetd join local --node aws-4      for a cluster from `tercetd up`
 
   ssh 10.1.0.4 tercetd join request --node aws-4 --peer-addr 10.1.0.4:7100 --client-addr 10.1.0.4:7200 > aws-4.json
   tercetd join approve aws-4.json --config federation/cluster.toml | ssh 10.1.0.4 tercetd join accept
 
-Then start the node, and run `tercet member add` or `tercet member replace`. A new node's name begins with its cloud's name and a hyphen, and was never used before. To renew the certificates of a node that joined, repeat its three commands.";
+Then start the node, and run `tercet member add` or `tercet member replace`. A new node's name begins with its cloud's name and a hyphen, and was never used before.";
 
 const REQUEST_HELP: &str = "\
 Examples:
@@ -30,11 +33,19 @@ Examples:
 
 This command needs the CA keys (ca/*.key) next to cluster.toml. Keep the output secret: it holds the cloud's sealing key, and the cluster token if that is an old, unbound one.";
 
+const EXPORT_HELP: &str = "\
+Examples:
+  tercetd join export --node aws-1 --config federation/cluster.toml > aws-1.tar
+  tercetd join export --node aws-1 --config federation/cluster.toml | ssh 10.1.0.1 tercetd join accept
+
+The archive holds all that a new or renewed node needs, and no root key. Keep it secret: it holds the node's keys.";
+
 const ACCEPT_HELP: &str = "\
 Examples:
   tercetd join accept approval.json --data-dir /etc/tercet
+  tercetd join accept aws-1.tar
 
-An existing cluster.toml is kept.";
+An existing cluster.toml is kept, and the node's files go to the data_dir that it names.";
 
 const LOCAL_HELP: &str = "\
 Examples:
@@ -71,15 +82,28 @@ pub enum Join {
         #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
         config: PathBuf,
     },
-    /// On the new machine: store the approval
+    /// Where the cluster was created: write the one file that a node of `tercetd create` or `renew` needs to stdout
+    #[command(after_help = EXPORT_HELP)]
+    Export {
+        /// The node's ID
+        #[arg(long, value_name = "NODE")]
+        node: NodeId,
+        /// The cluster configuration file
+        #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
+        config: PathBuf,
+    },
+    /// On the node's machine: install its approval or its archive
     #[command(after_help = ACCEPT_HELP)]
     Accept {
-        /// The approval, or - for the standard input
+        /// The approval or the archive, or - for the standard input
         #[arg(value_name = "FILE", default_value = "-")]
         approval: PathBuf,
-        /// The same directory as for the request
+        /// The directory for cluster.toml and nodes/NODE; for an approval, the same as for the request
         #[arg(long, value_name = "DIR", default_value = "/etc/tercet")]
         data_dir: PathBuf,
+        /// For a renewed node: move the state that this machine still has of it aside
+        #[arg(long)]
+        replace_state: bool,
     },
     /// All three steps, with free ports, for a cluster that runs on this machine
     #[command(after_help = LOCAL_HELP)]
@@ -94,15 +118,19 @@ pub enum Join {
 }
 
 impl Join {
-    /// Returns the text to print.
-    pub fn run(self) -> Result<String> {
-        match self {
+    pub async fn run(self) -> Result<()> {
+        if let Self::Approve { config, .. } | Self::Local { config, .. } = &self {
+            up::refresh_folder(config).await?;
+        }
+        let text = match self {
             Self::Request { node, peer_addr, client_addr, listen, data_dir } => {
                 up::request_join(&data_dir, &node, [peer_addr, client_addr], listen, &Os)
             }
             Self::Approve { request, config } => up::approve_join(&config, &request),
-            Self::Accept { approval, data_dir } => up::accept_join(&data_dir, &approval),
+            Self::Export { node, config } => return up::export_node(&config, &node, std::io::stdout()).await,
+            Self::Accept { approval, data_dir, replace_state } => up::accept_input(&data_dir, &approval, replace_state),
             Self::Local { node, config } => up::join_locally(&config, &node, &Os),
-        }
+        };
+        text.map(|text| up::say(&text))
     }
 }

@@ -5,6 +5,7 @@ mod active_alerts;
 mod anchors;
 mod assignments;
 mod audit;
+mod backups;
 mod batcher;
 pub mod config;
 mod controllers;

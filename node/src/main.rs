@@ -44,12 +44,12 @@ enum Command {
     /// Run one node of a cluster
     #[command(after_help = RUN_HELP)]
     Run(Run),
-    /// Prepare a new node for a running cluster, with keys that are generated on its machine
+    /// Bring a node's files to its machine, or prepare a new node for a running cluster
     #[command(subcommand, after_help = join_command::HELP)]
     Join(join_command::Join),
     /// Recover a cloud that permanently lost its state, with new node keys and a new epoch
     #[command(after_help = RENEW_HELP)]
-    Renew(Renew),
+    Renew(up::Renew),
     /// Manage the nodes' TLS certificates, which name each node's address and expire after ten years
     #[command(subcommand)]
     Certificates(Certificates),
@@ -77,22 +77,6 @@ struct Beside {
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
     config: PathBuf,
-}
-
-#[derive(Args)]
-struct Renew {
-    /// The cluster configuration file
-    #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
-    config: PathBuf,
-    /// The cloud that lost its state
-    #[arg(long, value_name = "NAME")]
-    cloud: CloudId,
-    /// Start from this backup of the cloud, which `tercet backup create` wrote
-    #[arg(long, value_name = "FILE")]
-    from_backup: Option<PathBuf>,
-    /// The file with the passphrase of an encrypted backup
-    #[arg(long, value_name = "FILE", requires = "from_backup")]
-    passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -159,7 +143,7 @@ const CREATE_HELP: &str = "\
 Example:
   tercetd create --config cluster.toml --data-dir federation
 
-This command starts no nodes. It prints which files each machine needs and how to start its node. The paths in the input file (genesis, openings, data_dir) are replaced by generated ones. To use a different data_dir, edit the copy of cluster.toml on that node's machine.";
+This command starts no nodes. It prints how to send each machine its file and start its node. The paths in the input file (genesis, openings, data_dir) are replaced by generated ones. To use a different data_dir, edit the copy of cluster.toml on that node's machine.";
 
 const RUN_HELP: &str = "\
 Examples:
@@ -177,13 +161,17 @@ Run this when `tercet status` or a node's log warns that certificates expire soo
 
 const ROTATE_HELP: &str = "\
 Examples:
+  tercetd rotate tls --all       all steps, through the nodes' API
+  tercetd rotate token --all --config federation/cluster.toml
   tercetd rotate tls             show each node's state and the next step
   tercetd rotate tls begin       then give ca/client.pem to all clients
   tercetd rotate tls switch
   tercetd rotate tls finish
   tercetd rotate token begin --config federation/cluster.toml
 
-Run this where the cluster was created. Each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.";
+Run this where the cluster was created. With --all, nodes get their files through the API, signed with their cloud's root key, and make their own TLS keys. It waits once, while you give the new file to your clients, and continues where it was interrupted.
+
+Without --all, each step writes files next to cluster.toml, makes the nodes reload them, and prints what to copy to nodes on other machines. A step is refused until every node has loaded the one before, and can be repeated. For signing keys and tenant keys, see `tercet rotate`.";
 
 const CONTEXT_HELP: &str = "\
 Example:
@@ -194,14 +182,16 @@ context.toml tells `tercet` how to reach the cluster. This command writes it nex
 const RENEW_HELP: &str = "\
 Examples:
   tercetd renew --cloud gcp           after gcp lost its disks; then start its nodes
-  tercetd renew --config /etc/tercet/cluster.toml --cloud azure
+  tercetd renew --config federation/cluster.toml --cloud azure --plan
+  tercetd renew --cloud azure --cancel
   tercetd renew --cloud aws --from-backup aws.backup
+  age -d -i key.txt aws.backup.age | tercetd renew --cloud aws --from-backup -
 
 If all three clouds lost their state, restore one backup into the cloud that it was taken from, and renew the other two without one. The backup is verified first, and a damaged one changes nothing.
 
 This command needs the cloud's root key (roots/<cloud>.key) and the certificate authorities (ca/) next to cluster.toml. The cloud votes again once both other clouds have closed its old epoch.
 
-It refuses to run if it finds state of the cloud's nodes, and never deletes state. It cannot detect state on other machines. A cloud that still has a majority of its nodes needs no new epoch: start those nodes, and the others copy their state from them.";
+It asks all nodes first, and refuses while the cloud is running, or if it finds state of the cloud's nodes. It never deletes state, and has no effect until the renewed nodes start. A cloud that still has a majority of its nodes needs no new epoch: start those nodes, and the others copy their state from them.";
 
 fn main() -> ExitCode {
     // Whatever this process or a library makes on disk is for its owner alone.
@@ -222,17 +212,10 @@ fn main() -> ExitCode {
                     up::say(&up::create_for_machines(&args.config, &args.data_dir, &tercetd::env::Os)?);
                     Ok(())
                 }
-                Command::Renew(Renew { config, cloud, from_backup: Some(backup), passphrase_file }) => {
-                    let backup = up::Backup::verify(&backup, passphrase_file.as_deref())?;
-                    up::say(&up::renew_from_backup(&config, &cloud, &backup, &tercetd::env::Os).await?);
-                    Ok(())
-                }
-                Command::Join(join) => join.run().map(|text| up::say(&text)),
-                Command::Renew(args) => {
-                    up::say(&up::renew(&args.config, &args.cloud, &tercetd::env::Os)?);
-                    Ok(())
-                }
+                Command::Join(join) => join.run().await,
+                Command::Renew(args) => args.run(&tercetd::env::Os).await.map(|text| up::say(&text)),
                 Command::Certificates(Certificates::Renew(args)) => {
+                    up::refresh_folder(&args.config).await?;
                     up::say(&up::renew_certificates(&args.config)?);
                     Ok(())
                 }

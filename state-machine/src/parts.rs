@@ -326,6 +326,7 @@ kinds! {
         erasure::RetentionSpec;
         erasure::ExpirySpec;
         queues::forget::QueueRetentionSpec;
+        backups::PolicySpec;
     }
 }
 
@@ -340,6 +341,7 @@ const LIMITS: &[Limit] = &[
     Limit { kind: secrets::RESHARE, most: secrets::MAX_SECRETS, is_per_tenant: true },
     Limit { kind: traffic::CHALLENGE, most: traffic::MAX_CHALLENGES, is_per_tenant: true },
     Limit { kind: queues::QueueSpec::KIND, most: queues::MAX_QUEUES, is_per_tenant: false },
+    Limit { kind: backups::BACKUP_POLICY, most: backups::MAX_POLICIES, is_per_tenant: false },
     Limit { kind: billing::BILL, most: billing::MAX_BILLS, is_per_tenant: false },
     Limit { kind: billing::METER, most: billing::MAX_METERS, is_per_tenant: false },
     Limit { kind: billing::PRICE, most: billing::MAX_PRICES, is_per_tenant: false },

@@ -8,6 +8,8 @@ use tercet::client::{Client, Patience, Route};
 use tercet::context::{Context, read_signing_key};
 use tercet::files::{self, Readers};
 use tercet::http::Call;
+use tercet::status::NODE_TIMEOUT;
+use tercet_api::diagnostics::{Diagnostics, OlderClient};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::genesis::Genesis;
@@ -85,4 +87,22 @@ pub fn add_to_trust_file(context: &Context, keys: impl IntoIterator<Item = Openi
     let json = serde_json::to_string_pretty(&trust).expect("a trust bundle has string keys") + "\n";
     let written = files::replace(path, json.as_bytes(), Readers::Anybody);
     written.map(|()| true).map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))
+}
+
+pub const OLDER_CLIENTS: &str =
+    "clients from before 0.2.3 lose their roles, and cannot verify events, once nodes or node keys change";
+
+/// The clients that a new signer set would break, as all nodes that answer have seen them. It also warns of them on stderr.
+pub async fn warn_of_older_clients(globals: &crate::session::Globals, client: &Client) -> Vec<OlderClient> {
+    let call = tercet::http::Call::get(&["v1", "diagnostics"]);
+    let nodes = client.clouds().iter().flat_map(|cloud| &cloud.nodes);
+    let asked = nodes.map(|node| client.transport().attempt(node.id.as_str(), &node.url, &call, NODE_TIMEOUT));
+    let answers = futures::future::join_all(asked).await.into_iter().flatten();
+    let seen = answers.filter_map(|answer| answer.json::<Diagnostics>().ok()).flat_map(|it| it.older_clients);
+    let seen = Vec::from_iter(seen.collect::<std::collections::BTreeSet<_>>());
+    if !seen.is_empty() && !globals.is_json() {
+        let names: Vec<String> = seen.iter().map(ToString::to_string).collect();
+        tercet::tell!("warning: {OLDER_CLIENTS}. Upgrade these older clients first: {}", names.join(", "));
+    }
+    seen
 }

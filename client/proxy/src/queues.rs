@@ -182,6 +182,6 @@ async fn settle(
 ) -> Result<Response, Failure> {
     let verb = route.as_str().rsplit('/').next().unwrap_or_default();
     let call = Call::new(Method::POST, &["v1", "queues", name.tenant.as_str(), name.queue.as_str(), verb]);
-    let call = call.json(&body.parse::<Settle>()?);
+    let call = call.json(&body.parse::<Settle>()?).avoiding_cut_off();
     Ok(Proof::No.relay(queues.cluster.client.send(&Route::Any, &call).await?))
 }

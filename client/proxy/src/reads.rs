@@ -17,7 +17,7 @@ use tercet::http::Call;
 use tercet_api::health::{STALE_HEADER, Stale};
 use tercet_core::quote::shown;
 
-const ROUTES: [&str; 17] = [
+pub const ROUTES: [&str; 17] = [
     "/v1/alerts",
     "/v1/customers/{name}/allowance",
     "/v1/customers/{name}/invoices/{month}",

@@ -20,17 +20,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
-use tercet::leases::{Candidate, Held, Waiting, boottime};
+use tercet::leases::{Candidate, Held, Views, Waiting, boottime};
 use tercet::{loopback, tell};
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::rejection::Code;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The most roles that one proxy holds.
 const MAX_SESSIONS: usize = 1024;
 /// How long `acquire` waits by default.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+/// How long `watch` waits by default, and between two questions to the clouds.
+const DEFAULT_WATCH: Duration = Duration::from_secs(30);
+const WATCH_PAUSE: Duration = Duration::from_millis(250);
 /// This fraction of the lease is not promised to the program, in case its clock runs slower.
 const MARGIN_DIVISOR: u32 = 20;
 
@@ -67,6 +70,7 @@ struct Tenure {
 pub fn routes(cluster: &Arc<Cluster>) -> Router<Arc<Cluster>> {
     Router::new()
         .route("/v1/tenants/{tenant}/roles/{name}", get(leader))
+        .route("/v1/tenants/{tenant}/roles/{name}/watch", get(watch))
         .route("/v1/tenants/{tenant}/roles/{name}/acquire", post(acquire))
         .route("/v1/tenants/{tenant}/roles/{name}/renew", post(renew))
         .route("/v1/tenants/{tenant}/roles/{name}/release", post(release))
@@ -106,6 +110,36 @@ async fn leader(
     _: Search<Nothing>,
 ) -> Result<Response, Failure> {
     relay(&roles.cluster, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct WatchSearch {
+    /// From the last answer; 0 if nobody led. Without it, the answer comes at once.
+    fencing_token: Option<u64>,
+    wait_ms: Option<u64>,
+}
+
+/// Answers once a quorum of clouds names another holder than the program knows of, or none, or when the time is up.
+async fn watch(
+    State(roles): State<Arc<Roles>>,
+    Params((tenant, name)): Params<Role>,
+    Search(search): Search<WatchSearch>,
+) -> Result<Response, Failure> {
+    let (client, deadline) = (&roles.cluster.client, Instant::now() + request::wait(search.wait_ms, DEFAULT_WATCH));
+    let clouds = client.clouds().len();
+    loop {
+        let (views, is_late) = (Views::ask(client, &tenant, &name).await?, Instant::now() >= deadline);
+        let (leader, token) = views.holder(clouds).map_or((None, 0), |(holder, token)| (Some(holder), token));
+        let changed = search.fencing_token != Some(token);
+        match views.unknown(clouds).or_else(|| views.unconfirmed(clouds)) {
+            Some(error) if is_late || search.fencing_token.is_none() => return Err(error.into()),
+            None if is_late || changed => {
+                return Ok(Proof::Quorum.json(json!({ "leader": leader, "fencingToken": token, "changed": changed })));
+            }
+            _ => sleep(WATCH_PAUSE).await,
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]

@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::error::Failure;
 use crate::listener::Listener;
 use crate::request::{buffer, discard};
-use crate::{events, objects, provision, queues, reads, roles, usage};
+use crate::{events, monitoring, objects, openapi, provision, queues, reads, roles, usage};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -68,16 +68,20 @@ impl Proxy {
             .merge(usage::routes())
             .merge(queues::routes(&self.cluster))
             .merge(roles::routes(&self.cluster))
+            .route("/openapi.json", axum::routing::get(async || axum::Json(openapi::document())))
             .fallback(unknown_route)
             .method_not_allowed_fallback(unknown_method)
-            .with_state(self.cluster)
-            .layer(middleware::from_fn_with_state(Arc::new(loopback), admit));
+            .with_state(self.cluster);
+        let router = monitoring::around(router).layer(middleware::from_fn_with_state(Arc::new(loopback), admit));
         let callers = if listener.address().is_some() { Callers::AllLocalUsers } else { Callers::Owner };
         loopback::serve(|| listener.accept(), callers, TowerToHyperService::new(router)).await;
     }
 }
 
 async fn admit(State(loopback): State<Arc<Option<Loopback>>>, request: Request, next: Next) -> Response {
+    if request.uri().path() == monitoring::LIVEZ {
+        return next.run(request).await;
+    }
     let checked = check(Option::as_ref(&loopback), request.headers());
     let admitted = match checked {
         Ok(()) => {

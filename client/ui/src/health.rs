@@ -1,10 +1,11 @@
-//! Judges the cluster's status: the state of each cloud, how far its answers are trusted, and one sentence for the whole.
+//! Presents the cluster's status: the state of each cloud, how far its answers are trusted, and one sentence for the whole.
 
 use crate::components::Tone;
 use crate::format::{plural, span};
-use tercet::status::{CloudStatus, ClusterStatus};
+pub use tercet::status::CloudState as State;
+use tercet::status::ClusterStatus;
 use tercet_api::alerts::Alert;
-use tercet_core::alerts::Severity;
+use tercet_api::dashboard::SystemStatus;
 
 /// An event that waits longer for FINAL is worth mentioning.
 const STALLED_MS: u64 = 5_000;
@@ -18,37 +19,14 @@ pub enum Trust {
     Healthy,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    Healthy,
-    /// It works, without some of its nodes.
-    Degraded,
-    CutOff,
-    NotReady,
-    /// Its nodes accept connections, and do not answer.
-    Silent,
-    Down,
-    Convicted,
-    /// Its nodes refuse to tell their status.
-    Unknown,
+/// How the dashboard treats a cloud in this state.
+pub trait Presented {
+    fn label(self) -> (Tone, &'static str);
+    fn trust(self) -> Trust;
 }
 
-impl State {
-    pub fn of(cloud: &CloudStatus, status: &ClusterStatus) -> Self {
-        let nodes = || cloud.nodes.iter();
-        match () {
-            () if cloud.flagged => Self::Convicted,
-            () if cloud.is_cut_off(&status.clouds) => Self::CutOff,
-            () if cloud.ready && nodes().all(|node| node.reachable && node.ready) => Self::Healthy,
-            () if cloud.ready => Self::Degraded,
-            () if cloud.is_untold() => Self::Unknown,
-            () if nodes().any(|node| node.reachable) => Self::NotReady,
-            () if nodes().any(|node| node.listens) => Self::Silent,
-            () => Self::Down,
-        }
-    }
-
-    pub fn label(self) -> (Tone, &'static str) {
+impl Presented for State {
+    fn label(self) -> (Tone, &'static str) {
         match self {
             Self::Healthy => (Tone::Ok, "healthy"),
             Self::Degraded => (Tone::Warn, "degraded"),
@@ -61,7 +39,7 @@ impl State {
         }
     }
 
-    pub fn trust(self) -> Trust {
+    fn trust(self) -> Trust {
         match self {
             Self::Healthy | Self::Degraded => Trust::Healthy,
             Self::Convicted => Trust::Convicted,
@@ -90,7 +68,7 @@ impl Health {
 
     /// `None` while every cloud works.
     pub fn of_outage(status: &ClusterStatus) -> Option<Self> {
-        let states = status.clouds.iter().map(|cloud| (cloud, State::of(cloud, status)));
+        let states = status.clouds.iter().map(|cloud| (cloud, State::of(cloud, &status.clouds)));
         let lost: Vec<_> = states.filter(|(_, state)| state.trust() != Trust::Healthy).collect();
         let named: Vec<_> =
             lost.iter().map(|(cloud, state)| format!("{} is {}", cloud.cloud, state.label().1)).collect();
@@ -133,7 +111,8 @@ impl Health {
             return Self::new(Tone::Warn, "The cluster is overloaded.", "It refuses some new events for now.");
         }
         let open = || alerts.iter().filter(|alert| is_unanswered(alert));
-        let tone = if open().any(|alert| alert.severity == Severity::Critical) { Tone::Bad } else { Tone::Warn };
+        let verdict = status.verdict(open(), None).status;
+        let tone = if verdict == SystemStatus::Critical { Tone::Bad } else { Tone::Warn };
         if !faults.is_empty() {
             return Self::new(tone, format!("All clouds are up, but {}.", faults.join(" and ")), WORKS);
         }

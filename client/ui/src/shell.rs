@@ -1,6 +1,6 @@
 //! What surrounds every page: navigation, the title, the age of each cloud's data, and notices about the cluster and the last action.
 
-use crate::health::{Health, Trust, is_unanswered};
+use crate::health::{Health, Presented, Trust, is_unanswered};
 use crate::pages::{SECTIONS, Section};
 use crate::prelude::*;
 use crate::view::Freshness;

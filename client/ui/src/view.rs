@@ -1,6 +1,6 @@
 //! One request as a page sees it: its parameters, its reads of the clouds, and the parts of a page that depend on either.
 
-use crate::health::{State, Trust};
+use crate::health::{Presented, State, Trust};
 use crate::lock;
 use crate::monitor::Observed;
 use crate::prelude::*;
@@ -146,7 +146,7 @@ impl View {
     /// `None` until the nodes have been asked once.
     pub fn state_of(&self, cloud: &CloudId) -> Option<State> {
         let status = self.observed.status.as_ref()?;
-        status.clouds.iter().find(|it| it.cloud == *cloud).map(|cloud| State::of(cloud, status))
+        status.clouds.iter().find(|it| it.cloud == *cloud).map(|cloud| State::of(cloud, &status.clouds))
     }
 
     /// Whether none of the cloud's nodes answers.

@@ -2,12 +2,12 @@
 //! call the service by its role, because a URL may hold an API key.
 
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{Client, Response, StatusCode, Url, redirect::Policy};
+use reqwest::{Certificate, Client, Response, StatusCode, Url, redirect::Policy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_core::quote::escape;
 
@@ -26,6 +26,10 @@ pub struct Endpoint {
     url: Url,
     /// Holds `USER:PASSWORD`. It is read for each request, because Bitcoin Core writes a new cookie at each start.
     credentials_file: Option<PathBuf>,
+    /// Holds a bearer token. It is read for each request too, and so is the next one.
+    token_file: Option<PathBuf>,
+    /// The only authorities to trust, instead of the system's.
+    ca_file: Option<PathBuf>,
     timeout: Duration,
 }
 
@@ -42,11 +46,13 @@ pub struct PostError {
     pub message: String,
     /// The reply's `Retry-After`, if it is a number of seconds.
     pub retry_after: Option<Duration>,
+    /// The status was 410: the service wants no further posts.
+    pub is_gone: bool,
 }
 
 impl PostError {
     pub fn new(message: String, retry_after: Option<Duration>) -> Self {
-        Self { message, retry_after }
+        Self { message, retry_after, is_gone: false }
     }
 }
 
@@ -55,23 +61,39 @@ impl Endpoint {
     pub fn new(name: &str, url: &str, credentials_file: Option<PathBuf>, timeout: Duration) -> Result<Self, String> {
         let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
         let url = url.ok_or("write a URL that starts with https:// or http://")?;
-        Ok(Self { name: name.into(), url, credentials_file, timeout })
+        Ok(Self { name: name.into(), url, credentials_file, token_file: None, ca_file: None, timeout })
+    }
+
+    /// Sends the bearer token in one file, and trusts only the authorities in the other. Both are checked now.
+    pub fn with_files(self, token_file: Option<PathBuf>, ca_file: Option<PathBuf>) -> Result<Self, String> {
+        let this = Self { token_file, ca_file, ..self };
+        this.token().and(this.authorities()).map(|_| this)
     }
 
     /// Posts JSON. An error does not even contain the host, which can be a webhook's secret.
     pub async fn post_json(&self, body: &Value) -> Result<(), PostError> {
-        let opened = self.open(&[], Some(("application/json", body.to_string().into()))).await;
+        self.post_json_text(body.to_string(), &[]).await
+    }
+
+    /// The same for JSON whose exact bytes these headers sign.
+    pub async fn post_json_text(&self, body: String, headers: &[(&str, String)]) -> Result<(), PostError> {
+        let opened = self.open(&[], Some(("application/json", body.into())), headers).await;
         let host = self.url.host_str().filter(|host| host.len() >= MIN_SECRET_BYTES).unwrap_or("[hidden]");
         let response = opened.map_err(|why| PostError::new(why.replace(host, "[hidden]"), None))?;
         if response.status().is_success() {
             return Ok(());
         }
         let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let mut message = self.bad_status(response.status());
+        let (mut message, is_gone) = (self.bad_status(response.status()), response.status() == StatusCode::GONE);
         if let Some(code) = self.error_code(response).await {
             message = format!("{message} (it says {code})");
         }
-        Err(PostError::new(message, seconds.map(Duration::from_secs)))
+        Err(PostError { is_gone, ..PostError::new(message, seconds.map(Duration::from_secs)) })
+    }
+
+    /// Gets the JSON at the URL; `None` after any failure, or if it has more than `limit` bytes.
+    pub async fn get_json(&self, limit: usize) -> Option<Value> {
+        serde_json::from_slice(&self.fetch(&[], None, limit).await.ok()??).ok()
     }
 
     /// The body, if it is only a code such as Slack's `channel_is_archived`. Other text may repeat the URL in any spelling.
@@ -156,7 +178,7 @@ impl Endpoint {
         body: Option<(&str, Vec<u8>)>,
         limit: usize,
     ) -> Result<(StatusCode, Vec<u8>), String> {
-        let response = self.open(path, body).await?;
+        let response = self.open(path, body, &[]).await?;
         Ok((response.status(), self.read(response, limit).await?))
     }
 
@@ -171,14 +193,25 @@ impl Endpoint {
         Ok(reply)
     }
 
-    async fn open(&self, path: &[&str], body: Option<(&str, Vec<u8>)>) -> Result<Response, String> {
+    async fn open(
+        &self,
+        path: &[&str],
+        body: Option<(&str, Vec<u8>)>,
+        headers: &[(&str, String)],
+    ) -> Result<Response, String> {
         let mut url = self.url.clone();
         if !path.is_empty() {
             url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
         }
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = Client::builder().no_proxy().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
-        let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
+        let client = Client::builder().redirect(Policy::none()).timeout(self.timeout).user_agent("tercet");
+        // Otherwise HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.
+        let client = if is_loopback(&url) { client.no_proxy() } else { client };
+        let client = match self.authorities()? {
+            Some(authorities) => client.tls_certs_only(authorities),
+            None if url.scheme() == "http" => client.tls_certs_only([]),
+            None => client,
+        };
         let client = client.build().map_err(|error| self.failure(error))?;
         let mut request = match body {
             Some((media_type, body)) => client.post(url).header(CONTENT_TYPE, media_type).body(body),
@@ -187,7 +220,26 @@ impl Endpoint {
         if let Some((user, password)) = self.credentials()? {
             request = request.basic_auth(user, Some(password));
         }
+        if let Some(token) = self.token()? {
+            request = request.bearer_auth(token);
+        }
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
         request.send().await.map_err(|error| self.failure(error))
+    }
+
+    fn token(&self) -> Result<Option<String>, String> {
+        let Some(file) = &self.token_file else { return Ok(None) };
+        let token = read_line(file).map_err(|why| format!("cannot read the token file of {}: {why}", self.name))?;
+        Ok(Some(token))
+    }
+
+    fn authorities(&self) -> Result<Option<Vec<Certificate>>, String> {
+        let Some(file) = &self.ca_file else { return Ok(None) };
+        let failed = |why: &dyn std::fmt::Display| format!("cannot read the CA file of {}: {why}", self.name);
+        let bytes = crate::read_file(file).map_err(|error| failed(&error))?;
+        let text = tercet_core::text::decode(&bytes).unwrap_or_default();
+        let found = Certificate::from_pem_bundle(text.as_bytes()).ok().filter(|found| !found.is_empty());
+        found.map(Some).ok_or_else(|| failed(&"it must hold certificates in PEM form"))
     }
 
     fn credentials(&self) -> Result<Option<(String, String)>, String> {
@@ -223,4 +275,17 @@ impl Endpoint {
         }
         format!("cannot reach {}: {}", self.name, self.quoted(&cause))
     }
+}
+
+/// The one line of a file that holds a secret. An error shows neither the path, which people confuse with the secret, nor the text.
+pub fn read_line(file: &Path) -> Result<String, String> {
+    let bytes = crate::read_file(file).map_err(|error| format!("{error}; give the path of a file that holds it"))?;
+    let text = tercet_core::text::decode(&bytes).unwrap_or_default();
+    let line = Some(text.trim()).filter(|line| !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_graphic()));
+    line.map(str::to_owned).ok_or_else(|| "it must hold one line without spaces".into())
+}
+
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -16,7 +16,7 @@ mod signature;
 mod x509;
 
 pub use config::{Config, FILE};
-pub use endpoint::{Endpoint, PostError};
+pub use endpoint::{Endpoint, PostError, read_line};
 pub use rfc3161::Authorities;
 
 use serde::Serialize;

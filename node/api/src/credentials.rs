@@ -1,6 +1,10 @@
-//! The TLS authorities and cluster tokens that one node has loaded.
+//! The TLS authorities and cluster tokens that one node has loaded, and their replacement.
 
 use serde::{Deserialize, Serialize};
+use tercet_core::ids::{FedId, Hash, NodeId};
+use tercet_core::register::tokens::PublicToken;
+use tercet_core::signature::{Signature, SigningKey};
+use tercet_core::wire::Writer;
 
 /// What a node uses after it has read its files again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +24,65 @@ pub struct LoadedCredentials {
     /// Why a file could not be loaded. The node keeps what it had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Identifies all of this. An [`Update`] names it, so that it cannot be replayed. Absent from a node that takes no updates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schemas", schema(value_type = Option<String>))]
+    pub digest: Option<Hash>,
+}
+
+/// The public halves of the TLS keys that a node will use next, as uncompressed P-256 points in hexadecimal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct NextKeys {
+    pub peer: String,
+    pub client: String,
+}
+
+/// New credentials for one node. None is secret. Of two values, the first is for peers and the second for clients.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Update {
+    /// In PEM form, the oldest authority first. The certificates are for the node's [`NextKeys`].
+    Tls {
+        authorities: [String; 2],
+        certificates: Option<[String; 2]>,
+    },
+    Tokens {
+        previous: Option<PublicToken>,
+        current: PublicToken,
+        next: Option<PublicToken>,
+    },
+}
+
+/// An update that the root key of the node's cloud has signed. A token alone must not change whom a node trusts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SignedUpdate {
+    /// The update's JSON.
+    pub update: String,
+    #[cfg_attr(feature = "schemas", schema(value_type = String))]
+    pub signature: Signature,
+}
+
+impl SignedUpdate {
+    /// `digest` is that of the node's [`LoadedCredentials`].
+    pub fn new(update: &Update, fed: &FedId, node: &NodeId, digest: &Hash, root_key: &SigningKey) -> Self {
+        let update = serde_json::to_string(update).expect("it is plain JSON");
+        Self { signature: root_key.sign(&Self::message(&update, fed, node, digest)), update }
+    }
+
+    pub fn message(update: &str, fed: &FedId, node: &NodeId, digest: &Hash) -> Vec<u8> {
+        Writer::new("tercet/v1/credentials")
+            .raw(&fed.0)
+            .lp(node.as_str().as_bytes())
+            .raw(&digest.0)
+            .lp(update.as_bytes())
+            .finish()
+    }
 }
 
 /// Authorities are named by 16 hexadecimal digits of the SHA-256 of their public key.

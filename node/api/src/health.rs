@@ -1,5 +1,6 @@
 //! Liveness, readiness, load and staleness of a node.
 
+use crate::dashboard::SystemStatus;
 #[cfg(feature = "schemas")]
 use crate::schemas::Name;
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,12 @@ use tercet_core::ids::{CloudId, NodeId};
 
 /// The response header that marks a read as possibly stale. Its value is [`Stale::as_str`].
 pub const STALE_HEADER: &str = "tercet-stale";
+
+/// The request header with which a client asks a cloud that is cut off to refuse the request, so that it can try another cloud.
+pub const UNLESS_CUT_OFF_HEADER: &str = "tercet-unless-cut-off";
+
+/// Begins the `waitsFor` of a node that serves requests, but cannot sign for its cloud.
+pub const NO_SIGNING_KEY: &str = "this node lacks its key of the current signer set, so it cannot sign";
 
 /// Why a node's state may be behind the cluster's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,4 +107,22 @@ pub struct Health {
     pub role: String,
     /// This cloud's current epoch.
     pub epoch: Option<String>,
+}
+
+/// The answer of `/health`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct HealthWithVerdict {
+    #[serde(flatten)]
+    pub health: Health,
+    /// With `?verbose`: the state of the whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<SystemStatus>,
+}
+
+impl HealthWithVerdict {
+    pub fn new(health: Health, verdict: Option<SystemStatus>) -> Self {
+        Self { health, verdict }
+    }
 }

@@ -46,6 +46,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;
+pub mod verdict;
 pub mod watch;
 
 pub use problem::Problem;

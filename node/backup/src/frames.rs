@@ -23,13 +23,23 @@ pub enum Kind {
     Rows = 2,
     Trailer = 3,
     Abort = 4,
+    /// Only in an envelope.
+    Ciphertext = 5,
 }
 
 /// Whether this begins as a backup does.
 pub fn is_backup(input: impl Read) -> io::Result<bool> {
+    Ok(start_of(input)? == MAGIC)
+}
+
+/// Whether this begins as a file of `age` does.
+pub fn is_age(input: impl Read) -> io::Result<bool> {
+    Ok(start_of(input)? == crate::age::MAGIC[..MAGIC.len()])
+}
+
+fn start_of(input: impl Read) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
-    input.take(MAGIC.len() as u64).read_to_end(&mut start)?;
-    Ok(start == MAGIC)
+    input.take(MAGIC.len() as u64).read_to_end(&mut start).map(|_| start)
 }
 
 fn preamble(salt: Option<&[u8; SALT_BYTES]>) -> Vec<u8> {
@@ -86,8 +96,9 @@ pub struct FrameReader<R> {
 
 impl<R: Read> FrameReader<R> {
     pub fn new(mut input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
-        if !is_backup(&mut input)? {
-            return Err(Error::NotABackup);
+        let start = start_of(&mut input)?;
+        if start != MAGIC {
+            return Err(if is_age(&start[..])? { Error::Age } else { Error::NotABackup });
         }
         let mut this = Self { input, bytes: MAGIC.len() as u64, checksum: Hash([0; 32]), cipher: None, first: None };
         let salt = match this.array()? {
@@ -114,7 +125,7 @@ impl<R: Read> FrameReader<R> {
         if self.cipher.as_mut().is_some_and(|cipher| !cipher.open(&mut payload)) {
             return Err(if is_first { Error::WrongPassphrase } else { self.damaged("a frame was altered") });
         }
-        let mut kinds = [Kind::Header, Kind::Rows, Kind::Trailer, Kind::Abort].into_iter();
+        let mut kinds = [Kind::Header, Kind::Rows, Kind::Trailer, Kind::Abort, Kind::Ciphertext].into_iter();
         let kind = kinds.find(|kind| payload.first() == Some(&(*kind as u8)));
         let kind = kind.ok_or_else(|| self.damaged("a frame is of an unknown kind"))?;
         payload.remove(0);

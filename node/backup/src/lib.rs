@@ -4,11 +4,13 @@
 //! A file is a [`Header`], any number of batches of rows, and a [`Trailer`], each in one frame (`frames.rs`). A key may occur again
 //! in a later batch: the last value counts, and an empty one deletes it. docs/backup.md specifies the bytes.
 
+mod age;
 mod cipher;
+pub mod envelope;
 mod frames;
 
 pub use cipher::{Passphrase, SALT_BYTES};
-pub use frames::is_backup;
+pub use frames::{is_age, is_backup};
 
 use frames::{FrameReader, FrameWriter, Kind, MAX_FRAME_BYTES};
 use serde::de::DeserializeOwned;
@@ -52,6 +54,8 @@ pub enum Error {
     Aborted(String),
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error("it is encrypted with age; pipe it through `age -d -i KEY_FILE`, and pass - as the file")]
+    Age,
 }
 
 /// What is known when a backup begins.
@@ -188,6 +192,7 @@ impl<R: Read> Reader<R> {
             }
             (Kind::Abort, why) => return Err(Error::Aborted(String::from_utf8_lossy(&why).into_owned())),
             (Kind::Header, _) => return Err(Error::Invalid("it has a second header".into())),
+            (Kind::Ciphertext, _) => return Err(Error::Invalid("it has a frame that no backup has".into())),
         }
         let rows = split(&self.batch).map_err(|error| Error::Invalid(format!("its rows cannot be read: {error}")))?;
         let kept = rows.iter().filter(|(key, _)| State::is_summary_key(key));

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
+use tercet_core::members::MemberList;
 use toml::Spanned;
 
 pub(crate) const JOIN_FILE: &str = "join.json";
@@ -68,9 +69,17 @@ impl ClusterFile {
     pub(crate) fn member_lists(&self) -> Result<MemberLists, ConfigError> {
         let named = self.clouds.iter().flat_map(|cloud| &cloud.nodes).map(|node| self.data_dir(node));
         let present = std::fs::read_dir(self.root().join("nodes")).into_iter().flatten().flatten().map(|it| it.path());
-        let dirs = named.chain(present).filter(|dir| dir.is_dir()).chain([self.root().to_owned()]);
         // A damaged copy is reported by the node that owns it.
-        let found: Vec<_> = dirs.flat_map(|dir| read_lists(&dir).unwrap_or_default().lists).collect();
+        let lists_in = |dir: &Path| read_lists(dir).unwrap_or_default().lists;
+        // The list of a renewal counts once its nodes have started. A client then stores it beside cluster.toml.
+        let is_pending = |list: &MemberList| {
+            crate::up::pending::epochs(self.root(), &list.cloud)
+                .unwrap_or_default()
+                .iter()
+                .any(|it| it.number == list.epoch)
+        };
+        let of_nodes = named.chain(present).filter(|dir| dir.is_dir()).flat_map(|dir| lists_in(&dir));
+        let found: Vec<_> = of_nodes.filter(|list| !is_pending(list)).chain(lists_in(self.root())).collect();
         let mut latest = MemberLists::default();
         if !found.is_empty() {
             let genesis: Genesis = read_json(&self.root().join(&self.federation.genesis), "the genesis")?;

@@ -3,6 +3,7 @@
 //! election across clouds and no fencing. They sleep while nothing that they reconcile is declared.
 
 mod alerts;
+mod attention;
 mod challenges;
 mod compliance;
 mod cuts;
@@ -132,6 +133,7 @@ impl Controllers {
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(future_usage::FutureUsage::default()),
+            Box::new(attention::Attention::default()),
             Box::new(alerts::Alerts),
         ]
     }
@@ -210,6 +212,7 @@ impl Controllers {
                     biased;
                     changed = agreed.changed() => changed,
                     changed = contacts.changed() => changed,
+                    () = attention::quarantine(&self.replica) => Ok(()),
                 };
                 if woken.is_err() {
                     return Ok(());

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_api::status::Disk;
 use tercet_core::alerts::Severity;
 use tercet_core::codec;
 use tercet_core::ids::NodeId;
@@ -30,24 +31,26 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
 }
 
 impl Shared {
-    /// The local alerts of every member of this cloud that answers, each with the node that observed it.
-    pub(crate) async fn local_alerts(&self) -> Vec<(NodeId, LocalAlert)> {
-        let members = self.members.own_nodes();
-        let asked: Vec<_> = members.iter().map(|member| of_member(self, member)).collect();
-        join_all(asked).await.into_iter().flatten().collect()
+    /// The local alerts of every member of this cloud that answers, each with the node that observed it, and the other members.
+    pub(crate) async fn local_alerts(&self) -> (Vec<(NodeId, LocalAlert)>, Vec<NodeId>) {
+        let (members, mut alerts, mut silent) = (self.members.own_nodes(), Vec::new(), Vec::new());
+        let answers = join_all(Vec::from_iter(members.iter().map(|member| of_member(self, member)))).await;
+        for (node, answer) in members.into_iter().zip(answers) {
+            match answer {
+                Some(answer) => alerts.extend(answer.into_iter().map(|alert| (node.clone(), alert))),
+                None => silent.push(node),
+            }
+        }
+        (alerts, silent)
     }
 }
 
-async fn of_member(shared: &Shared, node: &NodeId) -> Vec<(NodeId, LocalAlert)> {
-    let alerts: Vec<LocalAlert> = if *node == shared.node {
-        own(shared)
-    } else {
-        match timeout(MEMBER_TIMEOUT, shared.peers.call(node, Method::LocalAlerts, Bytes::new())).await {
-            Ok(Ok(answer)) => codec::decode(&answer).unwrap_or_default(),
-            _ => Vec::new(),
-        }
-    };
-    alerts.into_iter().map(|alert| (node.clone(), alert)).collect()
+async fn of_member(shared: &Shared, node: &NodeId) -> Option<Vec<LocalAlert>> {
+    if *node == shared.node {
+        return Some(own(shared));
+    }
+    let answer = timeout(MEMBER_TIMEOUT, shared.peers.call(node, Method::LocalAlerts, Bytes::new())).await;
+    codec::decode(&answer.ok()?.ok()?).ok()
 }
 
 fn own(shared: &Shared) -> Vec<LocalAlert> {
@@ -65,6 +68,15 @@ fn own(shared: &Shared) -> Vec<LocalAlert> {
         let warning = crate::keys::expiry_warning(end, shared.env.wall.now());
         alerts.set(&format!("{NODE}.{}-certificate", end.plane.as_str()), "expires", Severity::High, warning);
     }
+
+    let disk = shared.replica.disk().map(|disk| Disk { free_bytes: disk.free, total_bytes: disk.total });
+    let low = disk.filter(|disk| disk.is_nearly_full()).map(|disk| {
+        format!(
+            "{} MiB of this node's disk are free, and it stops when the disk is full; free space or enlarge it",
+            disk.free_bytes >> 20
+        )
+    });
+    alerts.set("node.disk", "low", Severity::High, low);
 
     for (member, silence) in shared.replica.heard() {
         // For a member that never answered this leader, the time counts from the first check.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_backup::{Header, Trailer, Writer};
+use tercet_backup::{Header, Trailer, Writer, envelope};
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
 use tercet_core::records::Broken;
@@ -46,14 +46,19 @@ struct Backup {
     shared: Arc<Shared>,
     state: StateReader,
     writer: Writer<Vec<u8>>,
+    envelope: Option<envelope::Writer>,
     /// The public keys that were known at the start.
     keys: Vec<Opening>,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Federation {
-    /// The bytes of a backup, produced as fast as they are taken. If it fails midway, its last frame says why.
-    pub(crate) async fn backup(&self) -> Result<impl Stream<Item = Bytes> + Send + use<>, NoBackup> {
+    /// The bytes of a backup, produced as fast as they are taken. If it fails midway, its last frame says why. With
+    /// `recipients` it is encrypted to them.
+    pub(crate) async fn backup(
+        &self,
+        recipients: Option<Vec<[u8; 32]>>,
+    ) -> Result<impl Stream<Item = Bytes> + Send + use<>, NoBackup> {
         let shared = self.shared.clone();
         let header = Header::new(shared.me.clone(), shared.env.wall.now());
         shared.replica.linearize().await?;
@@ -64,17 +69,24 @@ impl Federation {
         }
         let state = shared.replica.read_state().await.map_err(|_| NoBackup::Busy)?;
         let writer = Writer::new(Vec::new(), &header, None).expect("a header is small, and written to memory");
-        Ok(stream::unfold(Some(Backup { shared, state, writer, keys, _slot }), async |backup| {
+        let receipt =
+            envelope::Receipt::new(header, shared.fed, shared.replica.read(|view| Ok(view.state.counts().events))?);
+        let envelope = recipients.map(|recipients| {
+            envelope::Writer::new(&recipients, receipt, |bytes| shared.env.entropy.fill(bytes))
+                .expect("it is written to memory")
+        });
+        Ok(stream::unfold(Some(Backup { shared, state, writer, envelope, keys, _slot }), async |backup| {
             let mut backup = backup?;
-            let goes_on = match backup.write_next().await {
-                Ok(goes_on) => goes_on,
-                Err(why) => {
-                    tracing::warn!("a backup failed: {why}");
-                    backup.writer.abort(&why).ok()?;
-                    false
-                }
-            };
-            Some((Bytes::from(std::mem::take(backup.writer.get_mut())), goes_on.then_some(backup)))
+            let goes_on = backup.write_next().await;
+            if let Err(why) = &goes_on {
+                tracing::warn!("a backup failed: {why}");
+                backup.writer.abort(why).ok()?;
+            }
+            let mut bytes = std::mem::take(backup.writer.get_mut());
+            if let Some(envelope) = &mut backup.envelope {
+                bytes = envelope.wrap(&bytes, &goes_on).ok()?;
+            }
+            Some((Bytes::from(bytes), (goes_on == Ok(true)).then_some(backup)))
         }))
     }
 }

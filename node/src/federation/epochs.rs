@@ -13,11 +13,11 @@ use tercet_core::{epochs, mirrors};
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Introduces the other clouds' epochs that the configuration names.
+/// Introduces the other clouds' first epochs. A later one closes the epoch before it, and the configuration may name one that was
+/// never started. So that is learned only from another cloud, which in the end has it from the renewed nodes themselves.
 pub(super) async fn introduce_configured(shared: &Shared) {
-    let others: Vec<Opening> =
-        shared.directory.openings.iter().filter(|opening| opening.cloud != shared.me).cloned().collect();
-    introduce(shared, others).await;
+    let is_first = |opening: &&Opening| opening.cloud != shared.me && opening.number == 0;
+    introduce(shared, shared.directory.openings.iter().filter(is_first).cloned().collect()).await;
 }
 
 /// Introduces whatever is new among these, in the order of their numbers.
@@ -85,7 +85,7 @@ pub(super) async fn open_own(shared: &Shared) {
         propose(shared, &shared.me, number, Command::Epochs(epochs::Command::Open(latest))).await;
     }
     // A recovering cloud mirrors its own past like another cloud's.
-    introduce(shared, shared.directory.openings.clone()).await;
+    introduce(shared, shared.directory.openings.iter().filter(|it| it.cloud == shared.me).cloned().collect()).await;
 }
 
 /// The ids of the epochs and signer sets that this cloud knows.

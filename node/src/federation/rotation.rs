@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
+use tercet_api::health::NO_SIGNING_KEY;
 use tercet_core::alerts::Severity;
 use tercet_core::codec;
 use tercet_core::command::Command;
@@ -169,9 +170,7 @@ pub(super) async fn follow(shared: &Shared) {
         });
         let has_failed = failure.is_some();
         alerts.set("node.signing-key", "not-replaced", Severity::High, failure);
-        let missing = lacks_key(shared).then(|| {
-            format!("this node lacks its key of the current signer set, so it cannot sign; run `tercet rotate node-keys --cloud {}`", shared.me)
-        });
+        let missing = missing_key(shared);
         alerts.after(REPLAY).set("node.signing-key", "missing", Severity::High, missing);
         if !has_failed && applied.changed().await.is_err() {
             return;
@@ -180,12 +179,13 @@ pub(super) async fn follow(shared: &Shared) {
     }
 }
 
-/// Whether the current set has another key for this node, as after its directory was restored from an old copy.
-fn lacks_key(shared: &Shared) -> bool {
+/// What to do if the current set has another key for this node, as after its directory was restored from an old copy.
+pub(crate) fn missing_key(shared: &Shared) -> Option<String> {
     let wanted = shared.replica.read(|view| {
         Ok(view.state.signing_keys().filter(|set| !set.is_epoch()).and_then(|set| set.key(&shared.node).copied()))
     });
-    wanted.ok().flatten().is_some_and(|wanted| wanted != shared.keys.current().public())
+    let is_missing = wanted.ok().flatten().is_some_and(|wanted| wanted != own_key(shared).public());
+    is_missing.then(|| format!("{NO_SIGNING_KEY}; run `tercet rotate node-keys --cloud {}`", shared.me))
 }
 
 /// Brings this node's keys in line with the set that it has applied.

@@ -2,16 +2,18 @@
 //! `Tercet-Stale`, and `/health` reports the same condition.
 
 use super::Context;
+use super::error::Problem;
 use super::rights::Shows;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::health::{STALE_HEADER, Stale};
+use tercet_api::health::{STALE_HEADER, Stale, UNLESS_CUT_OFF_HEADER};
+use tercet_core::rejection::Code;
 use tercet_core::traffic::{Subject, ZoneSpec};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -29,6 +31,14 @@ pub struct Freshness(Mutex<Option<(Instant, Option<Stale>)>>);
 pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let is_shared = context.policy.shows(&request).is_some_and(|shows| shows != Shows::LocalState);
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && is_shared;
+    if request.headers().contains_key(UNLESS_CUT_OFF_HEADER) && context.staleness().await == Some(Stale::CutOff) {
+        // A client that is still sending may take the end of its stream for an error, and miss the answer.
+        let (parts, body) = request.into_parts();
+        let _ = super::request::read_body(&parts.headers, body, 0).await;
+        return Problem::new(Code::HomeUnreachable, Stale::CutOff.reason())
+            .with("stale", Stale::CutOff.as_str())
+            .into_response();
+    }
     let mut response = next.run(request).await;
     // "Not found" can be stale too.
     if !is_read || !(response.status().is_success() || response.status() == StatusCode::NOT_FOUND) {

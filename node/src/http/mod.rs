@@ -8,6 +8,7 @@ mod admission;
 mod auth;
 mod error;
 mod freshness;
+mod older_clients;
 mod request;
 mod resources;
 mod rights;
@@ -101,6 +102,7 @@ pub(crate) struct Context {
     dashboard: resources::dashboard::Snapshots,
     committed: signal::Receiver<Arc<crate::traffic::Committed>>,
     freshness: freshness::Freshness,
+    older_clients: older_clients::OlderClients,
     policy: rights::Policy,
     admin_tokens: AdminTokens,
     tokens: tokens::Tokens,
@@ -167,6 +169,7 @@ impl Context {
             dashboard: resources::dashboard::Snapshots::default(),
             committed: crate::traffic::follow(&api.replica),
             freshness: freshness::Freshness::default(),
+            older_clients: older_clients::OlderClients::default(),
             policy: domains.policy.clone(),
             sealing: Arc::new(sealing),
             bodies_kib: Semaphore::new(MAX_BODIES_KIB),

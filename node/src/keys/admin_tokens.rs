@@ -52,6 +52,10 @@ impl AdminTokens {
         self.0.borrow().tokens.iter().find(has_key).map(|token| token.hash)
     }
 
+    pub fn hashes(&self) -> Vec<Hash> {
+        self.0.borrow().tokens.iter().map(|token| token.hash).collect()
+    }
+
     pub fn count(&self) -> usize {
         self.0.borrow().tokens.len()
     }
@@ -73,13 +77,7 @@ impl AdminTokens {
 
     /// Returns whether they changed. After an error, they stay as they were.
     pub(super) fn reload(&self, root: &Path) -> Result<bool, KeyError> {
-        let (on_disk, mut tokens) = (has_token(root), Vec::new());
-        for file in if on_disk { TOKEN_FILES } else { PUBLIC_FILES } {
-            match load(root, file) {
-                Err(KeyError::Missing { .. }) if file != ADMIN_TOKEN && file != ADMIN_PUBLIC => {}
-                token => tokens.push(token?),
-            }
-        }
+        let (on_disk, mut tokens) = (has_token(root), load_all(root)?);
         tokens.sort_unstable_by_key(|token| token.hash);
         tokens.dedup();
         let read = Accepted { tokens, on_disk };
@@ -96,6 +94,23 @@ impl Accepted {
 /// The public part of the cluster token in the folder of `cluster.toml`.
 pub(crate) fn load_current(root: &Path) -> Result<PublicToken, KeyError> {
     load(root, if has_token(root) { ADMIN_TOKEN } else { ADMIN_PUBLIC })
+}
+
+/// The tokens that a node in this folder accepts, the newest first.
+pub(super) fn load_all(root: &Path) -> Result<Vec<PublicToken>, KeyError> {
+    let mut tokens = Vec::new();
+    for file in if has_token(root) { TOKEN_FILES } else { PUBLIC_FILES } {
+        match load(root, file) {
+            Err(KeyError::Missing { .. }) if file != ADMIN_TOKEN && file != ADMIN_PUBLIC => {}
+            token => tokens.push(token?),
+        }
+    }
+    Ok(tokens)
+}
+
+/// The public part of one of [`TOKEN_FILES`], if that exists.
+pub(crate) fn load_if_present(root: &Path, file: &str) -> Result<Option<PublicToken>, KeyError> {
+    root.join(file).exists().then(|| load(root, file)).transpose()
 }
 
 /// Makes the public files match the token files, if the folder has `admin.token`.

@@ -3,6 +3,9 @@
 use super::{AdminTokens, CLIENT_CA, Certificates, KeyError, PEER_CA, load_authorities, load_identities};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use tercet_api::credentials::{NextKeys, Update};
+use tercet_core::ids::Hash;
+use tercet_core::wire::sha256;
 
 /// Everything that a node reloads while it runs.
 pub(crate) struct Credentials {
@@ -22,6 +25,25 @@ impl Credentials {
         let (root, data) = &*crate::federation::lock(&self.folders);
         let (tokens, certificates) = (self.tokens.reload(root), reload_certificates(root, data, &self.certificates));
         Ok(tokens? | certificates?)
+    }
+
+    /// Identifies the authorities, the issuers and the tokens in use.
+    pub fn digest(&self) -> Hash {
+        let names = |plane: &super::Shown| {
+            Vec::from_iter(plane.authorities().iter().chain([&plane.issuer()]).map(super::fingerprint))
+        };
+        let Certificates { peer, client } = &self.certificates;
+        sha256(serde_json::json!([names(peer), names(client), self.tokens.hashes()]).to_string().as_bytes())
+    }
+
+    pub fn next_keys(&self) -> anyhow::Result<NextKeys> {
+        super::update::next_keys(&crate::federation::lock(&self.folders).1)
+    }
+
+    /// Writes the files of an update, whose signature the caller has checked. It does not load them.
+    pub fn update(&self, update: &Update) -> anyhow::Result<()> {
+        let (root, data) = &*crate::federation::lock(&self.folders);
+        super::update::apply(root, data, update)
     }
 
     /// Whether a rotation has begun and not finished, so that an old authority or token is still accepted.

@@ -9,6 +9,7 @@ mod renewal;
 mod sealing;
 mod shown;
 mod signing;
+mod update;
 
 pub(crate) use admin_tokens::AdminTokens;
 pub use admin_tokens::{ADMIN_PUBLIC, ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN};
@@ -122,7 +123,7 @@ pub fn load_token(path: &Path) -> Result<String, KeyError> {
 }
 
 /// What a node shows to other nodes and to clients.
-fn load_identities(root: &Path, data: &Path) -> Result<[TlsIdentity; 2], KeyError> {
+pub(crate) fn load_identities(root: &Path, data: &Path) -> Result<[TlsIdentity; 2], KeyError> {
     Ok([
         load_identity(&root.join(PEER_CA), &data.join(PEER_CERT), &data.join(PEER_KEY))?,
         load_identity(&root.join(CLIENT_CA), &data.join(CLIENT_CERT), &data.join(CLIENT_KEY))?,
@@ -147,8 +148,12 @@ fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyE
         let bytes = files::read(path)?;
         CertificateDer::from_pem_slice(&bytes).map_err(|_| malformed(path, "a certificate in PEM form"))
     };
-    let key_bytes = read_private(key)?;
+    let mut key_bytes = read_private(key)?;
     let (mut authorities, certificate) = (load_authorities(ca)?, certificate(cert)?);
+    // The node stopped between storing a certificate and putting its key in place.
+    if fits(&certificate, &update::next_key(key)) {
+        key_bytes = read_private(&update::next_key(key))?;
+    }
     let issuer = authorities.iter().position(|ca| shown::is_issuer(ca, &certificate)).unwrap_or(0);
     let identity = TlsIdentity {
         ca: authorities.swap_remove(issuer),
@@ -159,6 +164,13 @@ fn load_identity(ca: &Path, cert: &Path, key: &Path) -> Result<TlsIdentity, KeyE
     CertifiedKey::from_der(vec![identity.cert.clone()], identity.key.clone_key(), &provider)
         .map_err(|_| malformed(key, &format!("the private key of {}", cert.display())))?;
     Ok(identity)
+}
+
+/// Whether the file holds the certificate's private key.
+fn fits(certificate: &CertificateDer<'static>, key: &Path) -> bool {
+    let key = read_private(key).ok().and_then(|bytes| PrivateKeyDer::from_pem_slice(&bytes).ok());
+    let provider = rustls::crypto::ring::default_provider();
+    key.is_some_and(|key| CertifiedKey::from_der(vec![certificate.clone()], key, &provider).is_ok())
 }
 
 #[cfg(test)]

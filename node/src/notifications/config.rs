@@ -1,12 +1,12 @@
 //! Reads notifications.toml. Each receiver is read on its own, so that a mistake in one does not stop the others. Errors name keys and
 //! never quote values, because a webhook's URL is its credential.
 
-use futures::future::BoxFuture;
+use super::sink::{Http, Sink, read_secret};
 use reqwest::Url;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_anchor::{Endpoint, PostError};
+use tercet_anchor::Endpoint;
 use tercet_api::notifications::ReceiverType;
 use tercet_core::alerts::Severity;
 use toml::{Table, Value};
@@ -16,12 +16,13 @@ pub const FILE: &str = "notifications.toml";
 pub const MAX_RECEIVERS: usize = 16;
 const MAX_FILE_BYTES: usize = 64 << 10;
 const MAX_NAME_BYTES: usize = 32;
-/// How long a receiver has to answer.
-pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a receiver has to answer. Standard Webhooks recommends 15 to 30 s.
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Where the Debian package installs the guide.
 const GUIDE_URL: &str = "file:///usr/share/doc/tercet/docs/alerts.md";
 const SETTINGS: [&str; 2] = ["cluster", "guide_url"];
-const KEYS: [&str; 5] = ["name", "type", "url", "credentials_file", "min_severity"];
+const KEYS: [&str; 8] =
+    ["name", "type", "url", "credentials_file", "token_file", "ca_file", "secret_file", "min_severity"];
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 pub struct Config {
@@ -41,18 +42,6 @@ pub struct Receiver {
     pub kind: ReceiverType,
     pub min_severity: Severity,
     pub sink: Arc<dyn Sink>,
-}
-
-/// Where a receiver's JSON goes. Tests record it.
-pub trait Sink: Send + Sync {
-    /// An error contains no part of the URL.
-    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), PostError>>;
-}
-
-impl Sink for Endpoint {
-    fn post(&self, body: serde_json::Value) -> BoxFuture<'_, Result<(), PostError>> {
-        Box::pin(async move { self.post_json(&body).await })
-    }
 }
 
 impl Receiver {
@@ -152,9 +141,18 @@ fn receiver(table: &Table, folder: &Path) -> Result<Receiver, String> {
     let min_severity = min_severity.ok_or("set min_severity to \"low\", \"medium\", \"high\" or \"critical\"")?;
     let url = text("url")?.ok_or("add url")?;
     let url = if kind == ReceiverType::Alertmanager { alertmanager_url(url) } else { url.to_owned() };
-    let credentials = text("credentials_file")?.map(|file| folder.join(file));
+    let file = |key: &str| text(key).map(|file| file.map(|file| folder.join(file)));
+    let (credentials, token, secret_file) = (file("credentials_file")?, file("token_file")?, file("secret_file")?);
+    if credentials.is_some() && token.is_some() {
+        return Err("give credentials_file or token_file, not both".into());
+    }
+    if secret_file.is_some() && kind != ReceiverType::Webhook {
+        return Err("only a webhook has a secret_file".into());
+    }
+    secret_file.as_deref().map(read_secret).transpose()?;
     let endpoint = Endpoint::new(&format!("receiver {name}"), &url, credentials, TIMEOUT);
-    Ok(Receiver { name, kind, min_severity, sink: Arc::new(endpoint.map_err(|why| format!("url: {why}"))?) })
+    let endpoint = endpoint.map_err(|why| format!("url: {why}"))?.with_files(token, file("ca_file")?)?;
+    Ok(Receiver { name, kind, min_severity, sink: Arc::new(Http { endpoint, kind, secret_file }) })
 }
 
 /// People write the server's address, or the API's.

@@ -4,13 +4,14 @@
 use super::ledger::{Ledger, MAX_FIRING};
 use super::payload::Origin;
 use super::view::{Active, View};
-use super::{Config, Key, Notice, Receiver, exchange};
+use super::{Config, Key, Notice, Receiver, exchange, sink};
 use crate::federation::{Shared, lock};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_anchor::PostError;
+use tercet_api::notifications::ReceiverType;
 use tercet_core::alerts::{self, Severity};
 use tercet_core::ids::NodeId;
 use tokio::sync::watch;
@@ -25,8 +26,10 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 const MAX_FAILURES: u32 = 5;
 /// Alertmanager resolves an alert that is not posted again within its `resolve_timeout`, by default five minutes.
 const RESEND: Duration = Duration::from_secs(30);
-/// How long a cloud leaves a notification to each cloud before it. It is longer than a post can take.
+/// How long a cloud leaves a notification to each cloud before it, unless that one says that its post is still open.
 const TAKEOVER: Duration = Duration::from_secs(10);
+/// How often a cloud says so.
+const STILL_POSTING: Duration = Duration::from_secs(3);
 /// The most alerts in one post.
 const ALERTMANAGER_BATCH: usize = 1_000;
 const WEBHOOK_BATCH: usize = 20;
@@ -46,6 +49,8 @@ struct Delivery<'a> {
     last_post: Option<Instant>,
     /// For a webhook: since when it should have been told of each alert.
     pending: BTreeMap<Key, Instant>,
+    /// When this leader last asked Alertmanager which alerts it holds.
+    last_listed: Option<Instant>,
 }
 
 pub(super) async fn run(
@@ -58,18 +63,35 @@ pub(super) async fn run(
     // The URL or the cluster's name may have changed, so everything is posted again at once.
     posted.values_mut().for_each(|(_, at)| *at = None);
     let (subject, pending) = (format!("notifications.{}", receiver.name), BTreeMap::new());
-    let mut delivery = Delivery { shared, receiver, subject, posted, last_post: None, pending };
+    let mut delivery = Delivery { shared, receiver, subject, posted, last_post: None, pending, last_listed: None };
     let (alerts, mut failures) = (shared.replica.local_alerts().while_leading(), 0_u32);
     while views.changed().await.is_ok() {
         let view = views.borrow_and_update().clone();
+        let origin = Origin::of(shared, config);
+        if !receiver.is_webhook() {
+            delivery.adopt_muted(&view, &origin.cluster).await;
+        }
         let due = if receiver.is_webhook() { delivery.for_webhook(&view) } else { delivery.for_alertmanager(&view) };
         let Some(notices) = due else { continue };
         let mut asked = Duration::ZERO;
-        match receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &notices)).await {
+        let outcome = tokio::select! {
+            biased;
+            outcome = receiver.sink.post(origin.body(receiver.kind, &notices), shared.env.wall.now()) => outcome,
+            // A cloud whose posts fail must not keep the others from trying.
+            never = delivery.keep_turn(), if receiver.is_webhook() && failures == 0 => match never {},
+        };
+        match outcome {
             Ok(()) => {
                 failures = 0;
                 alerts.clear(&delivery.subject, FAILING);
                 delivery.record(notices).await;
+            }
+            Err(PostError { message: why, is_gone: true, .. }) if receiver.kind == ReceiverType::Webhook => {
+                let message =
+                    format!("{why}, so it gets no further notifications; correct or remove it in {}", super::FILE);
+                alerts.raise(&delivery.subject, FAILING, Severity::High, message);
+                // A change of the file ends this task.
+                return std::future::pending().await;
             }
             Err(PostError { message: why, retry_after, .. }) => {
                 failures = failures.saturating_add(1);
@@ -93,10 +115,40 @@ pub async fn send_test(shared: &Shared, config: &Config, receiver: &Receiver, no
         is_firing: true,
         message: format!("this is a test from node {node}; nothing is wrong"),
     };
-    receiver.sink.post(Origin::of(shared, config).body(receiver.kind, &[notice])).await.map_err(|error| error.message)
+    let (now, body) = (notice.since, Origin::of(shared, config).body(receiver.kind, &[notice]));
+    receiver.sink.post(body, now).await.map_err(|error| error.message)
 }
 
 impl Delivery<'_> {
+    /// Keeps posting the acknowledged and silenced alerts that Alertmanager holds from an earlier leader. Otherwise they would expire
+    /// there, and count as resolved. If it does not tell which it holds, any alert from before this node's leadership may be one.
+    async fn adopt_muted(&mut self, view: &View, cluster: &str) {
+        let is_unposted = |active: &&Active| {
+            active.is_answered
+                && active.notice.severity >= self.receiver.min_severity
+                && !self.posted.contains_key(&active.notice.key)
+        };
+        let unposted: Vec<&Active> = view.active.values().filter(is_unposted).collect();
+        if unposted.is_empty() || self.last_listed.is_some_and(|at| at.elapsed() < RESEND) {
+            return;
+        }
+        let held = self.receiver.sink.list().await.and_then(|listed| sink::keys_in(&listed, cluster));
+        self.last_listed = Some(Instant::now());
+        for Active { notice, .. } in unposted {
+            if held.as_ref().map_or(notice.since < view.leading_since, |held| held.contains(&notice.key)) {
+                self.posted.insert(notice.key.clone(), (notice.clone(), None));
+            }
+        }
+    }
+
+    /// Tells the other clouds that a slow post is still open, for as long as it is polled.
+    async fn keep_turn(&self) -> std::convert::Infallible {
+        loop {
+            sleep(STILL_POSTING).await;
+            exchange::announce(self.shared, &self.receiver.name, Vec::new()).await;
+        }
+    }
+
     /// It posts even without alerts, so that an Alertmanager that is down is noticed before it is needed.
     fn for_alertmanager(&self, view: &View) -> Option<Vec<Notice>> {
         // The severity is a label, so another severity is another alert there.
@@ -156,7 +208,7 @@ impl Delivery<'_> {
     }
 
     /// The alert about this receiver's own failures passes the filter, because the attempts to deliver it find out when they end.
-    fn wants(&self, Active { notice, is_muted }: &Active) -> bool {
+    fn wants(&self, Active { notice, is_muted, .. }: &Active) -> bool {
         let is_own = || notice.key.name == alerts::name(&self.subject, FAILING);
         !is_muted && (notice.severity >= self.receiver.min_severity || is_own())
     }

@@ -19,7 +19,7 @@ const FRESH: Duration = Duration::from_secs(3);
 /// Both lists are by webhook.
 #[derive(Serialize, Deserialize)]
 pub struct Exchange {
-    /// What the sender has just delivered.
+    /// What the sender has just delivered. No entries mean that its post is still open.
     delivered: Vec<(String, Entries)>,
     digests: Vec<(String, Hash)>,
 }
@@ -49,8 +49,13 @@ impl CloudRequest for Exchange {
     type Answer = Report;
 
     async fn answer(self, shared: &Shared, from: &CloudId) -> Report {
-        merge(shared, from, self.delivered);
         let state = &shared.domains.notifications;
+        for (webhook, _) in
+            self.delivered.iter().filter(|(_, entries)| entries.is_empty() && !is_convicted(shared, from))
+        {
+            lock(&state.ledgers).entry(webhook.clone()).and_modify(|ledger| ledger.progressed = Some(Instant::now()));
+        }
+        merge(shared, from, self.delivered);
         let (mut senders, is_current) = {
             let peers = lock(&state.peers);
             let own = peers.fresh().flat_map(|(cloud, report)| report.senders.iter().filter(move |it| it.0 == *cloud));

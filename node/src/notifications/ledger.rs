@@ -35,7 +35,7 @@ pub(super) type Entries = Vec<(Key, Entry)>;
 pub struct Ledger {
     entries: BTreeMap<Key, Entry>,
     digest: Option<Hash>,
-    /// When another cloud last reported the delivery of an agreed alert.
+    /// When another cloud last reported the delivery of an agreed alert, or an open post.
     pub progressed: Option<Instant>,
 }
 

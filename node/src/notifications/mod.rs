@@ -10,14 +10,15 @@ mod deliver;
 mod exchange;
 mod ledger;
 mod payload;
+mod sink;
 mod view;
 
-#[cfg(test)]
-pub(crate) use config::Sink;
 pub(crate) use config::{Config, FILE, Receiver};
 pub(crate) use contact::Contact;
 pub(crate) use deliver::send_test;
 pub(crate) use exchange::Exchange;
+#[cfg(test)]
+pub(crate) use sink::Sink;
 
 use crate::federation::{Federation, Shared, lock};
 use futures::future::join_all;
@@ -87,8 +88,10 @@ pub(crate) async fn reload(shared: &Shared) -> Arc<Config> {
     let state = &shared.domains.notifications;
     if let Some(folder) = &*state.folder.lock().await {
         let (text, before) = (config::read(folder).await, state.config.borrow().clone());
-        if text != before.text {
-            configure(shared, Config::parse(text, folder).keeping(&before));
+        // A file that it names may have been corrected.
+        let (is_same, config) = (text == before.text, Config::parse(text, folder));
+        if !is_same || config.errors != before.errors {
+            configure(shared, config.keeping(&before));
         }
     }
     state.config.borrow().clone()

@@ -20,7 +20,7 @@ const CLUSTER_DIGITS: usize = 8;
 
 /// What all notices of one post have in common.
 pub struct Origin<'a> {
-    cluster: String,
+    pub cluster: String,
     cloud: &'a CloudId,
     guide_url: &'a str,
     now: WallMillis,

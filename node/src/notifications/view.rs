@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::alerts::Alert;
 use tercet_core::alerts;
+use tercet_core::ids::NodeId;
 use tercet_core::records::Broken;
+use tercet_core::time::WallMillis;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The agreed alerts are read again when the register changes, and this often for silences that end.
 const READ_EVERY: Duration = Duration::from_secs(5);
-/// A local alert is resolved once it has been gone for this long, because a node's alerts are missing whenever it answers late.
+/// A local alert is resolved once it has been gone for this long, so that a brief pause does not notify twice.
 const LINGER: Duration = Duration::from_secs(3);
 /// A new leader raises its predecessor's local alerts only after their delay, which is at most two minutes.
 const LINGER_INHERITED: Duration = Duration::from_secs(150);
@@ -26,6 +28,7 @@ const START: Duration = Duration::from_secs(8);
 #[derive(Default)]
 pub struct View {
     pub(super) active: BTreeMap<Key, Active>,
+    pub(super) leading_since: WallMillis,
 }
 
 #[derive(Clone)]
@@ -33,11 +36,15 @@ pub(super) struct Active {
     pub notice: Notice,
     /// No notification fires for it. One that has fired already is resolved only when the alert is.
     pub is_muted: bool,
+    /// It is muted because it is acknowledged or silenced.
+    pub is_answered: bool,
+    /// The node that observes a local alert.
+    node: Option<NodeId>,
 }
 
 /// Publishes a view at each tick. Ends only when the replica has stopped.
 pub async fn collect(shared: &Shared, views: &watch::Sender<Arc<View>>) -> Result<(), Broken> {
-    let begun = Instant::now();
+    let (begun, leading_since) = (Instant::now(), shared.env.wall.now());
     while !exchange::is_caught_up(shared) && begun.elapsed() < START {
         sleep(TICK).await;
     }
@@ -55,7 +62,8 @@ pub async fn collect(shared: &Shared, views: &watch::Sender<Arc<View>>) -> Resul
         }
         follow_local(shared, &mut local).await?;
         let all = agreed.iter().chain(local.values().map(|(active, _)| active));
-        views.send_replace(Arc::new(View { active: all.map(|it| (it.notice.key.clone(), it.clone())).collect() }));
+        let active = all.map(|it| (it.notice.key.clone(), it.clone())).collect();
+        views.send_replace(Arc::new(View { active, leading_since }));
         if is_caught_up {
             lock(&shared.domains.notifications.peers).note_current();
         }
@@ -68,9 +76,15 @@ type Local = BTreeMap<String, (Active, Instant)>;
 
 /// Several nodes that raise one alert make one notification, with the most severe and then the oldest of their alerts.
 async fn follow_local(shared: &Shared, local: &mut Local) -> Result<(), Broken> {
-    let mut alerts = active_alerts::local(shared).await?;
+    let (mut alerts, silent) = active_alerts::local_and_silent(shared).await?;
     alerts.sort_by_key(|alert| (alert.severity, std::cmp::Reverse(alert.since)));
     let now = Instant::now();
+    // A node that is down has solved nothing, and raises its alerts only some time after its restart.
+    for (active, until) in local.values_mut() {
+        if active.node.as_ref().is_some_and(|node| silent.contains(node)) {
+            *until = now + LINGER_INHERITED;
+        }
+    }
     local.retain(|_, (_, until)| *until > now);
     local.values_mut().for_each(|(active, _)| active.is_muted = true);
     // `cut-off` says it for both clouds.
@@ -95,7 +109,10 @@ fn inherited(shared: &Shared) -> Local {
     own.map(|(key, entry)| {
         let (severity, since) = (entry.severity, entry.since);
         let notice = Notice { key: key.clone(), severity, since, is_firing: true, message: String::new() };
-        (key.name.clone(), (Active { notice, is_muted: true }, Instant::now() + LINGER_INHERITED))
+        (
+            key.name.clone(),
+            (Active { notice, is_muted: true, is_answered: false, node: None }, Instant::now() + LINGER_INHERITED),
+        )
     })
     .collect()
 }
@@ -105,8 +122,9 @@ fn is_alone(shared: &Shared) -> bool {
 }
 
 impl Active {
-    fn of(Alert { name, severity, says, since, acknowledged_by, silenced_until, cloud, .. }: Alert) -> Self {
+    fn of(Alert { name, severity, says, since, acknowledged_by, silenced_until, cloud, node, .. }: Alert) -> Self {
         let notice = Notice { key: Key { name, cloud }, severity, since, is_firing: true, message: says };
-        Self { notice, is_muted: acknowledged_by.is_some() || silenced_until.is_some() }
+        let is_answered = acknowledged_by.is_some() || silenced_until.is_some();
+        Self { notice, is_muted: is_answered, is_answered, node }
     }
 }

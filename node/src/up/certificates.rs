@@ -1,11 +1,11 @@
 //! `tercetd certificates`: a cluster's certificate authorities, the node certificates they issue, and renewal of those
 //! certificates while the nodes run.
 
-use super::context;
 use super::create::write_pair;
-use super::machines::{copying_certificates, is_local};
+use super::machines::{copying, is_local};
+use super::{context, join};
 use crate::config::{ClusterFile, Host, IDENTITY_FILE, read_json};
-use crate::keys::{Authority, CLIENT_CA, PEER_CA, Plane, load_authorities, make_private_dir, read_private};
+use crate::keys::{Authority, CLIENT_CA, PEER_CA, PEER_KEY, Plane, load_authorities, make_private_dir, read_private};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
 use tercet_core::genesis::Genesis;
@@ -68,7 +68,10 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
     let authorities = Authorities::renew(root, genesis.fed_id())?;
     let all = || file.clouds.iter().flat_map(|cloud| &cloud.nodes);
-    let (here, away): (Vec<_>, Vec<_>) = all().partition(|node| file.data_dir(node).join(IDENTITY_FILE).exists());
+    let (here, away): (Vec<_>, Vec<_>) = all().partition(|node| {
+        let dir = file.data_dir(node);
+        dir.join(IDENTITY_FILE).exists() || join::has_request(&dir)
+    });
     if here.is_empty() {
         bail!("{}: no node directory was found; run this command where the cluster was created", root.display());
     }
@@ -78,7 +81,11 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
         authorities.write(root)?;
     }
     for node in &here {
-        authorities.certify(&file.data_dir(node), node.id.get_ref(), node.client_addr.get_ref().host())?;
+        let (dir, id, host) = (file.data_dir(node), node.id.get_ref(), node.client_addr.get_ref().host());
+        match dir.join(PEER_KEY).exists() || dir.join(IDENTITY_FILE).exists() {
+            true => authorities.certify(&dir, id, host).and_then(|()| join::record_new_keys(&dir))?,
+            false => join::certify_again(&authorities, &dir, id, host)?,
+        }
     }
     context::write_again(&file)?;
     let mut out = format!(
@@ -90,8 +97,8 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     );
     for node in away {
         out += &format!(
-            "\n{} got no certificates, because its directory ({}) is not on this machine. If it joined later, repeat its \
-             `tercetd join` commands.",
+            "\n{} got no certificates, because its directory ({}) is not on this machine. Run `tercetd rotate tls --all`, \
+             or this command in the folder that approved it.",
             node.id.get_ref(),
             file.data_dir(node).display()
         );
@@ -99,7 +106,7 @@ pub fn renew_certificates(config: &Path) -> Result<String> {
     if !here.iter().all(|node| is_local(node)) {
         out += "\n\nCopy the new files to each node that runs on another machine:\n";
         for node in here {
-            out += &format!("\n{}", copying_certificates(root, node));
+            out += &format!("\n{}", copying(root, node, false));
         }
     }
     Ok(out)

@@ -4,7 +4,7 @@
 use super::certificates::Authorities;
 use super::create::{place_node, write_json};
 use super::machines::is_local;
-use super::program;
+use super::{pending, program};
 use crate::config::{
     Address, ClusterFile, Config, Host, IDENTITY_FILE, Identity, JOIN_FILE, Joined, node_dir, read_json, read_lists,
 };
@@ -79,13 +79,23 @@ pub fn request_join(
 
 /// Certifies the request in `input` (`-` is stdin), and returns the approval as JSON.
 pub fn approve_join(config: &Path, input: &Path) -> Result<String> {
-    let request = read_input(input, "the output of `tercetd join request`")?;
+    let (name, source) = open_input(input)?;
+    let request = read_input(&name, source, "the output of `tercetd join request`")?;
     Ok(serde_json::to_string_pretty(&approve(config, request)?)?)
 }
 
 /// Stores the approval in `input` (`-` is stdin) below `root`, and says what to do next.
 pub fn accept_join(root: &Path, input: &Path) -> Result<String> {
-    accept(&root.join(CLUSTER_FILE), root, &read_input(input, "the output of `tercetd join approve`")?)
+    let (name, source) = open_input(input)?;
+    accept_approval(root, &name, source)
+}
+
+pub(super) fn accept_approval(root: &Path, name: &str, source: impl Read) -> Result<String> {
+    accept(
+        &root.join(CLUSTER_FILE),
+        root,
+        &read_input(name, source, "the output of `tercetd join approve` or `export`")?,
+    )
 }
 
 /// All three steps for a cluster that runs on this machine, with free ports.
@@ -133,12 +143,30 @@ pub fn check_not_removed(config: &Path, node: &NodeId) -> Result<()> {
 
 /// Records new TLS keys in the directory of a node that joined from another machine, so that it can still repeat its request.
 pub(super) fn record_new_keys(dir: &Path) -> Result<()> {
+    if has_request(dir) { record_keys(dir, public_keys(dir)?) } else { Ok(()) }
+}
+
+/// The same for public keys that the node has reported.
+pub(super) fn record_keys(dir: &Path, [peer_key, client_key]: [String; 2]) -> Result<()> {
     let path = dir.join(REQUEST_FILE);
-    if !path.exists() {
-        return Ok(());
-    }
-    let [peer_key, client_key] = public_keys(dir)?;
     write_json(&path, &Request { peer_key, client_key, ..read_json(&path, "a request")? })
+}
+
+pub(super) fn has_request(dir: &Path) -> bool {
+    dir.join(REQUEST_FILE).exists()
+}
+
+/// Writes new certificates for the recorded keys of a node that joined from another machine.
+pub(super) fn certify_again(authorities: &Authorities, dir: &Path, node: &NodeId, host: &Host) -> Result<()> {
+    let Request { peer_key, client_key, .. } = read_json(&dir.join(REQUEST_FILE), "a request")?;
+    let [peer, client] = authorities.certify_keys(node, host, &decode_keys([&peer_key, &client_key])?)?;
+    write_private(&dir.join(keys::PEER_CERT), peer.as_bytes())?;
+    Ok(write_private(&dir.join(keys::CLIENT_CERT), client.as_bytes())?)
+}
+
+pub(super) fn decode_keys(texts: [&str; 2]) -> Result<[Vec<u8>; 2]> {
+    let [peer, client] = texts.map(|text| hex::decode(text).ok().filter(|key| key.len() == TLS_KEY_BYTES));
+    Ok(peer.zip(client).context("a public key in the request is damaged; copy the request again")?.into())
 }
 
 fn request(
@@ -185,11 +213,12 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
         );
     }
     let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
-    let key = |text: &str| {
-        let key = hex::decode(text).ok().filter(|key| key.len() == TLS_KEY_BYTES);
-        key.context("a public key in the request is damaged; copy the request again")
-    };
-    let keys_of_node = [key(&request.peer_key)?, key(&request.client_key)?];
+    ensure!(
+        pending::epochs(root, &cloud)?.is_empty(),
+        "a renewal of {cloud} has not started; start its nodes, or run `tercetd renew --cloud {cloud} --cancel`"
+    );
+    let openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
+    let keys_of_node = decode_keys([&request.peer_key, &request.client_key])?;
     let [peer_certificate, client_certificate] =
         Authorities::renew(root, genesis.fed_id())?.certify_keys(node, request.client_addr.host(), &keys_of_node)?;
     let (token, public_token) = match admin_tokens::file_for_nodes(root) {
@@ -198,12 +227,12 @@ fn approve(config: &Path, request: Request) -> Result<Approval> {
     };
     let approval = Approval {
         sealing: super::sealing::for_joining(root, &genesis, &cloud)?,
+        openings: pending::openings_for(root, &cloud, &openings)?,
         cloud,
         peer_certificate,
         client_certificate,
         cluster_toml: text(files::read(config)?)?,
         genesis,
-        openings: read_json(&root.join(&file.federation.openings), "the epochs")?,
         members,
         peer_ca: text(files::read(&root.join(keys::PEER_CA))?)?,
         client_ca: text(files::read(&root.join(keys::CLIENT_CA))?)?,
@@ -316,13 +345,16 @@ fn text(bytes: Vec<u8>) -> Result<String> {
     Ok(tercet_core::text::decode(&bytes)?.into_owned())
 }
 
-fn read_input<T: DeserializeOwned>(path: &Path, what: &str) -> Result<T> {
-    let (name, source): (String, Box<dyn Read>) = if path == Path::new("-") {
-        ("the standard input".into(), Box::new(std::io::stdin()))
-    } else {
-        let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-        (path.display().to_string(), Box::new(file))
-    };
+/// A file, or stdin for `-`, with its name for messages.
+pub(super) fn open_input(path: &Path) -> Result<(String, Box<dyn Read>)> {
+    if path == Path::new("-") {
+        return Ok(("the standard input".into(), Box::new(std::io::stdin())));
+    }
+    let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok((path.display().to_string(), Box::new(file)))
+}
+
+fn read_input<T: DeserializeOwned>(name: &str, source: impl Read, what: &str) -> Result<T> {
     let mut bytes = Vec::new();
     source.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes).with_context(|| format!("cannot read {name}"))?;
     ensure!(

@@ -1,7 +1,7 @@
 //! `tercetd create`: creates a cluster whose nodes run on separate machines, and prints what to copy to each machine.
 
 use super::create::{Addresses, Template, create_at};
-use crate::config::{ClusterFile, Host, NodeSection};
+use crate::config::{Address, ClusterFile, Host, NodeSection, node_dir};
 use crate::env::Entropy;
 use crate::keys::{CLIENT_CA, CLIENT_CERT, CLIENT_KEY, PEER_CA, PEER_CERT, PEER_KEY, admin_tokens};
 use anyhow::{Result, bail};
@@ -27,13 +27,12 @@ pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> 
     let addresses = addresses.collect();
     create_at(dir, &Template::from_file(&file, None)?, &addresses, entropy)?;
     let first = &file.clouds[0].nodes[0];
-    let (node, host, copying, dir) =
-        (first.id.get_ref(), first.peer_addr.get_ref().host(), copying(dir, first, None), word(dir));
+    let (node, host, config, dir) = (first.id.get_ref(), first.peer_addr.get_ref().host(), word(&made), word(dir));
     Ok(format!(
-        "Created a cluster of {count} nodes in {dir}. Each machine needs the shared files and its own node's directory. For {node}:
+        "Created a cluster of {count} nodes in {dir}. Each machine needs one file. For {node}:
 
-{copying}
-  ssh {host} tercetd run --config /etc/tercet/cluster.toml --node {node}
+  tercetd join export --config {config} --node {node} | \\
+    ssh {host} 'tercetd join accept && systemctl enable --now tercetd@{node}'
 
 Once the nodes are running, run this here:
 
@@ -45,34 +44,37 @@ Once the nodes are running, run this here:
 Back up {dir} and keep it secret: anyone with its root keys and CA keys (roots, ca/*.key) can create nodes, \
 and `tercetd renew` needs them. Copy admin.token to no node: it opens every cloud.",
         count = addresses.len(),
-        roots = file.clouds.iter().take(2).map(|cloud| format!(" --root-key {dir}/roots/{}.key", cloud.name)).collect::<String>(),
+        roots = file
+            .clouds
+            .iter()
+            .take(2)
+            .map(|cloud| format!(" --root-key {dir}/roots/{}.key", cloud.name))
+            .collect::<String>(),
     ))
 }
 
-/// The command that brings a node's files from the folder where they were made to its machine. What the node had there
-/// before this `renewal` is moved aside.
-pub(super) fn copying(dir: &Path, node: &NodeSection, renewal: Option<&str>) -> String {
-    let token = admin_tokens::file_for_nodes(dir);
-    let (dir, id, host) = (word(dir), node.id.get_ref(), node.peer_addr.get_ref().host());
-    // Repeated, it must not move what the node has made since.
-    let aside = renewal.map_or_else(String::new, |epoch| {
-        let former = format!("nodes/{id}.before-{epoch:.8}");
-        format!("{{ [ ! -e nodes/{id} ] || [ -e {former} ] || mv nodes/{id} {former}; }} && ")
-    });
+/// The command that brings a renewed node's files, or only its certificates, to its machine. `tercetd join accept` decides where they go.
+pub(super) fn copying(dir: &Path, node: &NodeSection, is_renewed: bool) -> String {
+    let (id, host) = (node.id.get_ref(), node.peer_addr.get_ref().host());
+    let own = node_dir(dir, id);
+    let files = if is_renewed {
+        format!("cluster.toml {} nodes/{id}", admin_tokens::file_for_nodes(dir))
+    } else {
+        // The keys of a node that joined are on its machine.
+        let names = if !own.join(PEER_KEY).exists() {
+            &[PEER_CERT, CLIENT_CERT][..]
+        } else {
+            &[PEER_CERT, PEER_KEY, CLIENT_CERT, CLIENT_KEY]
+        };
+        Vec::from_iter(names.iter().map(|file| format!("nodes/{id}/{file}"))).join(" ")
+    };
     format!(
-        "  tar -C {dir} -c cluster.toml genesis.json openings.json {token} {PEER_CA} {CLIENT_CA} nodes/{id} | \\
-    ssh {host} 'mkdir -p /etc/tercet && cd /etc/tercet && {{ {aside}tar --no-same-owner -xp; }}'"
+        "  tar -C {} -c genesis.json {PEER_CA} {CLIENT_CA} {files} | \\\n    ssh {host} tercetd join accept",
+        word(dir)
     )
 }
 
-/// The same for new certificates, which a node that runs takes up by itself.
-pub(super) fn copying_certificates(dir: &Path, node: &NodeSection) -> String {
-    let id = node.id.get_ref();
-    let files = [PEER_CERT, PEER_KEY, CLIENT_CERT, CLIENT_KEY].map(|file| format!("nodes/{id}/{file}")).join(" ");
-    copying_files(dir, node, &format!("cluster.toml {PEER_CA} {CLIENT_CA} {files}"), "")
-}
-
-/// The same for any files, which then belong to the node's user. `then` continues the command on the node's machine.
+/// The command that brings shared files, which then belong to the node's user. `then` continues the command on the node's machine.
 pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &str) -> String {
     let (dir, host) = (word(dir), node.peer_addr.get_ref().host());
     format!(
@@ -80,9 +82,9 @@ pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &
     )
 }
 
-/// Whether somebody listens where this node should.
-pub(super) fn is_running(node: &NodeSection) -> bool {
-    let addresses = node.peer_addr.get_ref().to_socket_addrs().into_iter().flatten();
+/// Whether somebody listens at a node's peer address.
+pub(super) fn is_running(peer_addr: Address) -> bool {
+    let addresses = peer_addr.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, ANSWER).is_ok())
 }
 

@@ -11,6 +11,7 @@ macro_rules! say {
 }
 
 mod administrator;
+mod archive;
 mod certificates;
 mod children;
 mod context;
@@ -19,14 +20,18 @@ mod hello;
 mod join;
 mod lamps;
 mod machines;
+pub(crate) mod pending;
 mod prepare;
 mod renew;
+mod renew_command;
 mod renewed_members;
+mod reports;
 mod restore;
 mod rotate;
 mod sealing;
 
 use anyhow::Result;
+pub use archive::{accept_input, export_node};
 pub use certificates::renew_certificates;
 pub use children::die_with_parent;
 use children::{Children, Exit};
@@ -34,6 +39,7 @@ pub use context::context;
 pub use join::{accept_join, approve_join, check_not_removed, join_locally, request_join};
 pub use machines::create_for_machines;
 pub use renew::{renew, renew_from_backup};
+pub use renew_command::Renew;
 pub use restore::Backup;
 pub use rotate::{Rotate, rotate};
 use std::path::{Path, PathBuf};
@@ -45,6 +51,12 @@ use tokio::time::Instant;
 /// Prints what a command has to say.
 pub fn say(text: &str) {
     say!("{text}");
+}
+
+/// Stores the epochs and member lists that running nodes know and the cluster folder lacks. Fails in a copy from before a TLS rotation.
+pub async fn refresh_folder(config: &Path) -> Result<()> {
+    anyhow::ensure!(!reports::Reports::refresh(config).await?.has_old_authorities(), reports::OUTDATED);
+    Ok(())
 }
 
 /// What `tercetd up` was asked for.

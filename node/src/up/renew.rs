@@ -6,8 +6,8 @@ use super::certificates::Authorities;
 use super::create::{ROOTS, sign_opening, write_json};
 use super::machines::{copying, is_local, is_running};
 use super::prepare::lock_cloud;
-use super::program;
 use super::restore::{Backup, remove_draft};
+use super::{pending, program};
 use crate::config::{
     CloudSection, ClusterFile, ConfigError, IDENTITY_FILE, Identity, RAFT_DIR, STATE_DIR, latest_opening, read_json,
 };
@@ -23,7 +23,7 @@ use tercet_core::quote::word;
 use tercet_core::signature::SigningKey;
 
 /// A new epoch that is signed, but not written yet.
-struct Renewal<'a> {
+pub(super) struct Renewal<'a> {
     config: &'a Path,
     file: &'a ClusterFile,
     section: &'a CloudSection,
@@ -31,7 +31,7 @@ struct Renewal<'a> {
     /// Without the new one.
     openings: Vec<Opening>,
     opening: Opening,
-    /// Earlier certificates need them.
+    /// Those of the backup. Earlier certificates need them.
     signer_sets: Vec<Opening>,
     /// In the order of the section's nodes.
     keys: Vec<SigningKey>,
@@ -42,15 +42,7 @@ struct Renewal<'a> {
 /// Makes the new epoch in the files beside `config`, and says what to do next.
 pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
-    let renewal = Renewal::prepare(config, &file, cloud, None, entropy)?;
-    renewal.section.nodes.iter().try_for_each(|node| remove_draft(&file.data_dir(node)))?;
-    let (number, next) = (renewal.opening.number, renewal.write()?);
-    Ok(format!(
-        "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \
-         old epoch's log from them, and vote once both have closed the old epoch. Declared objects are restored \
-         automatically. Tenants, roles and agents that were created on each cloud separately must be created again, \
-         for example with `tercet tenant create`. {AFTERWARDS}\n\n{next}"
-    ))
+    Renewal::prepare(config, &file, cloud, None, entropy)?.start_empty()
 }
 
 /// The same, but the cloud's nodes start with the state in a backup.
@@ -61,37 +53,14 @@ pub async fn renew_from_backup(
     entropy: &dyn Entropy,
 ) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
-    let renewal = Renewal::prepare(config, &file, cloud, Some(backup), entropy)?;
-    let folders: Vec<_> = renewal.section.nodes.iter().map(|node| file.data_dir(node)).collect();
-    let stays_here = renewal.section.nodes.iter().all(is_local);
-    let drafts = backup.draft(&renewal.opening, &folders, file.storage.engine).await?;
-    let (number, next) = (renewal.opening.number, renewal.write()?);
-    drafts.put_in_place()?;
-    let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
-    let renew = |other: &CloudSection| {
-        format!("\n  {} renew --config {} --cloud {}", program("tercetd"), word(config), other.name)
-    };
-    let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
-    let leftovers = match stays_here {
-        true => "",
-        false => {
-            "\n\nOnce the nodes run, delete the `raft` and `state` directories under nodes/ here: they hold all data and secrets."
-        }
-    };
-    Ok(format!(
-        "Restored the backup of {taken_at}, with {events} events, as epoch {number} of {cloud}. Its nodes fetch anything newer \
-         from the other clouds, and vote once both have closed the old epoch. {AFTERWARDS}\n\n\
-         Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n\
-         If all three were lost, the cluster is as it was at the backup: repeat the erasures, and the changes of tenants' keys and \
-         accounts' tokens, that were made since (see docs/backup.md).\n\n{next}{leftovers}"
-    ))
+    Renewal::prepare(config, &file, cloud, Some(backup), entropy)?.restore(backup).await
 }
 
 const AFTERWARDS: &str = "Then give the new trust.json to everyone who verifies certificates. Keep openings.json: the next renewal needs it.";
 
 impl<'a> Renewal<'a> {
     /// Checks everything, and writes nothing: the keys that are there may still be needed.
-    fn prepare(
+    pub fn prepare(
         config: &'a Path,
         file: &'a ClusterFile,
         cloud: &CloudId,
@@ -99,12 +68,15 @@ impl<'a> Renewal<'a> {
         entropy: &dyn Entropy,
     ) -> Result<Self> {
         let root = file.root();
-        let section = file.clouds.iter().find(|section| section.name == *cloud);
-        let section =
-            section.with_context(|| format!("{}: there is no cloud named {cloud}; check --cloud", config.display()))?;
+        let section = section_of(config, file, cloud)?;
         let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
         let mut openings: Vec<Opening> = read_json(&root.join(&file.federation.openings), "the epochs")?;
-        let former = former_openings(root)?;
+        former_openings(root)?;
+        for cancelled in pending::cancelled(root, cloud)? {
+            if !openings.iter().any(|it| it.cloud == *cloud && it.number == cancelled.number) {
+                openings.push(cancelled);
+            }
+        }
         let fed = genesis.fed_id();
         if let Some(backup) = backup {
             backup.check(&fed, cloud, &mut openings)?;
@@ -121,7 +93,7 @@ impl<'a> Renewal<'a> {
                     node.id.get_ref()
                 );
             }
-            if is_running(node) {
+            if is_running(*node.peer_addr.get_ref()) {
                 bail!("{} is still running with the old keys in memory; stop it first", node.id.get_ref());
             }
         }
@@ -137,9 +109,59 @@ impl<'a> Renewal<'a> {
         let opening = sign_opening(&fed, cloud, number, node_keys, threshold, &root_key);
         opening.check(&genesis)?;
         let backed_up = backup.into_iter().flat_map(|backup| backup.summary.trailer.trust.openings.clone());
-        let signer_sets = former.into_iter().chain(backed_up).filter(|keys| !keys.is_epoch()).collect();
+        let signer_sets = backed_up.collect();
         let sealing = super::sealing::for_node(root, &fed, cloud, &root_key, true)?;
         Ok(Self { config, file, section, genesis, openings, opening, signer_sets, keys, root_key, sealing })
+    }
+
+    pub fn describe(&self) -> String {
+        let nodes = Vec::from_iter(self.section.nodes.iter().map(|node| node.id.get_ref().as_str())).join(", ");
+        format!(
+            "Plan: renew {} as epoch {}, with new keys for {nodes}. Once they start, its old nodes are shut out, and events that only \
+             those held are lost.",
+            self.section.name, self.opening.number
+        )
+    }
+
+    /// Writes the new epoch, and says what to do next.
+    pub fn start_empty(self) -> Result<String> {
+        let (file, cloud) = (self.file, &self.section.name);
+        self.section.nodes.iter().try_for_each(|node| remove_draft(&file.data_dir(node)))?;
+        let (number, next) = (self.opening.number, self.write()?);
+        Ok(format!(
+            "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \
+         old epoch's log from them, and vote once both have closed the old epoch. Declared objects are restored \
+         automatically. Tenants, roles and agents that were created on each cloud separately must be created again, \
+         for example with `tercet tenant create`. {AFTERWARDS}\n\n{next}"
+        ))
+    }
+
+    /// The same, but the nodes start with the state in the backup that the renewal was prepared with.
+    pub async fn restore(self, backup: &Backup) -> Result<String> {
+        let (config, file, cloud) = (self.config, self.file, &self.section.name);
+        let folders: Vec<_> = self.section.nodes.iter().map(|node| file.data_dir(node)).collect();
+        let stays_here = self.section.nodes.iter().all(is_local);
+        let drafts = backup.draft(&self.opening, &folders, file.storage.engine).await?;
+        let (number, next) = (self.opening.number, self.write()?);
+        drafts.put_in_place()?;
+        let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
+        let renew = |other: &CloudSection| {
+            format!("\n  {} renew --config {} --cloud {}", program("tercetd"), word(config), other.name)
+        };
+        let others: String = file.clouds.iter().filter(|other| other.name != *cloud).map(renew).collect();
+        let leftovers = match stays_here {
+            true => "",
+            false => {
+                "\n\nOnce the nodes run, delete the `raft` and `state` directories under nodes/ here: they hold all data and secrets."
+            }
+        };
+        Ok(format!(
+            "Restored the backup of {taken_at}, with {events} events, as epoch {number} of {cloud}. Its nodes fetch anything newer \
+         from the other clouds, and vote once both have closed the old epoch. {AFTERWARDS}\n\n\
+         Only if another cloud has lost its state too, renew that one as well, without a backup:\n{others}\n\n\
+         If all three were lost, the cluster is as it was at the backup: repeat the erasures, and the changes of tenants' keys and \
+         accounts' tokens, that were made since (see docs/backup.md).\n\n{next}{leftovers}"
+        ))
     }
 
     /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
@@ -148,7 +170,11 @@ impl<'a> Renewal<'a> {
             self;
         let (root, fed) = (file.root(), genesis.fed_id());
         let authorities = Authorities::renew(root, fed)?;
-        let epoch = opening.id(&fed).to_string();
+        pending::begin(file, section, &opening)?;
+        super::renewed_members::keep_current(file)?;
+        let number = opening.number;
+        openings.push(opening);
+        let for_nodes = pending::openings_for(root, &section.name, &openings)?;
         for (node, key) in section.nodes.iter().zip(&fresh) {
             let (id, folder) = (node.id.get_ref(), file.data_dir(node));
             make_private_dir(&folder)?;
@@ -157,19 +183,29 @@ impl<'a> Renewal<'a> {
             sealing.write(&folder)?;
             authorities.certify(&folder, id, node.client_addr.get_ref().host())?;
             write_json(&folder.join(IDENTITY_FILE), &Identity { fed_id: fed, node: id.clone() })?;
+            write_json(&folder.join(pending::OPENINGS_FILE), &for_nodes)?;
         }
-        super::renewed_members::write(file, section, opening.number, &fed, &root_key)?;
-        openings.push(opening);
-        let mut trust = TrustBundle::new(genesis, openings.clone());
-        trust.merge(signer_sets);
-        write_json(&root.join("trust.json"), &trust)?;
+        super::renewed_members::write(file, section, number, &fed, &root_key)?;
+        write_trust(root, genesis, &openings, signer_sets)?;
         // Last, since this is what makes the epoch known.
         write_json(&root.join(&file.federation.openings), &openings)?;
         Ok(match section.nodes.iter().all(is_local) {
             true => starting(config, file, section),
-            false => bringing(root, section, &epoch),
+            false => bringing(config, root, section),
         })
     }
+}
+
+pub(super) fn section_of<'a>(config: &Path, file: &'a ClusterFile, cloud: &CloudId) -> Result<&'a CloudSection> {
+    let section = file.clouds.iter().find(|section| section.name == *cloud);
+    section.with_context(|| format!("{}: there is no cloud named {cloud}; check --cloud", config.display()))
+}
+
+/// Writes trust.json with these epochs. It keeps its signer sets, and gains those among `more`.
+pub(super) fn write_trust(root: &Path, genesis: Genesis, epochs: &[Opening], more: Vec<Opening>) -> Result<()> {
+    let mut trust = TrustBundle::new(genesis, epochs.to_vec());
+    trust.merge(Vec::from_iter(former_openings(root)?.into_iter().chain(more).filter(|keys| !keys.is_epoch())));
+    write_json(&root.join("trust.json"), &trust)
 }
 
 /// A missing or damaged trust bundle is written anew. One that is too large to read may hold signer sets, which would be lost.
@@ -189,22 +225,27 @@ fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
         let commands: String = cloud.nodes.iter().map(|node| run(node.id.get_ref())).collect();
         return format!("`tercetd up` is still running, so start each node in its own terminal:\n{commands}");
     }
-    let others_run =
-        file.clouds.iter().filter(|other| other.name != cloud.name).flat_map(|other| &other.nodes).any(is_running);
+    let others_run = file
+        .clouds
+        .iter()
+        .filter(|other| other.name != cloud.name)
+        .flat_map(|other| &other.nodes)
+        .any(|node| is_running(*node.peer_addr.get_ref()));
     let alone = if others_run { format!(" --cloud {}", cloud.name) } else { String::new() };
     format!("To start them:\n\n  {tercetd} up --data-dir {dir}{alone}")
 }
 
 /// How new files get to nodes on other machines.
-fn bringing(root: &Path, cloud: &CloudSection, epoch: &str) -> String {
-    let commands: Vec<String> = cloud.nodes.iter().map(|node| copying(root, node, Some(epoch))).collect();
+fn bringing(config: &Path, root: &Path, cloud: &CloudSection) -> String {
+    let commands: Vec<String> = cloud.nodes.iter().map(|node| copying(root, node, true)).collect();
     format!(
-        "If the nodes run from copies of these files, for example on other machines, run the command below for each \
-         node before you start it. It moves the node's remaining files aside and replaces the machine's \
-         cluster.toml, so reapply any local edits to that file. If a node has a new address, also update \
-         context.toml and the cluster.toml of all other nodes. If you gave a node a different data_dir, move that \
-         directory's contents aside and copy the new files from nodes/ID into it:\n\n{}",
-        commands.join("\n")
+        "Send each node its files, and start it (`systemctl enable --now tercetd@NODE`). A machine keeps its own cluster.toml. If it \
+         still has state of the node, add --replace-state after `accept`, which moves that aside.\n\n{}\n\n\
+         Until a node starts, the renewal has no effect, and `{} renew --config {} --cloud {} --cancel` undoes it.",
+        commands.join("\n"),
+        program("tercetd"),
+        word(config),
+        cloud.name
     )
 }
 

@@ -41,5 +41,14 @@ pub(super) fn write(
             )?;
         }
     }
-    Ok(write_private(&file.root().join(LISTS_FILE), &lists.to_file())?)
+    Ok(())
+}
+
+/// Saves the lists in use beside cluster.toml, because the only copy may be in a directory that the renewal overwrites.
+pub(super) fn keep_current(file: &ClusterFile) -> Result<()> {
+    let lists = file.member_lists()?;
+    if !lists.lists.is_empty() {
+        write_private(&file.root().join(LISTS_FILE), &lists.to_file())?;
+    }
+    Ok(())
 }

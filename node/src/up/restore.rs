@@ -8,7 +8,7 @@ use crate::keys::make_private_dir;
 use crate::{raft, storage};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tercet_backup::{Passphrase, Reader, Summary};
@@ -19,23 +19,38 @@ use tokio::time::Instant;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
+/// More than it takes to recognise a backup.
+const START_BYTES: u64 = 64;
+
 /// A backup that was verified.
 pub struct Backup {
     path: PathBuf,
+    /// The backup, or a copy of what a pipe gave.
+    file: File,
     passphrase: Option<Passphrase>,
     pub(super) summary: Summary,
 }
 
 impl Backup {
     pub fn verify(path: &Path, passphrase_file: Option<&Path>) -> Result<Self> {
+        Self::verify_in(path, passphrase_file, &std::env::temp_dir())
+    }
+
+    /// A backup is read once for each node, so a pipe is first copied to a private file without a name in `scratch`.
+    pub(super) fn verify_in(path: &Path, passphrase_file: Option<&Path>, scratch: &Path) -> Result<Self> {
         // The permissions of a pipe say nothing.
         if let Some(file) = passphrase_file.filter(|file| file.is_file()) {
             crate::keys::files::expect_private(file)?;
         }
         let passphrase = passphrase_file.map(Passphrase::read).transpose().map_err(|why| anyhow!(why))?;
-        let verify = || -> Result<Summary> { Ok(open(path, passphrase.as_ref(), "verifying".into())?.finish()?) };
-        let summary = verify().with_context(|| format!("cannot restore {}, so nothing was changed", word(path)))?;
-        Ok(Self { path: path.to_owned(), passphrase, summary })
+        let verify = || -> Result<(File, Summary)> {
+            let file = seekable(path, scratch)?;
+            let summary = open(&file, passphrase.as_ref(), "verifying".into())?.finish()?;
+            Ok((file, summary))
+        };
+        let (file, summary) =
+            verify().with_context(|| format!("cannot restore {}, so nothing was changed", word(path)))?;
+        Ok(Self { path: path.to_owned(), file, passphrase, summary })
     }
 
     /// Refuses a backup of another cluster or cloud, and adds the epochs that only the backup knows to `openings`.
@@ -73,7 +88,7 @@ impl Backup {
                 drafts.0.push(draft.clone());
                 make_private_dir(&draft.join(RAFT_DIR))?;
                 make_private_dir(&draft.join(STATE_DIR))?;
-                let backup = open(&self.path, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
+                let backup = open(&self.file, self.passphrase.as_ref(), format!("restoring {}", folder.display()))?;
                 ensure!(*backup.header() == self.summary.header, "the file was replaced meanwhile");
                 let log = raft::open_log(Some(draft.join(RAFT_DIR))).await?;
                 raft::restore(backup, opening, storage::open(engine, &draft.join(STATE_DIR))?, &*log).await
@@ -118,13 +133,34 @@ impl Drop for Drafts {
     }
 }
 
-fn open(path: &Path, passphrase: Option<&Passphrase>, what: String) -> Result<Reader<Progress>> {
-    let metadata = fs::metadata(path)?;
-    ensure!(
-        metadata.is_file(),
-        "it is not a regular file; a backup is read more than once, so save it to a file first"
-    );
-    let progress = Progress { file: File::open(path)?, what, read: 0, total: metadata.len(), told: Instant::now() };
+fn seekable(path: &Path, scratch: &Path) -> Result<File> {
+    let mut input: Box<dyn Read> = if path == Path::new("-") {
+        ensure!(
+            !io::IsTerminal::is_terminal(&io::stdin()),
+            "the standard input is a terminal; pipe the backup into this command"
+        );
+        Box::new(io::stdin())
+    } else {
+        let file = File::open(path)?;
+        if file.metadata()?.is_file() {
+            return Ok(file);
+        }
+        Box::new(file)
+    };
+    // Whatever is no backup, such as an endless device, is refused by its first bytes.
+    let (mut copy, mut start) = (tempfile::tempfile_in(scratch)?, Vec::new());
+    input.by_ref().take(START_BYTES).read_to_end(&mut start)?;
+    copy.write_all(&start)?;
+    if tercet_backup::is_backup(&start[..])? {
+        io::copy(&mut input, &mut copy).with_context(|| format!("cannot copy it to {}", scratch.display()))?;
+    }
+    Ok(copy)
+}
+
+fn open(file: &File, passphrase: Option<&Passphrase>, what: String) -> Result<Reader<Progress>> {
+    let mut file = file.try_clone()?;
+    file.rewind()?;
+    let progress = Progress { total: file.metadata()?.len(), file, what, read: 0, told: Instant::now() };
     Ok(Reader::new(progress, passphrase)?)
 }
 

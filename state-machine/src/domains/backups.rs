@@ -1,6 +1,8 @@
-//! The record of this cloud's latest backup. It is local to each cloud, and only shown.
+//! Backup policies, which let an account take backups that it cannot read, and the record of this cloud's latest backup. The record is
+//! local to each cloud, and only shown.
 
-use crate::base::ids::TenantId;
+use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::Answer;
 use crate::base::table::{Record, Table};
@@ -10,6 +12,52 @@ use serde::{Deserialize, Serialize};
 
 /// The register rules that came with backups.
 pub const SINCE: u32 = 8;
+
+pub const BACKUP_POLICY: &str = "backup-policy";
+pub const MAX_POLICIES: usize = 16;
+const MAX_RECIPIENTS: usize = 16;
+const MIN_MAX_AGE_MS: u64 = 60_000;
+
+/// The right of one account to take backups, which the node encrypts to these recipients.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PolicySpec {
+    pub account: String,
+    /// Public keys of `age`.
+    pub recipients: Vec<String>,
+    /// If the latest backup of any cloud is older, that raises an alert.
+    pub max_age_ms: u64,
+}
+
+impl Declared for PolicySpec {
+    const KIND: &'static str = BACKUP_POLICY;
+    const SINCE: u32 = 9;
+
+    fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
+        HolderId::new(&id.name).map_err(|_| "use only lowercase letters, digits and '-' in its name")?;
+        if !(1..=MAX_RECIPIENTS).contains(&self.recipients.len()) {
+            return Err(format!("it needs 1 to {MAX_RECIPIENTS} recipients"));
+        }
+        self.recipients.iter().try_for_each(|text| recipient(text).map(drop))?;
+        if self.max_age_ms < MIN_MAX_AGE_MS {
+            return Err("maxAgeMs must be at least a minute".into());
+        }
+        Ok(Needs { objects: vec![ObjectId::new("account", &self.account)], ..Needs::default() })
+    }
+}
+
+/// The X25519 key of an `age` recipient. An error does not quote the text, which may be a private key.
+pub fn recipient(text: &str) -> Result<[u8; 32], String> {
+    let decoded = bech32::primitives::decode::CheckedHrpstring::new::<bech32::Bech32>(text).ok();
+    let key = decoded.filter(|it| it.hrp().to_lowercase() == "age").map(|it| it.byte_iter().collect::<Vec<u8>>());
+    // Every shared secret with a point of small order is zero.
+    let is_usable = |key: &[u8; 32]| curve25519_dalek::MontgomeryPoint(*key).mul_clamped([1; 32]).0 != [0; 32];
+    let key = key.and_then(|key| key.try_into().ok()).filter(is_usable);
+    key.ok_or_else(|| {
+        "a recipient must be the public key that `age-keygen -y KEY_FILE` prints: age1 and 58 characters".into()
+    })
+}
 
 const LATEST: Table<Backup> = Table::new(b'*');
 

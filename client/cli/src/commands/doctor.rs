@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tercet::client::Patience;
 use tercet::files::{self, Readers};
-use tercet::status::NODE_TIMEOUT;
+use tercet::status::{ClusterAlerts, NODE_TIMEOUT};
 use tercet_core::quote::escape;
 
 #[derive(Debug, Args)]
@@ -34,7 +34,9 @@ pub async fn run(globals: &Globals, command: &Doctor) -> Result<(), Failure> {
     let context = globals.context()?;
     let client = tercet::Client::new(&context, None, Patience::once(globals.timeout.unwrap_or(NODE_TIMEOUT)))?;
     let observed = Observed::of(globals, &context, &client).await;
-    let report = Report::of(&observed);
+    let mut report = Report::of(&observed);
+    let alerts = ClusterAlerts::new(observed.alerts.values().flatten().flatten().cloned().collect(), Vec::new());
+    report.verdict = client.verdict(&observed.status, &alerts.alerts).await;
     if globals.is_json() {
         output::json(&report)?;
     } else {
@@ -81,6 +83,7 @@ fn text(report: &Report) -> String {
         });
         out += &format!("\n{}\n", output::table(&["if this fails", "then"], rows));
     }
+    out.extend(report.verdict.iter().map(|verdict| format!("\nThe cluster is {}.", escape(&verdict.to_string()))));
     let count = |status| report.findings.iter().filter(|finding| finding.status == status).count();
     let [problems, warnings, unknown] = [Status::Problem, Status::Warning, Status::Unknown].map(count);
     let (problems, warnings) = (doctor::count(problems as u64, "problem"), doctor::count(warnings as u64, "warning"));

@@ -29,8 +29,9 @@ Routes:
   POST /v1/objects                               change several objects at once
   POST /v1/queues/TENANT/QUEUE/messages          publish; add :receive, :acknowledge, :give-back or :extend
   POST /v1/tenants/TENANT/roles/NAME/acquire     become the leader; then /renew and /release
-  GET  /v1/tenants/TENANT/roles/NAME             who leads
-  POST /v1/provision_sla_service                 declare devices and place a service on them")]
+  GET  /v1/tenants/TENANT/roles/NAME             who leads; add /watch to wait for a change
+  POST /v1/provision_sla_service                 declare devices and place a service on them
+  GET  /livez, /metrics, /openapi.json           the proxy itself")]
 pub struct Proxy {
     /// The Unix socket to listen on [default: proxy.sock next to the context]
     #[arg(long, value_name = "FILE", conflicts_with = "listen")]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use tercet::client::Patience;
-use tercet::status::{Clock, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
+use tercet::status::{Clock, CloudState, CloudStatus, ClusterStatus, NODE_TIMEOUT, NodeLine};
 use tercet_api::alerts::Alert;
 use tercet_core::quote::word;
 
@@ -28,13 +28,15 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     let (status, down, alerts, backups) =
         tokio::join!(client.cluster_status(), client.down(), client.cluster_alerts(), client.cluster_backups());
     let alerts = alerts.alerts;
+    let verdict = client.verdict(&status, &alerts).await;
     let asked = std::path::absolute(&context.path).unwrap_or_else(|_| context.path.clone()).display().to_string();
     if globals.is_json() {
-        output::json(&Shown { context: asked, down, alerts, backups, status: &status })?;
+        output::json(&Shown { context: asked, verdict, down, alerts, backups, status: &status })?;
     } else {
         let mut heading = output::fields(&[
             ("cluster", asked),
             ("federation", status.fed_id.clone().unwrap_or_default()),
+            ("verdict", verdict.map(|verdict| verdict.to_string()).unwrap_or_default()),
             ("last backup", super::backup::status_line(&backups, status.clouds.len())),
         ]);
         if let Some(down) = down {
@@ -66,6 +68,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct Shown<'a> {
     context: String,
+    verdict: Option<tercet_api::dashboard::SystemHealth>,
     /// The cloud that the other two see as down.
     down: Option<tercet_core::ids::CloudId>,
     alerts: Vec<Alert>,
@@ -104,26 +107,6 @@ fn token_refused(by: &str, file: &Path) -> String {
 
 /// Events by which clouds differ at any moment under load.
 const UNDER_WAY: u64 = 10_000;
-
-/// How a cloud is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lamp {
-    Green,
-    Yellow,
-    Red,
-    /// Its nodes answer, and refuse to tell.
-    Unknown,
-}
-
-fn lamp(cloud: &CloudStatus, clouds: &[CloudStatus]) -> Lamp {
-    let all_well = cloud.nodes.iter().all(|node| node.reachable && node.ready) && !cloud.is_cut_off(clouds);
-    match (cloud.ready, cloud.flagged, all_well) {
-        (false, ..) if cloud.is_untold() => Lamp::Unknown,
-        (false, ..) => Lamp::Red,
-        (true, false, true) => Lamp::Green,
-        _ => Lamp::Yellow,
-    }
-}
 
 fn draw(status: &ClusterStatus, token_file: &Path) -> String {
     let mut out = String::new();
@@ -179,13 +162,14 @@ fn draw(status: &ClusterStatus, token_file: &Path) -> String {
 
 fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     let up = cloud.nodes.iter().filter(|node| node.reachable).count();
-    let (colour, sign, word) = match lamp(cloud, clouds) {
-        Lamp::Green => (Colour::Green, "●", "READY"),
-        Lamp::Yellow => (Colour::Yellow, "◐", "DEGRADED"),
-        Lamp::Unknown => (Colour::Yellow, "?", "UNKNOWN"),
-        Lamp::Red if up == 0 && cloud.nodes.iter().any(|node| node.listens) => (Colour::Red, "○", "NO ANSWER"),
-        Lamp::Red if up == 0 => (Colour::Red, "○", "DOWN"),
-        Lamp::Red => (Colour::Red, "○", "NOT READY"),
+    let (colour, sign, word) = match CloudState::of(cloud, clouds) {
+        CloudState::Healthy => (Colour::Green, "●", "READY"),
+        CloudState::Degraded | CloudState::CutOff => (Colour::Yellow, "◐", "DEGRADED"),
+        CloudState::Unknown => (Colour::Yellow, "?", "UNKNOWN"),
+        CloudState::Silent => (Colour::Red, "○", "NO ANSWER"),
+        CloudState::Down => (Colour::Red, "○", "DOWN"),
+        CloudState::Convicted if up == 0 => (Colour::Red, "○", "DOWN"),
+        CloudState::NotReady | CloudState::Convicted => (Colour::Red, "○", "NOT READY"),
     };
     // A learner, or a node that catches up, answers and does not serve yet.
     let up = if cloud.ready { cloud.nodes.iter().filter(|node| node.reachable && node.ready).count() } else { up };

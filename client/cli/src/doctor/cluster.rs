@@ -102,7 +102,9 @@ pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
     let is_told = |alert: &Alert| {
         let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
         let is_gone = matches!(what, "unreachable" | "down" | "convicted") && told.iter().any(|it| it == subject);
-        is_gone || subject.ends_with("-certificate") || is_of_dns(alert) || is_of_anchors(alert)
+        let is_of_node =
+            ["signing.refused", "node.signing-key.missing", "node.disk.low"].contains(&alert.name.as_str());
+        is_gone || is_of_node || subject.ends_with("-certificate") || is_of_dns(alert) || is_of_anchors(alert)
     };
     add_alerts(&mut check, seen, |alert| !is_told(alert));
     check.or_passed("no other alert is active")
@@ -134,6 +136,11 @@ fn add_alerts(check: &mut Check, seen: &Observed, is_wanted: impl Fn(&Alert) -> 
     }
 }
 
+fn role_words(subject: &str) -> String {
+    let (tenant, role) = subject.split_once('/').unwrap_or_default();
+    format!("{} --tenant {}", word(role), word(tenant))
+}
+
 /// The command follows from the alert's name. Its text may quote a container's output, so no command is taken from there.
 fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
     let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
@@ -155,6 +162,12 @@ fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
         "unpriced" => ("declare the missing price or customer; this names them", "invoice list".into()),
         "exposed" => ("replace that token; this lists the tokens", "token list".into()),
         "missing" if subject == "node.sealing-key" => ("with two root keys", "secret reshare".into()),
+        "vacant" => ("to see its candidates", format!("role show {}", role_words(subject))),
+        "quarantined" => ("to list them", "event list --level quarantined --tenant TENANT".into()),
+        "dead-letters" => ("to read them", format!("queue peek {} --stage dead", word(subject))),
+        "overdue" if subject == "backup" => {
+            ("repair its timer, and take one now", "backup create tercet.backup".into())
+        }
         "held-twice" | "convicted" => ("to read the proof", "evidence list".into()),
         _ => ("do what the alert says, then", "doctor".into()),
     };

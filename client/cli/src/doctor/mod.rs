@@ -36,6 +36,8 @@ pub enum Status {
 pub struct Report {
     /// The worst status of all findings.
     pub status: Status,
+    /// The same as that of `tercet status`. It covers the present, and the findings also the future.
+    pub verdict: Option<tercet_api::dashboard::SystemHealth>,
     pub findings: Vec<Finding>,
     pub failures: Vec<failures::Failure>,
 }
@@ -83,6 +85,7 @@ impl Report {
         let findings: Vec<Finding> = checks.into_iter().flatten().collect();
         Self {
             status: findings.iter().map(|finding| finding.status).max().unwrap_or(Status::Unknown),
+            verdict: None,
             findings,
             failures,
         }

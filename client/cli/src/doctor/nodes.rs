@@ -3,7 +3,8 @@
 use super::observe::{Missing, Seen, silence, upgrade};
 use super::{Check, Finding, Fix, NEW_ADDRESSES, Observed, Status, count, named, size, span};
 use crate::output::grouped;
-use std::collections::BTreeMap;
+use crate::signers::OLDER_CLIENTS;
+use std::collections::{BTreeMap, BTreeSet};
 use tercet::status::{Clock, CloudStatus, NodeLine};
 use tercet_api::diagnostics::Growth;
 use tercet_core::ids::NodeId;
@@ -73,10 +74,17 @@ fn renew_certificates(seen: &Observed) -> Fix {
     Fix::new("in the cluster folder", seen.tercetd("certificates renew"))
 }
 
+fn read_the_proof(seen: &Observed) -> Fix {
+    Fix::new("stop its nodes, and read the proof", seen.tercet("evidence list"))
+}
+
 /// The state of a node that is not ready, and its remedy.
 fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
     let why = node.why.as_deref().unwrap_or_default();
+    let cloud = seen.status.clouds.iter().find(|cloud| cloud.nodes.iter().any(|it| it.id == node.id));
+    let of_cloud = |words: &str| format!("{words} --cloud {}", cloud.map_or("NAME", |cloud| cloud.cloud.as_str()));
     match (node.listens, node.reachable) {
+        _ if cloud.is_some_and(|cloud| cloud.flagged) => ("is not ready", read_the_proof(seen)),
         _ if why.contains(tercet::certificates::OTHER_AUTHORITY) => {
             let how = "copy the current ca/client.pem here; to see what the nodes have, run in the cluster folder";
             ("cannot be trusted", Fix::new(how, seen.tercetd("rotate tls")))
@@ -86,6 +94,21 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
             ("is not ready", Fix::new(how, seen.tercet(&format!("member remove {}", node.id))))
         }
         _ if why.contains(tercet::certificates::SUBJECT) => ("cannot be trusted", renew_certificates(seen)),
+        _ if why.starts_with(tercet_api::health::NO_SIGNING_KEY) => {
+            ("cannot sign", Fix::new("with all nodes of its cloud running", seen.tercet(&of_cloud("rotate node-keys"))))
+        }
+        _ if why.contains("not-a-copy") => {
+            let how = "start the other clouds; or, if these are its original disks";
+            ("is not ready", Fix::new(how, seen.tercet(&of_cloud("backup not-a-copy"))))
+        }
+        _ if why.starts_with("this cloud was renewed:") || why.starts_with("this node's log is empty") => {
+            ("is not ready", Fix::new("start the nodes that it waits for, and watch", seen.tercet("status")))
+        }
+        // No restart brings back a lost or forked log.
+        (_, true) if why.contains("renew") && !why.contains("rejoins") => {
+            let how = "do as the reason says; to renew its cloud, stop all of its nodes and run in the cluster folder";
+            ("is not ready", Fix::new(how, seen.tercetd(&of_cloud("renew"))))
+        }
         // A node that hangs does not finish the TLS handshake either.
         (false, _) if !why.contains("timed out") => ("is down", start(seen, node)),
         (_, false) => ("does not answer", restart(seen, node)),
@@ -116,14 +139,14 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
         // Without a majority, the nodes that run are not ready either, and there is nothing to fix on them.
         let has_majority = 2 * cloud.nodes.iter().filter(|node| node.reachable).count() > cloud.nodes.len();
         let before = check.findings.len();
-        for node in failing.filter(|node| has_majority || !node.reachable) {
+        for node in failing.filter(|node| !cloud.flagged && (has_majority || !node.reachable)) {
             let why = node.why.as_deref().unwrap_or("no reason given");
             let (state, fix) = diagnose(seen, node);
             let effect = if cloud.ready { String::new() } else { format!(", and cloud {name} does not work") };
             check.add(status, format!("{} {state}{effect}: {why}", node.id), fix);
         }
         if cloud.flagged {
-            let fix = Fix::new("stop its nodes, and read the proof", seen.tercet("evidence list"));
+            let fix = read_the_proof(seen);
             check.add(
                 Status::Problem,
                 format!("cloud {name} signed conflicting statements, so its votes no longer count"),
@@ -256,6 +279,12 @@ pub(super) fn versions(seen: &Observed) -> Vec<Finding> {
             format!("the upgrade to {newest} has not reached {}", named(&older)),
             upgrade("each of them"),
         );
+    }
+    let clients = seen.diagnostics.values().flatten().flat_map(|it| &it.older_clients).map(ToString::to_string);
+    let clients = Vec::from_iter(clients.collect::<BTreeSet<_>>());
+    if !clients.is_empty() {
+        let fix = Fix::new("on their machines, and restart them", "sudo apt install ./tercet_*.deb");
+        check.add(Status::Warning, format!("{OLDER_CLIENTS}: {}", named(&clients)), fix);
     }
     check.or_passed(format!("all nodes run {newest}"))
 }

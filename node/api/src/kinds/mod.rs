@@ -5,6 +5,7 @@
 
 mod alerts;
 mod anchors;
+mod backups;
 mod billing;
 mod bills;
 mod cuts;
@@ -64,6 +65,7 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
         snapshots::KINDS,
         sets::KINDS,
         anchors::KINDS,
+        backups::KINDS,
         // Last, because the author of a file may lose their rights by it.
         tenants::ADMINISTRATION,
     ];

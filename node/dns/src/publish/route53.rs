@@ -91,8 +91,9 @@ impl Route53 {
             url.ok().filter(is_private).ok_or("write the endpoint as https://HOST or http://127.0.0.1:PORT")?;
         url.set_path(&format!("/2013-04-01/hostedzone/{id}/rrset"));
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = Client::builder().no_proxy().redirect(Policy::none()).http1_only();
-        let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
+        let client = Client::builder().redirect(Policy::none()).http1_only();
+        // Plain HTTP is only for loopback. For anything else, HTTPS_PROXY and NO_PROXY apply.
+        let client = if url.scheme() == "http" { client.tls_certs_only([]).no_proxy() } else { client };
         let reconciler = Reconciler::new(entry.zone.clone(), RECONCILE_INTERVAL);
         let route53 = Self { entry, url, reconciler, client: client.build().map_err(causes)? };
         route53.credentials()?;

@@ -54,6 +54,6 @@ async fn one_cloud_cannot_make_the_others_vote_for_an_event_with_a_removed_key()
     sleep(Duration::from_secs(120)).await;
     assert_eq!(CLOUDS.map(|name| sim.level(name, "late")), [None, None, Some(Level::Pending)]);
     let alerts = sim.federation("aws").await.shared.local_alerts().await;
-    assert_eq!(alerts.iter().map(|(_, alert)| alert.name.as_str()).collect::<Vec<_>>(), ["events.missing-bodies"]);
+    assert_eq!(alerts.0.iter().map(|(_, alert)| alert.name.as_str()).collect::<Vec<_>>(), ["events.missing-bodies"]);
     sim.stop().await;
 }

@@ -4,7 +4,7 @@ use super::metrics::{Measure, Seconds};
 use crate::federation::NoBackup;
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::{expect_plain, from_json, read_json};
+use crate::http::request::{Search, expect_plain, from_json, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::raft::ProposeError;
@@ -18,10 +18,12 @@ use prometheus_client::registry::Registry;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tercet_api::backups::{BackupRecord, BackupRequest, Backups, MEDIA_TYPE, NotACopy, REQUEST_HEADER};
+use tercet_api::health::Stale;
 use tercet_api::schemas::Bytes;
 use tercet_core::accounts;
 use tercet_core::backups::{self, Backup, SINCE};
 use tercet_core::command::Command;
+use tercet_core::quote::shown;
 use tercet_core::rejection::Code;
 
 const MAX_RECORD_BYTES: usize = 1 << 10;
@@ -35,7 +37,7 @@ pub fn routes() -> Routes {
     routes![
         get(Account, LocalState),
         record(Account, LocalState): [Forbidden],
-        stream(Account, LocalState): [EpochNotOpen, Forbidden, NotLeader],
+        stream(Account, LocalState): [EpochNotOpen, Forbidden, NotFound, NotLeader],
         not_a_copy(Account, LocalState): [Forbidden]
     ]
     .measure(measure)
@@ -83,6 +85,39 @@ fn expect_signed(context: &Context, headers: &HeaderMap) -> Result<(), Problem> 
     Ok(())
 }
 
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+pub struct StreamSearch {
+    /// Encrypt the backup to the recipients of this `backup-policy`. The request then needs no signature, and the policy's account
+    /// may make it.
+    policy: Option<String>,
+    /// Also back up a cloud that is cut off from the others, and so may lack recent events.
+    #[serde(default)]
+    allow_stale: bool,
+}
+
+/// The policies under which the caller may take backups.
+fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::backups::Policy>, Problem> {
+    let mut policies = context.api.replica.read(|view| crate::backups::policies(view.records))?;
+    if let Caller::Account(known) = caller {
+        policies.retain(|policy| policy.spec.account == known.0.as_str());
+    }
+    if policies.is_empty() {
+        caller.expect_administrator(ADMINISTRATION)?;
+    }
+    Ok(policies)
+}
+
+fn recipients(context: &Context, caller: &Caller, name: &str) -> Result<Vec<[u8; 32]>, Problem> {
+    let Some(policy) = policies_of(context, caller)?.into_iter().find(|it| it.name.eq_ignore_ascii_case(name)) else {
+        let detail =
+            format!("no backup-policy {} is declared for this account; see `tercet get backup-policy`", shown(name));
+        return Err(Problem::new(Code::NotFound, detail));
+    };
+    policy.spec.recipients.iter().map(|text| backups::recipient(text).map_err(Problem::invalid)).collect()
+}
+
 async fn expect_upgraded(context: &Context) -> Result<(), Problem> {
     let detail = "a node of this cloud runs a version without backups, or has just stopped; finish the upgrade";
     let is_upgraded = context.api.federation.all_nodes_know(SINCE).await;
@@ -97,7 +132,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Backups>, P
     Ok(Json(Backups::new(context.cloud.clone(), latest, context.api.env.wall.now())))
 }
 
-/// Records that a backup of this cloud was stored and verified. Only for cluster administrators.
+/// Records that a backup of this cloud was stored and verified. For cluster administrators and the accounts of backup policies.
 #[utoipa::path(
     put, path = "/v1/backups/latest", tag = "backups", request_body = BackupRecord,
     responses((status = 200, body = Backups)),
@@ -108,7 +143,7 @@ pub async fn record(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Backups>, Problem> {
-    caller.expect_administrator(ADMINISTRATION)?;
+    policies_of(&context, &caller)?;
     let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
     if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
@@ -121,12 +156,12 @@ pub async fn record(
     get(State(context)).await
 }
 
-/// Streams a new backup of this cloud, with all secrets. Only for cluster administrators, and only the leader answers.
+/// Streams a new backup of this cloud, with all secrets. Only the leader answers, and without `policy` only to cluster administrators.
 ///
 /// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`.
 #[utoipa::path(
     get, path = "/v1/backups/stream", tag = "backups",
-    params((
+    params(StreamSearch, (
         "tercet-backup-request" = Option<String>, Header,
         description = "The request, signed with an administrator's account key (docs/backup.md). Required once the cluster has one.",
     )),
@@ -136,11 +171,20 @@ pub async fn stream(
     State(context): State<Arc<Context>>,
     caller: Caller,
     headers: HeaderMap,
+    Search(search): Search<StreamSearch>,
 ) -> Result<Response, Problem> {
-    caller.expect_administrator(ADMINISTRATION)?;
-    expect_signed(&context, &headers)?;
+    let recipients = search.policy.map(|name| recipients(&context, &caller, &name)).transpose()?;
+    if recipients.is_none() {
+        caller.expect_administrator(ADMINISTRATION)?;
+        expect_signed(&context, &headers)?;
+    }
     expect_upgraded(&context).await?;
-    let backup = context.api.federation.backup().await.map_err(|refusal| match refusal {
+    if !search.allow_stale && context.staleness().await == Some(Stale::CutOff) {
+        let detail = "this cloud is cut off from the others, so its backup would lack what they have confirmed since; back up \
+                      another cloud, or pass --allow-stale if both others are down";
+        return Err(Problem::new(Code::EpochNotOpen, detail));
+    }
+    let backup = context.api.federation.backup(recipients).await.map_err(|refusal| match refusal {
         NoBackup::Raft(ProposeError::NotLeader { leader }) => {
             Problem::not_leader(leader, context.api.federation.members())
         }

@@ -58,6 +58,12 @@ pub async fn issue(
     let mut notes = context.api.federation.signed_note();
     let deadline = Instant::now() + NOTE_WAIT;
     let mut elsewhere = None;
+    let mut asking = std::pin::pin!(async {
+        match context.api.replica.read(|view| Ok(view.state.tag(tenant, key)))? {
+            Some(tag) => context.api.federation.elsewhere(tag).await,
+            None => Ok(Elsewhere::default()),
+        }
+    });
     loop {
         context.must_lead()?;
         let note = notes.borrow_and_update().clone();
@@ -66,11 +72,12 @@ pub async fn issue(
             return Ok(certificate);
         }
         if elsewhere.is_none() {
-            let tag = context.api.replica.read(|view| Ok(view.state.tag(tenant, key)))?;
-            elsewhere = Some(match tag {
-                Some(tag) => context.api.federation.elsewhere(tag).await?,
-                None => Elsewhere::default(),
-            });
+            // Usually only the next note is missing, and a cloud that hangs must not delay that.
+            tokio::select! {
+                biased;
+                Ok(()) = notes.changed() => {}
+                found = &mut asking => elsewhere = Some(found?),
+            }
             continue;
         }
         let over = tokio::select! {

@@ -1,20 +1,29 @@
-//! Lets an administrator make a node reload its TLS files and cluster tokens, and see the result. `tercetd rotate` checks each step so.
+//! Lets an administrator make a node reload or replace its TLS files and cluster tokens, and see the result. `tercetd rotate` uses it.
 
 use crate::http::Context;
 use crate::http::error::Problem;
-use crate::http::request::expect_plain;
+use crate::http::request::{expect_plain, from_json, read_json};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
-use crate::keys::{Shown, fingerprint};
+use crate::keys::{Credentials, Shown, fingerprint};
 use axum::Json;
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use std::sync::Arc;
-use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, TokenStatus};
+use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, NextKeys, SignedUpdate, TokenStatus};
 use tercet_core::rejection::Code;
 
+/// Two planes with two authorities and a certificate each take about 5 KiB.
+const MAX_UPDATE_BYTES: usize = 64 << 10;
+
 pub fn routes() -> Routes {
-    routes![status(Account, LocalState), reload(Account): [Forbidden, NotFound]]
+    routes![
+        status(Account, LocalState),
+        reload(Account): [Forbidden, NotFound],
+        next_keys(Account): [Forbidden, NotFound],
+        update(Account): [BadSignature, Forbidden, NotFound],
+    ]
 }
 
 /// Returns how this node authenticates tokens. An older node, which accepts no bound values, answers 404.
@@ -37,19 +46,64 @@ pub async fn reload(
     headers: HeaderMap,
 ) -> Result<Json<LoadedCredentials>, Problem> {
     expect_plain(&headers)?;
-    caller.expect_administrator("see or rotate the cluster's keys")?;
-    let credentials = context.credentials.clone();
-    let credentials = credentials.ok_or_else(|| Problem::new(Code::NotFound, "this node has no credential files"))?;
+    let credentials = files(&context, &caller)?;
     let account = caller.account(&context)?.map(|account| account.to_string());
     let reloading = tokio::task::spawn_blocking(move || {
         let mut loaded = LoadedCredentials::default();
         loaded.error = credentials.reload().err().map(|error| error.to_string());
         (loaded.peer, loaded.client) = (plane(&credentials.certificates.peer), plane(&credentials.certificates.client));
         loaded.admin_tokens = credentials.tokens.count();
-        loaded.account = account;
+        (loaded.account, loaded.digest) = (account, Some(credentials.digest()));
         loaded
     });
     Ok(Json(reloading.await.expect("reading files does not panic")))
+}
+
+/// Makes this node generate its next TLS keys, and returns their public halves. Asking again gives the same. For administrators.
+#[utoipa::path(post, path = "/v1/credentials/keys", tag = "credentials", responses((status = 200, body = NextKeys)))]
+pub async fn next_keys(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<Json<NextKeys>, Problem> {
+    expect_plain(&headers)?;
+    let credentials = files(&context, &caller)?;
+    writing(move || credentials.next_keys()).await.map(Json)
+}
+
+/// Stores new TLS authorities, certificates or cluster tokens, which the root key of this node's cloud has signed. For administrators.
+#[utoipa::path(
+    put, path = "/v1/credentials", tag = "credentials", request_body = SignedUpdate,
+    responses((status = 200, body = LoadedCredentials)),
+)]
+pub async fn update(
+    State(context): State<Arc<Context>>,
+    caller: Caller,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<LoadedCredentials>, Problem> {
+    let signed = read_json::<SignedUpdate>(&headers, body, MAX_UPDATE_BYTES).await;
+    let (credentials, signed) = (files(&context, &caller)?, signed?);
+    let message = SignedUpdate::message(&signed.update, &context.fed, &context.api.node, &credentials.digest());
+    let voter = context.api.directory.genesis.voter(&context.cloud);
+    if voter.is_none_or(|voter| voter.root_key.verify(&message, &signed.signature).is_err()) {
+        let detail =
+            "the update is not signed by this cloud's root key for this node's current credentials; repeat the command";
+        return Err(Problem::new(Code::BadSignature, detail));
+    }
+    let update = from_json(signed.update.as_bytes())?;
+    writing(move || credentials.update(&update)).await?;
+    reload(State(context), caller, HeaderMap::new()).await
+}
+
+fn files(context: &Context, caller: &Caller) -> Result<Arc<Credentials>, Problem> {
+    caller.expect_administrator("see or rotate the cluster's keys")?;
+    context.credentials.clone().ok_or_else(|| Problem::new(Code::NotFound, "this node has no credential files"))
+}
+
+async fn writing<T: Send + 'static>(write: impl FnOnce() -> anyhow::Result<T> + Send + 'static) -> Result<T, Problem> {
+    let written = tokio::task::spawn_blocking(write).await.expect("writing files does not panic");
+    written.map_err(|error| Problem::invalid(format!("{error:#}")))
 }
 
 fn plane(shown: &Shown) -> LoadedPlane {

@@ -1,6 +1,7 @@
 //! Liveness, readiness and health. These routes need no token and name no tenant.
 
 use super::status::role;
+use crate::federation::rotation::missing_key;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::routes::{Routes, routes};
@@ -10,7 +11,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tercet_api::health::{Check, Health, Live, Ready, Stale};
+use tercet_api::health::{Check, Health, HealthWithVerdict, Live, Ready, Stale};
 use tercet_core::ids::NodeId;
 use tercet_core::records::Broken;
 use tokio::time::timeout;
@@ -120,6 +121,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         (None, true) => "this cloud is proven to have lied: the other clouds no longer count its votes".to_owned(),
         (None, false) => "allowed".to_owned(),
     };
+    let missing_key = missing_key(&context.api.federation.shared);
     let queue_ok = queued < crate::http::submits::MAX_QUEUED;
     let check = |name: &str, ok, detail: String| Check { name: name.to_owned(), ok, detail };
     Ok(vec![
@@ -127,6 +129,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
         check("member", takes_part, member_detail),
         check("epoch", open && renewal.is_none(), epoch_detail.to_owned()),
         check(SIGNING, refusal.is_none() && !flagged, signing_detail),
+        check("signing-key", missing_key.is_none(), missing_key.unwrap_or_else(|| "present".into())),
         check("queue", queue_ok, format!("{queued} submissions wait")),
     ])
 }
@@ -134,16 +137,19 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
 /// Returns this node's health and load, for load balancers.
 ///
 /// `status` is `degraded` while the node is not ready or its cloud cannot reach a quorum of clouds. The HTTP status is 200 either way,
-/// unless `?strict` is given.
+/// unless `?strict` is given. With `?verbose`, `verdict` is the cluster's, as `/v1/dashboard` gives it to an administrator.
 #[utoipa::path(
     get, path = "/health", tag = "health", security(()),
-    params(("strict" = Option<bool>, Query, description = "answer 503 while degraded")),
-    responses((status = 200, body = Health), (status = 503, body = Health)),
+    params(
+        ("strict" = Option<bool>, Query, description = "answer 503 while degraded"),
+        ("verbose" = Option<bool>, Query, description = "add the cluster's verdict"),
+    ),
+    responses((status = 200, body = HealthWithVerdict), (status = 503, body = HealthWithVerdict)),
 )]
 pub async fn health(
     State(context): State<Arc<Context>>,
     RawQuery(query): RawQuery,
-) -> Result<(StatusCode, Json<Health>), Problem> {
+) -> Result<(StatusCode, Json<HealthWithVerdict>), Problem> {
     // A cloud that may not sign still serves: what it holds can be read, and its operator is needed.
     let wrong = checks(&context).await?.into_iter().find(|check| !check.ok && check.name != SIGNING);
     let why = match wrong {
@@ -168,7 +174,14 @@ pub async fn health(
         role: role(is_leader).to_owned(),
         epoch,
     };
-    Ok((if fails { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }, Json(health)))
+    let verdict = match has_flag(query.as_deref(), "verbose") {
+        true => Some(super::dashboard::verdict(&context).await?),
+        false => None,
+    };
+    Ok((
+        if fails { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK },
+        Json(HealthWithVerdict::new(health, verdict)),
+    ))
 }
 
 /// Probes ignore unknown parameters, and accept a flag without a value.

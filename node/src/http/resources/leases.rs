@@ -67,16 +67,18 @@ const MAX_MEASURED: usize = 1_000;
 fn measure(registry: &mut Registry) -> Measure {
     let tokens = Family::<HolderLabels, Number>::default();
     let [transitions, vacant] = [(); 2].map(|()| Family::<LeaseLabels, Number>::default());
-    let token = "The fencing token of the latest holder that this cloud was shown";
+    let token = "The fencing token of the current holder; absent while a role is vacant";
     registry.register("lease_fencing_token", token, tokens.clone());
     registry.register("lease_transitions", "How often a lease changed hands", transitions.clone());
     registry.register("lease_vacant_ms", "Milliseconds without a holder between tenures", vacant.clone());
     let vacant_seconds = Family::<LeaseLabels, Seconds>::default();
     registry.register("lease_vacant_seconds", "Time without a holder between tenures", vacant_seconds.clone());
+    let held = Family::<LeaseLabels, Number>::default();
+    registry.register("lease_held", "1 while this cloud knows of a holder whose lease has not ended", held.clone());
     Box::new(move |context| {
         let replica = &context.api.replica;
         // Former holders and deleted roles have no series.
-        [&transitions, &vacant].into_iter().for_each(Family::clear);
+        [&transitions, &vacant, &held].into_iter().for_each(Family::clear);
         vacant_seconds.clear();
         tokens.clear();
         let mut left = MAX_MEASURED;
@@ -86,14 +88,17 @@ fn measure(registry: &mut Registry) -> Measure {
         })?;
         // One tenant at a time, so that applying is never held up for long.
         for tenant in tenants {
-            for lease in replica.read(|view| view.state.leases(view.records, &tenant))?.into_iter().take(left) {
+            let (leases, now) = replica.read(|view| Ok((view.state.leases(view.records, &tenant)?, view.now)))?;
+            for lease in leases.into_iter().take(left) {
                 left -= 1;
                 let (tenant, name) = (tenant.to_string(), lease.spec.lease.to_string());
                 let labels = LeaseLabels { tenant: tenant.clone(), lease: name.clone() };
                 transitions.get_or_create(&labels).set(lease.transitions);
                 vacant.get_or_create(&labels).set(lease.vacant_ms);
                 vacant_seconds.get_or_create(&labels).set(lease.vacant_ms as f64 / 1000.0);
-                if let Some(tenure) = &lease.tenure {
+                let tenure = lease.tenure.as_ref().filter(|tenure| !tenure.released && now < tenure.ends);
+                held.get_or_create(&labels).set(tenure.is_some().into());
+                if let Some(tenure) = tenure {
                     let labels = HolderLabels { tenant, lease: name, holder: tenure.holder.to_string() };
                     tokens.get_or_create(&labels).set(tenure.token);
                 }

@@ -3,6 +3,7 @@
 use super::health;
 use super::metrics::{Measure, Number, Seconds};
 use super::view::timestamp;
+use crate::federation::rotation::missing_key;
 use crate::http::Context;
 use crate::http::admission::Wait;
 use crate::http::error::Problem;
@@ -116,7 +117,7 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Status>, Pr
         finality: Finality { latest_ms, oldest_ms, refuses },
         signed_size: signed_size.filter(|_| leadership.is_leader),
         refusals: peers.into_iter().filter_map(|peer| peer.refusal).collect(),
-        waits_for: health::waits_for(&api.replica),
+        waits_for: health::waits_for(&api.replica).or_else(|| missing_key(&api.federation.shared)),
         pid: std::process::id(),
         now: timestamp(now),
         addr: api.directory.node(&api.node).map(|node| node.client_addr.to_string()),

@@ -315,3 +315,45 @@ async fn what_is_wrong_with_a_request_is_said() {
         "invalid_request"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_role_whose_holder_died_raises_an_alert_and_no_metric_names_that_holder() {
+    let clouds = Clouds::administered().await;
+    for cloud in CLOUDS {
+        clouds.put_tenant(&format!("{cloud}-1"), &super::fixture::default_tenant()).await;
+    }
+    put(&clouds, &json!({"scope": "global", "durationMs": LASTS_MS})).await;
+    clouds.declare("zone", "shop.example", json!({})).await;
+    let hold = async |name, key| {
+        let mut candidate = Candidate::new(&clouds, "global", name, key);
+        let grant = json!({ "grant": candidate.acquire(&CLOUDS).await.to_text() });
+        for cloud in CLOUDS {
+            clouds
+                .call(&format!("{cloud}-1"), json_request("PUT", &format!("{LEASE}/grant"), &grant))
+                .await
+                .expect(200);
+        }
+        candidate
+    };
+    let names_holder = async || clouds.get("aws-1", "/metrics").await.text().contains("holder=\"web-1\"");
+    hold("web-1", 1).await;
+    assert!(names_holder().await);
+    sleep(Duration::from_secs(45)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["default/primary.vacant"]);
+    assert!(!names_holder().await);
+    assert_eq!(clouds.get("aws-1", "/health?verbose").await.json()["verdict"], "degraded");
+    hold("web-2", 2).await.release(&CLOUDS, None).await;
+    sleep(Duration::from_secs(45)).await;
+    assert_eq!(clouds.alerts("aws-1").await, [""; 0], "a released role needs nobody");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_names_the_older_clients_of_a_role() {
+    let clouds = created("global", 1).await;
+    for version in ["0.1.0", env!("CARGO_PKG_VERSION")] {
+        let call = super::fixture::request("GET", LEASE).header("user-agent", format!("tercet/{version}"));
+        clouds.call("aws-1", call.body(axum::body::Body::empty()).unwrap()).await.expect(200);
+    }
+    let seen = clouds.get("aws-1", "/v1/diagnostics").await.json()["olderClients"].take();
+    assert_eq!(seen, json!([{ "version": "0.1.0", "account": null, "role": "default/primary" }]));
+}

@@ -13,6 +13,7 @@ use tercet_anchor::PostError;
 use tercet_api::notifications::ReceiverType::{self, Alertmanager, Webhook};
 use tercet_core::alerts::Severity;
 use tercet_core::ids::NodeId;
+use tercet_core::time::WallMillis;
 use tercet_core::wire::sha256;
 use tokio::time::sleep;
 
@@ -24,13 +25,28 @@ struct Inbox {
     is_down: AtomicBool,
     /// The pause that it asks for while it is down.
     retry_after: Option<Duration>,
+    /// While it is down, it answers 410.
+    is_gone: bool,
+    /// How long it takes to answer.
+    delay: Duration,
+    /// What it lists as an Alertmanager.
+    listed: Mutex<Option<Value>>,
 }
 
 impl Sink for Inbox {
-    fn post(&self, body: Value) -> BoxFuture<'_, Result<(), PostError>> {
-        let down = PostError::new("it is down".into(), self.retry_after);
+    fn post(&self, body: Value, _: WallMillis) -> BoxFuture<'_, Result<(), PostError>> {
+        let mut down = PostError::new("it is down".into(), self.retry_after);
+        down.is_gone = self.is_gone;
         let result = if self.is_down.load(Relaxed) { Err(down) } else { Ok(body) };
-        Box::pin(std::future::ready(result.map(|body| lock(&self.bodies).push(body))))
+        let result = result.map(|body| lock(&self.bodies).push(body));
+        Box::pin(async move {
+            sleep(self.delay).await;
+            result
+        })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Option<Value>> {
+        Box::pin(std::future::ready(lock(&self.listed).clone()))
     }
 }
 
@@ -249,4 +265,58 @@ async fn only_administrators_list_and_test_receivers() {
         clouds.call("gcp-1", call()).await.expect(200);
     }
     assert_eq!(inbox.within(1).await, ["notifications.test firing"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_webhook_gets_an_alert_once() {
+    let (clouds, inbox) =
+        (Clouds::administered().await, Arc::new(Inbox { delay: Duration::from_secs(18), ..Inbox::default() }));
+    clouds.nodes.keys().for_each(|node| receive(&clouds, node, Webhook, &inbox));
+    raise_agreed_alert(&clouds).await;
+    assert_eq!(inbox.within(120).await, ["shop/web.no-place firing"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_webhook_that_is_gone_raises_an_alert_at_once_and_gets_nothing_more() {
+    let (clouds, inbox) = (Clouds::administered().await, Arc::new(Inbox { is_gone: true, ..Inbox::default() }));
+    with_receiver(&clouds, Webhook).await;
+    inbox.is_down.store(true, Relaxed);
+    receive(&clouds, "aws-1", Webhook, &inbox);
+    clouds.nodes["aws-1"].api.replica.local_alerts().raise("dns.toml", "invalid", Severity::High, "line 1");
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["dns.toml.invalid", "notifications.team.failing"]);
+    inbox.is_down.store(false, Relaxed);
+    assert_eq!(inbox.within(60).await, NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restart_a_silenced_alert_is_posted_only_if_alertmanager_holds_it() {
+    for holds in [true, false] {
+        let mut clouds = Clouds::administered().await;
+        let inbox = with_receiver(&clouds, Alertmanager).await;
+        raise_agreed_alert(&clouds).await;
+        sleep(Duration::from_secs(60)).await;
+        let posted = lock(&inbox.bodies).last().cloned().unwrap();
+        assert_eq!(posted[0]["labels"]["alert"], "shop/web.no-place");
+        clouds.declare("silence", "shop/web", json!({ "until": clouds.now().0 + 3_600_000 })).await;
+        let restarted =
+            Arc::new(Inbox { listed: Mutex::new(Some(if holds { posted } else { json!([]) })), ..Inbox::default() });
+        clouds.restore("aws-1", clouds.nodes["aws-1"].log.copied()).await;
+        receive(&clouds, "aws-1", Alertmanager, &restarted);
+        let mut posts = restarted.within(50).await;
+        posts.retain(|post| post.starts_with("shop/"));
+        posts.dedup();
+        assert_eq!(posts, Vec::from_iter(holds.then_some("shop/web.no-place firing")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_alert_of_a_node_that_stops_answering_is_not_resolved() {
+    let mut clouds = Clouds::three(3).await;
+    let inbox = with_receiver(&clouds, Webhook).await;
+    let follower = if clouds.leader("aws").await == "aws-1" { "aws-2" } else { "aws-1" };
+    clouds.nodes[follower].api.replica.local_alerts().raise("dns.toml", "invalid", Severity::High, "line 1");
+    assert_eq!(inbox.within(5).await, ["dns.toml.invalid firing"]);
+    kill(&mut clouds, follower).await;
+    assert_eq!(inbox.within(30).await, NOTHING);
 }

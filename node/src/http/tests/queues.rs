@@ -46,6 +46,9 @@ async fn a_queue_moves_under_a_new_token_says_what_waits_and_returns() {
     assert_eq!(clouds.messages("gcp-1", "", json!({ "id": "alone" })).await.json()["heldBy"], json!(["gcp"]));
     clouds.messages("gcp-1", "?copied=true", json!({ "id": "alone" })).await.expect(504);
     sleep(Duration::from_secs(5)).await;
+    let mut avoiding = json_request("POST", MESSAGES, &json!({ "id": "elsewhere" }));
+    avoiding.headers_mut().insert(tercet_api::health::UNLESS_CUT_OFF_HEADER, "true".parse().unwrap());
+    assert_eq!(clouds.call("gcp-1", avoiding).await.json()["stale"], "cut-off");
     let moved = clouds.get("azure-1", QUEUE).await.json();
     assert_eq!((&moved["home"], &moved["waitsFor"]), (&json!("aws"), &json!(["gcp"])));
     assert!(moved["fencing"].as_u64() > before["fencing"].as_u64());

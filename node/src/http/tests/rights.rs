@@ -237,6 +237,44 @@ async fn only_administrators_take_and_record_backups() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_policy_gives_one_account_only_encrypted_and_current_backups_and_is_told_when_they_stop() {
+    let clouds = Clouds::three(1).await;
+    declare(&clouds).await;
+    let recipient = "age1zxffaklf8w2jm0z87yxn4vrjzuw4s9x4qcleuyh56dsu7hjuc4jsr5vjhe";
+    let policy = json!({ "account": "a-0-0", "recipients": [recipient], "maxAgeMs": 60_000 });
+    make(&clouds, 3, vec![put("backup-policy", "nightly", &policy)], false, &[]).await;
+    let call = async |token: &str, mut call: axum::http::Request<Body>| {
+        call.headers_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+        clouds.call("gcp-1", call).await
+    };
+    let take = async |token: &str, query: &str| {
+        call(token, request("GET", &format!("/v1/backups/stream?{query}")).body(Body::empty()).unwrap()).await
+    };
+    let backup = take("a-0-0", "policy=nightly").await.expect(200).text();
+    assert!(backup.contains("age-encryption.org/v1") && !backup.contains("left"));
+    for (token, query, status) in [
+        ("a-0-0", "", 403),
+        ("a-0-0", "policy=other", 404),
+        ("a-1-1", "policy=nightly", 403),
+        ("a-3-3", "policy=nightly", 403),
+    ] {
+        take(token, query).await.expect(status);
+    }
+
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["backup.overdue"]);
+    let record = json!({ "takenAt": clouds.now(), "bytes": 6, "events": 7 });
+    call("a-0-0", json_request("PUT", "/v1/backups/latest", &record)).await.expect(200);
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!(clouds.alerts("aws-1").await, [""; 0], "a backup of any cloud counts");
+
+    clouds.isolate("gcp");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(take("a-0-0", "policy=nightly").await.expect(503).text().contains("cut off"));
+    take("a-0-0", "policy=nightly&allowStale=true").await.expect(200);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_administrators_see_and_change_members_and_only_with_the_root_key() {
     let clouds = Clouds::three(1).await;
     declare(&clouds).await;
@@ -276,6 +314,8 @@ async fn only_administrators_see_and_rotate_keys() {
         ("PUT", "/v1/signers", set, 200),
         // This node runs without files.
         ("POST", "/v1/credentials/reload", json!({}), 404),
+        ("POST", "/v1/credentials/keys", json!({}), 404),
+        ("PUT", "/v1/credentials", json!({}), 404),
     ] {
         for account in ["a-1-0", "a-3-3"] {
             let mut call = json_request(method, path, &body);

@@ -3,6 +3,7 @@
 //! Each step changes files next to `cluster.toml`. Before it does, every node must show that it has loaded the step before. The files
 //! alone say how far a rotation is, so an interrupted step can be repeated.
 
+mod all;
 mod tls;
 mod token;
 
@@ -15,7 +16,7 @@ use anyhow::{Result, bail};
 use futures::future::join_all;
 use reqwest::{Client, StatusCode};
 use std::path::{Path, PathBuf};
-use tercet_api::credentials::LoadedCredentials;
+use tercet_api::credentials::{LoadedCredentials, NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::quote::{escape, word};
@@ -67,6 +68,12 @@ pub struct Rotate {
     subject: Subject,
     /// The step to take; without one, shows the state of each node and the next step, and changes no credential
     step: Option<Step>,
+    /// Take all remaining steps, and send the nodes their files through the API
+    #[arg(long, conflicts_with = "step")]
+    all: bool,
+    /// With --all: do not wait for clients to get the new ca/client.pem or admin.token
+    #[arg(long, requires = "all")]
+    yes: bool,
     /// The cluster configuration file
     #[arg(long, value_name = "FILE", default_value = ".tercet/cluster.toml")]
     config: PathBuf,
@@ -95,6 +102,12 @@ trait Rotation {
     /// The command that brings the files of that step to a node on another machine.
     fn copying(&self, step: Step, node: &NodeSection) -> String;
 
+    /// The same files for the API. A TLS certificate is issued for `keys`.
+    fn update(&self, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update>;
+
+    /// The step after which clients need a new file.
+    fn clients_follow(&self) -> Step;
+
     /// What the step does, and what the operator must do after it.
     fn describe(&self, step: Step) -> (&'static str, &'static str);
 }
@@ -102,6 +115,8 @@ trait Rotation {
 /// What a node answered.
 struct Answer {
     loaded: LoadedCredentials,
+    /// A bearer value that it accepts.
+    bearer: String,
     /// The token files next to `cluster.toml` whose token it accepts.
     accepts: Vec<&'static str>,
     /// Whether its program knows bound values.
@@ -112,17 +127,24 @@ struct Answer {
 
 /// Takes one step, or shows the state, and returns what to tell the operator.
 pub async fn rotate(args: &Rotate, entropy: &dyn Entropy) -> Result<String> {
+    if args.all {
+        // A node that the folder does not know of would be left behind.
+        super::refresh_folder(&args.config).await?;
+    }
     let file = ClusterFile::read_current(&args.config)?;
     let nodes = args.nodes(&file)?;
+    let genesis: Genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
     let rotation: Box<dyn Rotation> = match args.subject {
         Subject::Tls => Box::new(tls::Tls::open(&file)?),
         Subject::Token => {
-            let genesis: Genesis = read_json(&file.root().join(&file.federation.genesis), "the genesis")?;
             // The printed commands copy these files, and an older program wrote none.
             admin_tokens::publish(file.root())?;
             Box::new(token::Token(file.root(), genesis.fed_id()))
         }
     };
+    if args.all {
+        return all::Run { args, file: &file, genesis, nodes: &nodes, rotation: &*rotation }.all(entropy).await;
+    }
     let (rotation, done) = (&*rotation, rotation.done()?);
     let Some(step) = args.step else {
         let state = match done {
@@ -184,15 +206,8 @@ impl Rotate {
         format!("The next step {}:\n\n  {command}", rotation.describe(step).0)
     }
 
-    /// Makes each node reload its files. Returns a line for each, and whether all that are not skipped have loaded those of `step`.
-    async fn check(
-        &self,
-        root: &Path,
-        nodes: &[(&CloudId, &NodeSection)],
-        rotation: &dyn Rotation,
-        step: Step,
-    ) -> Result<(String, bool)> {
-        let client = https_client(root)?;
+    /// The tokens to try, each with the name of its file next to `cluster.toml`.
+    fn tokens(&self, root: &Path) -> Result<Vec<(&'static str, String)>> {
         let mut tokens = Vec::new();
         if let Some(file) = &self.token_file {
             tokens.push(("", load_token(file)?));
@@ -203,6 +218,18 @@ impl Rotate {
                 tokens.push((file, load_token(&root.join(file))?));
             }
         }
+        Ok(tokens)
+    }
+
+    /// Makes each node reload its files. Returns a line for each, and whether all that are not skipped have loaded those of `step`.
+    async fn check(
+        &self,
+        root: &Path,
+        nodes: &[(&CloudId, &NodeSection)],
+        rotation: &dyn Rotation,
+        step: Step,
+    ) -> Result<(String, bool)> {
+        let (client, tokens) = (https_client(root)?, self.tokens(root)?);
         let answers = join_all(nodes.iter().map(|(cloud, node)| ask(&client, cloud, node, &tokens))).await;
         let width = nodes.iter().map(|(_, node)| node.id.get_ref().as_str().len()).max().unwrap_or(0);
         let (mut report, mut copies, mut is_loaded) = (String::new(), String::new(), true);
@@ -235,6 +262,7 @@ async fn ask(
 ) -> Result<Answer, String> {
     let url = format!("https://{}/v1/credentials", node.client_addr.get_ref());
     let mut accepts_bound = true;
+    let mut accepted = String::new();
     let (mut loaded, mut accepts, mut previous_account) = (None::<LoadedCredentials>, Vec::new(), None);
     for (file, token) in tokens {
         let answer = client.post(format!("{url}/reload")).bearer_auth(bearer(token, cloud)).send().await;
@@ -243,6 +271,7 @@ async fn ask(
             StatusCode::OK => {
                 loaded = Some(answer.json().await.map_err(|error| format!("its answer cannot be read: {error}"))?);
                 accepts.push(*file);
+                accepted = bearer(token, cloud);
                 let status = client.get(&url).bearer_auth(bearer(token, cloud)).send().await;
                 accepts_bound &= !status.is_ok_and(|status| status.status() == StatusCode::NOT_FOUND);
                 if *file == PREVIOUS_ADMIN_TOKEN {
@@ -255,5 +284,5 @@ async fn ask(
         }
     }
     let refused = "accepts none of the tokens here; pass an administrator's with --token-file";
-    Ok(Answer { loaded: loaded.ok_or(refused)?, accepts, accepts_bound, previous_account })
+    Ok(Answer { loaded: loaded.ok_or(refused)?, bearer: accepted, accepts, accepts_bound, previous_account })
 }

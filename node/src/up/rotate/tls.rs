@@ -7,12 +7,13 @@ use crate::env::Entropy;
 use crate::keys::{Authority, CLIENT_CA, PEER_CA, Plane, files, fingerprint, load_authorities};
 use crate::keys::{make_private_dir, read_private, write_private};
 use crate::up::certificates::{Authorities, read_authority};
-use crate::up::join::record_new_keys;
-use crate::up::machines::{copying_certificates, copying_files};
+use crate::up::join::{decode_keys, has_request, record_keys, record_new_keys};
+use crate::up::machines::{copying, copying_files};
 use anyhow::{Context, Result, bail};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::path::PathBuf;
+use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::genesis::Genesis;
 use tercet_core::ids::FedId;
 
@@ -127,9 +128,29 @@ impl Rotation for Tls<'_> {
 
     fn copying(&self, step: Step, node: &NodeSection) -> String {
         match step {
-            Step::Switch => copying_certificates(self.file.root(), node),
+            Step::Switch => copying(self.file.root(), node, false),
             Step::Begin | Step::Finish => copying_files(self.file.root(), node, &format!("{PEER_CA} {CLIENT_CA}"), ""),
         }
+    }
+
+    fn update(&self, node: &NodeSection, keys: Option<NextKeys>) -> Result<Update> {
+        let read = |plane| -> Result<String> { Ok(String::from_utf8(files::read(&self.path(plane, "pem"))?)?) };
+        let (authorities, dir) = ([read(Plane::Peer)?, read(Plane::Client)?], self.file.data_dir(node));
+        let Some(NextKeys { peer, client, .. }) = keys else {
+            return Ok(Update::Tls { authorities, certificates: None });
+        };
+        // The names come from cluster.toml and the signed member lists. The node supplies only its keys.
+        let (id, host) = (node.id.get_ref(), node.client_addr.get_ref().host());
+        let certificates =
+            Authorities::renew(self.file.root(), self.fed)?.certify_keys(id, host, &decode_keys([&peer, &client])?)?;
+        if has_request(&dir) {
+            record_keys(&dir, [peer, client])?;
+        }
+        Ok(Update::Tls { authorities, certificates: Some(certificates) })
+    }
+
+    fn clients_follow(&self) -> Step {
+        Step::Begin
     }
 
     fn describe(&self, step: Step) -> (&'static str, &'static str) {

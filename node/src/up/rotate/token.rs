@@ -9,6 +9,7 @@ use crate::keys::{self, ADMIN_TOKEN, NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN, fil
 use crate::up::machines::copying_files;
 use anyhow::Result;
 use std::path::Path;
+use tercet_api::credentials::{NextKeys, Update};
 use tercet_core::ids::FedId;
 
 /// The folder of `cluster.toml`, and its federation.
@@ -67,6 +68,16 @@ impl Rotation for Token<'_> {
             Step::Finish => (current.to_owned(), format!("{next} {previous}")),
         };
         copying_files(self.0, node, &files, &format!(" && rm -f {} {gone}", TOKEN_FILES.join(" ")))
+    }
+
+    fn update(&self, _: &NodeSection, _: Option<NextKeys>) -> Result<Update> {
+        let [next, previous] =
+            [NEXT_ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN].map(|file| admin_tokens::load_if_present(self.0, file));
+        Ok(Update::Tokens { previous: previous?, current: admin_tokens::load_current(self.0)?, next: next? })
+    }
+
+    fn clients_follow(&self) -> Step {
+        Step::Switch
     }
 
     fn describe(&self, step: Step) -> (&'static str, &'static str) {

@@ -9,10 +9,11 @@ use std::fs::File;
 use std::io::{self, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
-use tercet::backups::Download;
+use tercet::backups::{BackupOptions, Download};
 use tercet::objects::key_path;
 use tercet_api::backups::BackupRecord;
-use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_backup};
+use tercet_backup::envelope::{self, Part, Receipt};
+use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_age, is_backup};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -23,19 +24,27 @@ const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
 #[command(after_help = "Examples:
   tercet backup create tercet.backup
   tercet backup create aws.backup --cloud aws --passphrase-file backup.passphrase
-  tercet backup create - | age -r age1... > tercet.backup.age
+  tercet backup create nightly.backup.age --policy nightly
 
 The cloud keeps serving meanwhile. One backup of any cloud can restore the whole cluster, with `tercetd renew --cloud NAME --from-backup FILE`. You also
 need the cluster folder for that, because a backup holds no root keys.
 
 A backup holds every payload, and every secret that is stored whole, so it takes an administrator's token and account key, and only you can read the file. An earlier backup at that path is replaced once the new one is
-complete. Any other file is left alone.")]
+complete. Any other file is left alone.
+
+With --policy, the token of that backup-policy's account is enough: the node encrypts the backup to the policy's age recipients.")]
 pub struct Create {
     /// The file to write, or - for stdout
     file: PathBuf,
     /// Encrypt the backup with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    /// Let the node encrypt the backup to the recipients of this backup-policy
+    #[arg(long, value_name = "NAME", conflicts_with = "passphrase_file")]
+    policy: Option<String>,
+    /// Also accept a cloud that is cut off from the others, although it may lack recent events
+    #[arg(long)]
+    allow_stale: bool,
     #[command(flatten)]
     account: AccountArgs,
 }
@@ -46,39 +55,49 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let (name, fed_id) = (command.file.display().to_string(), context.trust_bundle()?.genesis.fed_id());
     // Without a key, the node says whether it needs one.
     let has_key = command.account.account_key.is_some() || key_path(&context, None).exists();
-    let author = has_key.then(|| command.account.author(&context)).transpose()?;
+    let author = (has_key && command.policy.is_none()).then(|| command.account.author(&context)).transpose()?;
     let unwritable = |error: io::Error| Failure::new(OTHER, format!("cannot write {name}: {error}"));
     let interrupted = interruption().map_err(unwritable)?;
-    let (file, draft) = open(&command.file).map_err(|error| Failure::usage(unwritable(error).message))?;
+    let (file, draft) =
+        open(&command.file, command.policy.is_some()).map_err(|error| Failure::usage(unwritable(error).message))?;
     let is_json = globals.is_json();
+    let mut options = BackupOptions::default();
+    (options.policy, options.allow_stale) = (command.policy, command.allow_stale);
     let copied = async {
-        let download = client.download_backup(&globals.reading(), author.as_ref()).await?;
+        let download = client.download_backup_with(&globals.reading(), author.as_ref(), &options).await?;
         let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default() };
-        let outcome = tokio::task::spawn_blocking(move || copy(input, file, passphrase.as_ref(), is_json));
+        let outcome = tokio::task::spawn_blocking(move || match options.policy {
+            Some(_) => copy_encrypted(input, file, is_json),
+            None => copy(input, file, passphrase.as_ref(), is_json),
+        });
         outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| match error {
             Failed::Write(error) => unwritable(error),
             Failed::Read(error) => Failure::new(OTHER, format!("the backup failed: {error}; run the command again")),
         })
     };
-    let summary = tokio::select! {
-        summary = copied => summary?,
+    let Copied { receipt, bytes, summary } = tokio::select! {
+        copied = copied => copied?,
         () = interrupted => return Err(Failure::new(OTHER, "interrupted; no backup was made")),
     };
-    if summary.fed_id != fed_id {
+    if receipt.fed_id != fed_id {
         return Err(Failure::new(REFUSED, "the node sent a backup of another cluster than the one in trust.json"));
     }
     let is_file = draft.is_some();
     draft.map_or(Ok(()), Draft::put_in_place).map_err(unwritable)?;
-    let record = BackupRecord::new(summary.header.taken_at, summary.bytes, summary.events);
-    if let Err(error) = client.record_backup(&summary.header.cloud, &record).await {
+    let record = BackupRecord::new(receipt.header.taken_at, bytes, receipt.events);
+    if let Err(error) = client.record_backup(&receipt.header.cloud, &record).await {
         let warning = format!("the backup is complete, but `tercet status` will not show it: {error}");
         match is_json {
             true => tercet::tell!("{}", serde_json::json!({ "warning": warning })),
             false => tercet::tell!("warning: {warning}"),
         }
     }
-    // Otherwise stdout may be the backup itself.
-    if is_file { super::show(globals, &command.file, &summary) } else { Ok(()) }
+    match summary {
+        // Stdout may be the backup itself.
+        _ if !is_file => Ok(()),
+        Some(summary) => super::show(globals, &command.file, &summary),
+        None => super::show_encrypted(globals, &command.file, &receipt, bytes),
+    }
 }
 
 /// Resolves on Ctrl-C or SIGTERM, so that the unfinished file can be removed.
@@ -109,7 +128,7 @@ impl Draft {
 }
 
 /// Opens stdout, a pipe or a device as it is, and a draft for a regular file.
-fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
+fn open(path: &Path, is_for_age: bool) -> io::Result<(File, Option<Draft>)> {
     let stream = |file| crate::output::unless_terminal(file).map(|file| (file, None));
     if path == Path::new("-") || path == Path::new("/dev/stdout") {
         return crate::output::binary_stream().map(|file| (file, None));
@@ -117,7 +136,7 @@ fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
     match std::fs::metadata(path) {
         Ok(old) if old.is_dir() => return Err(io::Error::other("it is a directory; name a file in it")),
         Ok(old) if !old.is_file() => return stream(File::options().write(true).open(path)?),
-        Ok(old) if old.len() > 0 && !is_backup(File::open(path)?)? => {
+        Ok(old) if old.len() > 0 && !is_replaceable(path, is_for_age)? => {
             return Err(io::Error::other("it exists and is not a backup; choose another name"));
         }
         _ => {}
@@ -133,6 +152,10 @@ fn open(path: &Path) -> io::Result<(File, Option<Draft>)> {
     Ok((file.try_clone()?, Some(Draft { path, target, _lock: file })))
 }
 
+fn is_replaceable(path: &Path, is_for_age: bool) -> io::Result<bool> {
+    Ok(is_backup(File::open(path)?)? || (is_for_age && is_age(File::open(path)?)?))
+}
+
 /// Removes the drafts of runs that were killed, because they hold secrets and fill the disk. A run locks its draft before it writes,
 /// so an empty one may be in use. A failure here must not prevent a backup.
 fn remove_abandoned_drafts(folder: &Path) {
@@ -145,13 +168,20 @@ fn remove_abandoned_drafts(folder: &Path) {
     }
 }
 
+struct Copied {
+    receipt: Receipt,
+    bytes: u64,
+    /// Of a backup that could be read and verified here.
+    summary: Option<Summary>,
+}
+
 enum Failed {
     Read(Error),
     Write(io::Error),
 }
 
 /// Writes the trailer only after everything was verified, so whoever reads a pipe cannot take a failed backup for a complete one.
-fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_json: bool) -> Result<Summary, Failed> {
+fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_json: bool) -> Result<Copied, Failed> {
     let mut salt = [0; SALT_BYTES];
     getrandom::fill(&mut salt).map_err(|error| Failed::Write(io::Error::other(error.to_string())))?;
     let mut progress = Progress::new(None, is_json);
@@ -164,7 +194,24 @@ fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_json: b
     let mut summary = reader.finish().map_err(Failed::Read)?;
     writer.finish(&summary.trailer).and_then(|()| writer.get_mut().flush()).map_err(Failed::Write)?;
     (summary.bytes, summary.is_encrypted) = (writer.bytes(), passphrase.is_some());
-    Ok(summary)
+    let receipt = Receipt::new(summary.header.clone(), summary.fed_id, summary.events);
+    Ok(Copied { receipt, bytes: summary.bytes, summary: Some(summary) })
+}
+
+fn copy_encrypted(input: impl Read, mut out: File, is_json: bool) -> Result<Copied, Failed> {
+    let (mut reader, mut progress) =
+        (envelope::Reader::new(input).map_err(Failed::Read)?, Progress::new(None, is_json));
+    let mut bytes = 0;
+    loop {
+        match reader.read().map_err(Failed::Read)? {
+            Part::Ciphertext(part) => {
+                out.write_all(&part).map_err(Failed::Write)?;
+                bytes += part.len() as u64;
+                progress.set(bytes);
+            }
+            Part::End(receipt) => return Ok(Copied { receipt, bytes, summary: None }),
+        }
+    }
 }
 
 /// A download for a thread outside the runtime.
@@ -191,14 +238,14 @@ mod tests {
     #[test]
     fn a_backup_removes_the_draft_of_a_killed_run_and_no_other_file() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut file, running) = open(&folder.path().join("aws.backup")).unwrap();
+        let (mut file, running) = open(&folder.path().join("aws.backup"), false).unwrap();
         file.write_all(b"rows").unwrap();
         drop(file);
         let [killed, other] = [&*format!("{DRAFT_PREFIX}killed"), "gcp.backup"].map(|name| folder.path().join(name));
         for path in [&killed, &other] {
             std::fs::write(path, "rows").unwrap();
         }
-        open(&folder.path().join("azure.backup")).unwrap();
+        open(&folder.path().join("azure.backup"), false).unwrap();
         assert!(!killed.exists() && other.exists());
         running.unwrap().put_in_place().unwrap();
         assert_eq!(std::fs::read(folder.path().join("aws.backup")).unwrap(), b"rows");

@@ -14,12 +14,13 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 use tercet_api::backups::Backups;
+use tercet_backup::envelope::Receipt;
 use tercet_backup::{Passphrase, Summary};
 
 /// Back up a cloud, and verify backups
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Write a consistent backup of a running cloud to a file (administrators only)
+    /// Write a consistent backup of a running cloud to a file
     Create(create::Create),
     /// Check a backup offline
     Verify(verify::Verify),
@@ -75,6 +76,24 @@ fn show(globals: &Globals, file: &Path, summary: &Summary) -> Result<(), Failure
         ("federation", fed_id.to_string()),
         ("events", grouped(*events)),
         ("log", format!("{} entries, signed by {}", grouped(note.body.size), signers.join(", "))),
+    ]))
+}
+
+fn show_encrypted(globals: &Globals, file: &Path, receipt: &Receipt, bytes: u64) -> Result<(), Failure> {
+    let Receipt { header, fed_id, events, .. } = receipt;
+    if globals.is_json() {
+        return output::json(&json!({
+            "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "takenAt": header.taken_at, "events": events,
+            "bytes": bytes, "encrypted": true,
+        }));
+    }
+    output::print(&output::fields(&[
+        ("file", file.display().to_string()),
+        ("size", format!("{}, encrypted with age", HumanBytes(bytes))),
+        ("taken", header.taken_at.to_rfc3339()),
+        ("cloud", header.cloud.to_string()),
+        ("federation", fed_id.to_string()),
+        ("events", grouped(*events)),
     ]))
 }
 

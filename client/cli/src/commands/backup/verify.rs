@@ -47,7 +47,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         reader.finish()
     };
     let summary = verify().map_err(|error| match error {
-        Error::Io(_) | Error::Encrypted => Failure::usage(format!("cannot read {name}: {error}")),
+        Error::Io(_) | Error::Encrypted | Error::Age => Failure::usage(format!("cannot read {name}: {error}")),
         _ => Failure::new(REFUSED, format!("{name} cannot be restored: {error}")),
     })?;
     if let Some(wanted) = command.federation.filter(|wanted| *wanted != summary.fed_id) {

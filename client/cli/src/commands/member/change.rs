@@ -4,7 +4,7 @@ use super::{cloud_of, parse_node};
 use crate::exit::{Failure, TIMED_OUT};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals};
-use crate::signers::{read_root_key, update_trust_file};
+use crate::signers::{read_root_key, update_trust_file, warn_of_older_clients};
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -113,6 +113,7 @@ pub async fn run(
     if !globals.is_json() {
         output::print(&describe(&cloud, &change, &plan))?;
     }
+    let older = warn_of_older_clients(globals, &client).await;
     if !options.plan {
         let client = globals.client(&context, Patience::through_outages(Some(STEP_PATIENCE)))?;
         let done = complete(globals, &client, (&cloud, &change), (&genesis.fed_id(), &root_key)).await;
@@ -122,7 +123,7 @@ pub async fn run(
     if globals.is_json() {
         let MemberPlan { voters_now, voters_after, .. } = plan;
         return output::json(
-            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "applied": !options.plan }),
+            &json!({ "cloud": cloud, "votersBefore": voters_now, "voters": voters_after, "applied": !options.plan, "olderClients": older }),
         );
     }
     if options.plan {

@@ -74,6 +74,7 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
             root,
         });
     }
+    crate::signers::warn_of_older_clients(globals, &client).await;
     if command.plan {
         for rotation in &rotations {
             expect_running(&client, rotation).await?;

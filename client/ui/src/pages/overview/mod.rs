@@ -2,7 +2,7 @@
 
 mod workloads;
 
-use crate::health::{Health, State};
+use crate::health::{Health, Presented, State};
 use crate::prelude::*;
 use tercet::status::{CloudStatus, ClusterStatus, NodeLine};
 
@@ -91,7 +91,7 @@ fn figures(status: &ClusterStatus) -> Markup {
 }
 
 fn cloud_card(view: &View, cloud: &CloudStatus, status: &ClusterStatus) -> Markup {
-    let (tone, state) = State::of(cloud, status).label();
+    let (tone, state) = State::of(cloud, &status.clouds).label();
     let controls = view.app.options.controls.as_ref().filter(|_| view.may_act());
     let controls = controls.map(|controls| controls.offers(&cloud.cloud)).unwrap_or_default();
     let others = status.clouds.iter().filter(|other| other.cloud != cloud.cloud);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::{
     AlertSummary, DEFAULT_ROWS, Dashboard, DeviceRow, DeviceRows, MAX_GROUPS, MAX_ROWS, OTHER, ServiceRow, ServiceRows,
-    UNKNOWN,
+    SystemStatus, UNKNOWN,
 };
 use tercet_core::accounts::Right;
 use tercet_core::alerts::{ALERT, Severity};
@@ -73,8 +73,14 @@ pub async fn summary(State(context): State<Arc<Context>>, caller: Caller) -> Res
     let alerts = Vec::from_iter(alerts.filter(|alert| caller.sees(&ObjectId::new(ALERT, &alert.name))));
     answer.alert_summary = alert_summary(&alerts, context.api.env.wall.now());
     let clouds = health::clouds(&context, &local)?;
-    answer.system_health = health::assess(clouds, context.staleness().await, &answer, &alerts);
+    answer.system_health = tercet_api::verdict::assess(clouds, context.staleness().await, &answer, &alerts);
     Ok(Json(answer))
+}
+
+/// The status that an administrator's summary has.
+pub async fn verdict(context: &Arc<Context>) -> Result<SystemStatus, Problem> {
+    let administrator = Caller::Administrator(tercet_core::ids::Hash([0; 32]));
+    Ok(summary(State(context.clone()), administrator).await?.system_health.status)
 }
 
 /// Lists the services that the caller may read, with those that need attention first.

@@ -1,0 +1,54 @@
+//! `/livez` and `/metrics`. Both are about the proxy itself, and ask no cloud.
+
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// The one route that needs no token, because a liveness probe has none.
+pub const LIVEZ: &str = "/livez";
+
+type Labels = Vec<(&'static str, String)>;
+
+struct Metrics {
+    registry: Registry,
+    requests: Family<Labels, Counter>,
+    seconds: Family<Labels, Histogram>,
+}
+
+/// Adds both routes, and measures all others.
+pub fn around(router: Router) -> Router {
+    let (mut registry, requests) = (Registry::with_prefix("tercet_proxy"), Family::default());
+    let seconds = Family::<_, _>::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 17)));
+    registry.register("requests", "Requests that were answered, by route and HTTP status", requests.clone());
+    registry.register("request_duration_seconds", "Time to the answer, by route", seconds.clone());
+    let metrics = Arc::new(Metrics { registry, requests, seconds });
+    router
+        .layer(middleware::from_fn_with_state(metrics.clone(), measure))
+        .route("/metrics", get(scrape).with_state(metrics))
+        .route(LIVEZ, get(async || Json(serde_json::json!({ "status": "ok" }))))
+}
+
+async fn measure(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {
+    // The pattern, so that the number of series is bounded.
+    let route = ("route", request.extensions().get::<MatchedPath>().map_or("unknown", MatchedPath::as_str).to_owned());
+    let begun = Instant::now();
+    let response = next.run(request).await;
+    metrics.seconds.get_or_create(&vec![route.clone()]).observe(begun.elapsed().as_secs_f64());
+    metrics.requests.get_or_create(&vec![route, ("status", response.status().as_str().to_owned())]).inc();
+    response
+}
+
+async fn scrape(State(metrics): State<Arc<Metrics>>) -> Response {
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &metrics.registry).expect("it writes to memory");
+    ([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response()
+}

@@ -1,0 +1,99 @@
+//! The proxy's OpenAPI document, at `/openapi.json`. A test calls every operation in it.
+
+use serde_json::{Map, Value, json};
+
+/// The method, the path, a summary, the query parameters, and the members of the request's and the answer's JSON. Each name is followed
+/// by its type, if that is not a string, and by `!` if it is required.
+type Operation = [&'static str; 6];
+
+const EVENT: &str = "id! source payload:any payloadBase64 contentType supersedes";
+const RECEIPT: &str = "tenant id source contentHash hash originCloud level new:boolean";
+const SUBMIT: &str = "wait timeoutMs:integer";
+const CHANGE: &str = "plan:boolean why version:integer";
+const TENURE: &str = "session! fencingToken:integer! validForMs:integer! leaseMs:integer! grant!";
+
+#[rustfmt::skip]
+const OPERATIONS: &[Operation] = &[
+    ["post", "/v1/tenants/{tenant}/events", "Submit an event, or an array of them", SUBMIT, EVENT, RECEIPT],
+    ["get", "/v1/tenants/{tenant}/events/{id}", "Read an event", "source verify:boolean", "", "id level payload:any"],
+    ["get", "/v1/tenants/{tenant}/events/{id}/certificate", "Get an event's certificate, as a binary file", "source", "", ""],
+    ["post", "/v1/tenants/{tenant}/usage", "Report usage", SUBMIT, "id! subject! type! time! source data:any", RECEIPT],
+    ["get", "/v1/objects/{kind}/{name}", "Read an object", "verify:boolean", "", "kind name version:integer spec:any"],
+    ["put", "/v1/objects/{kind}/{name}", "Create or update an object; the body has its fields", CHANGE, "*", "changes:array"],
+    ["delete", "/v1/objects/{kind}/{name}", "Delete an object", CHANGE, "", "changes:array"],
+    ["post", "/v1/objects", "Change several objects atomically", CHANGE, "objects:array!", "changes:array"],
+    ["post", "/v1/provision_sla_service", "Declare devices and place a service", "plan:boolean",
+        "service_id! tier! available_devices:array service_config:any", ""],
+    ["post", "/v1/queues/{tenant}/{queue}/messages", "Publish a message, or an array of them", "copied:boolean",
+        "id! payload:any payloadBase64 contentType", "id new:boolean path:array heldBy:array"],
+    ["post", "/v1/queues/{tenant}/{queue}/messages:receive", "Receive messages", "",
+        "max:integer leaseMs:integer waitMs:integer", "messages:array! withheld:any"],
+    ["post", "/v1/queues/{tenant}/{queue}/messages:acknowledge", "End messages", "", "receipts:array!", ""],
+    ["post", "/v1/queues/{tenant}/{queue}/messages:give-back", "Return messages to their queue", "", "receipts:array! delayMs:integer", ""],
+    ["post", "/v1/queues/{tenant}/{queue}/messages:extend", "Extend the visibility timeout of messages", "",
+        "receipts:array! leaseMs:integer", ""],
+    ["get", "/v1/tenants/{tenant}/roles/{name}", "Tell who leads, as one cloud knows it", "", "", "leader:any fencingToken:any"],
+    ["get", "/v1/tenants/{tenant}/roles/{name}/watch", "Wait until another holder leads, or nobody",
+        "fencingToken:integer waitMs:integer", "", "leader:any fencingToken:integer! changed:boolean!"],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/acquire", "Campaign for a role", "", "candidate! waitMs:integer", TENURE],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/renew", "Keep a role", "", "session!", TENURE],
+    ["post", "/v1/tenants/{tenant}/roles/{name}/release", "Give a role up", "", "session!", ""],
+    ["get", "/livez", "Succeed whenever the proxy runs", "", "", "status!"],
+    ["get", "/metrics", "Get the proxy's metrics, as OpenMetrics text", "", "", ""],
+];
+
+pub fn document() -> Value {
+    let relayed = "Passed to one cloud; the nodes' /openapi.json describes its parameters and its answer";
+    let reads = crate::reads::ROUTES.map(|path| ["get", path, relayed, "", "", ""]);
+    let mut paths = json!({});
+    for [method, path, summary, query, request, answer] in OPERATIONS.iter().chain(&reads) {
+        let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        let in_path =
+            in_path.map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+        let in_query = members(query).map(|(name, schema, _)| json!({ "name": name, "in": "query", "schema": schema }));
+        let words = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !["", "v1"].contains(word));
+        let mut operation = json!({
+            "operationId": Vec::from_iter([*method].into_iter().chain(words)).join("_"),
+            "summary": summary,
+            "parameters": Vec::from_iter(in_path.chain(in_query)),
+            "responses": {
+                "200": { "description": "The header Tercet-Verified says how it was verified" },
+                "default": { "description": "An error", "content": content("application/problem+json", "code! detail! retryable:boolean") },
+            },
+        });
+        if !request.is_empty() {
+            operation["requestBody"] = json!({ "required": true, "content": content("application/json", request) });
+        }
+        if !answer.is_empty() {
+            operation["responses"]["200"]["content"] = content("application/json", answer);
+        }
+        paths[*path][*method] = operation;
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Tercet proxy", "version": env!("CARGO_PKG_VERSION"), "description": "docs/proxy.md is its manual." },
+        "components": { "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } } },
+        "security": [{}, { "token": [] }],
+        "paths": paths,
+    })
+}
+
+fn content(media_type: &str, listed: &str) -> Value {
+    let properties = Map::from_iter(members(listed).map(|(name, schema, _)| (name.to_owned(), schema)));
+    let required = Vec::from_iter(members(listed).filter(|(.., is_required)| *is_required).map(|(name, ..)| name));
+    json!({ media_type: { "schema": { "type": "object", "properties": properties, "required": required } } })
+}
+
+/// The name and schema of each member, and whether it is required. `*` stands for any members.
+fn members(listed: &str) -> impl Iterator<Item = (&str, Value, bool)> {
+    listed.split_whitespace().filter(|member| *member != "*").map(|member| {
+        let plain = member.trim_end_matches('!');
+        let (name, kind) = plain.split_once(':').unwrap_or((plain, "string"));
+        let schema = match kind {
+            "any" => json!({}),
+            "array" => json!({ "type": "array", "items": {} }),
+            _ => json!({ "type": kind }),
+        };
+        (name, schema, plain != member)
+    })
+}

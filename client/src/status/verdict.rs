@@ -1,0 +1,73 @@
+//! The state of each cloud, and the verdict on the whole cluster, from what the nodes have answered.
+
+use super::{CloudStatus, ClusterStatus};
+use crate::client::{Client, Patience, Route};
+use crate::http::Call;
+use tercet_api::alerts::Alert;
+use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CloudState {
+    Healthy,
+    /// It works, without some of its nodes.
+    Degraded,
+    CutOff,
+    NotReady,
+    /// Its nodes accept connections, and do not answer.
+    Silent,
+    Down,
+    Convicted,
+    /// Its nodes refuse to tell their status.
+    Unknown,
+}
+
+impl CloudState {
+    pub fn of(cloud: &CloudStatus, clouds: &[CloudStatus]) -> Self {
+        let nodes = || cloud.nodes.iter();
+        match () {
+            () if cloud.flagged => Self::Convicted,
+            () if cloud.is_cut_off(clouds) => Self::CutOff,
+            () if cloud.ready && nodes().all(|node| node.reachable && node.ready) => Self::Healthy,
+            () if cloud.ready => Self::Degraded,
+            () if cloud.is_untold() => Self::Unknown,
+            () if nodes().any(|node| node.reachable) => Self::NotReady,
+            () if nodes().any(|node| node.listens) => Self::Silent,
+            () => Self::Down,
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// Applies the rule of [`tercet_api::verdict`]. `summary` adds the health of services and devices.
+    pub fn verdict<'a>(
+        &self,
+        alerts: impl IntoIterator<Item = &'a Alert>,
+        summary: Option<&Dashboard>,
+    ) -> SystemHealth {
+        let health = |cloud| match CloudState::of(cloud, &self.clouds) {
+            CloudState::Healthy | CloudState::Degraded => CloudHealth::Up,
+            CloudState::Convicted => CloudHealth::Convicted,
+            CloudState::Down | CloudState::NotReady => CloudHealth::Down,
+            CloudState::CutOff | CloudState::Silent | CloudState::Unknown => CloudHealth::Unreachable,
+        };
+        let clouds = self.clouds.iter().map(|cloud| (cloud.cloud.to_string(), health(cloud))).collect();
+        tercet_api::verdict::assess(clouds, None, summary.unwrap_or(&Dashboard::default()), &Vec::from_iter(alerts))
+    }
+}
+
+impl Client {
+    /// The verdict, with the health of services and devices as the first working cloud reports it. `None` while a cloud refuses to
+    /// report its status, because it may be up or down.
+    pub async fn verdict(&self, status: &ClusterStatus, alerts: &[Alert]) -> Option<SystemHealth> {
+        if status.clouds.iter().any(CloudStatus::is_untold) {
+            return None;
+        }
+        let mut summary = None;
+        if let Some(cloud) = status.clouds.iter().find(|cloud| cloud.ready && !cloud.is_cut_off(&status.clouds)) {
+            let (route, call) = (Route::Only(cloud.cloud.clone()), Call::get(&["v1", "dashboard"]));
+            let answer = self.send_for(&route, &call, Patience::once(super::NODE_TIMEOUT)).await;
+            summary = answer.and_then(|answer| answer.json::<Dashboard>()).ok();
+        }
+        Some(status.verdict(alerts, summary.as_ref()))
+    }
+}

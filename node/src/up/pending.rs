@@ -1,0 +1,116 @@
+//! The cluster folder's record of renewals whose nodes are not known to have started. Such an epoch is given to no other cloud's node,
+//! and can be cancelled. `renewals/CLOUD/` holds the epochs, and the files of the cloud's nodes from before.
+
+use super::create::write_json;
+use crate::config::{CloudSection, ClusterFile, RAFT_DIR, read_json};
+use crate::keys::{self, files, make_private_dir, write_private};
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+use tercet_api::members::LISTS_FILE;
+use tercet_core::epochs::Opening;
+use tercet_core::ids::CloudId;
+
+/// In a renewed node's directory: the epochs that it may know of.
+pub(super) const OPENINGS_FILE: &str = "openings.json";
+/// What a renewal changes in a node's directory. Its new certificates are as good as the old ones.
+const REPLACED: [&str; 6] =
+    [keys::SIGNING_KEY, keys::NEXT_SEED, keys::SIGNER_SET, keys::SEALING_KEYS, LISTS_FILE, OPENINGS_FILE];
+
+fn folder(root: &Path, cloud: &CloudId) -> PathBuf {
+    root.join("renewals").join(cloud.as_str())
+}
+
+fn read(path: &Path) -> Result<Vec<Opening>> {
+    Ok(if path.exists() { read_json(path, "the epochs of renewals")? } else { Vec::new() })
+}
+
+/// The cloud's epochs that are not known to have started.
+pub(crate) fn epochs(root: &Path, cloud: &CloudId) -> Result<Vec<Opening>> {
+    read(&folder(root, cloud).join(OPENINGS_FILE))
+}
+
+/// The cloud's cancelled epochs. Their files may have been copied, so their numbers are never used again.
+pub(super) fn cancelled(root: &Path, cloud: &CloudId) -> Result<Vec<Opening>> {
+    read(&folder(root, cloud).with_extension("cancelled.json"))
+}
+
+/// The epochs for a node of `cloud`. Whoever holds another cloud's new epoch could shut that cloud out with it.
+pub(super) fn openings_for(root: &Path, cloud: &CloudId, all: &[Opening]) -> Result<Vec<Opening>> {
+    let mut shared = Vec::new();
+    for opening in all {
+        if opening.cloud == *cloud || !epochs(root, &opening.cloud)?.contains(opening) {
+            shared.push(opening.clone());
+        }
+    }
+    Ok(shared)
+}
+
+/// Records a renewal before it changes any file.
+pub(super) fn begin(file: &ClusterFile, cloud: &CloudSection, opening: &Opening) -> Result<()> {
+    let (folder, mut pending) = (folder(file.root(), &cloud.name), epochs(file.root(), &cloud.name)?);
+    for node in cloud.nodes.iter().filter(|_| pending.is_empty()) {
+        let saved = folder.join(node.id.get_ref().as_str());
+        make_private_dir(&saved)?;
+        copy(&file.data_dir(node), &saved)?;
+    }
+    pending.push(opening.clone());
+    write_json(&folder.join(OPENINGS_FILE), &pending)
+}
+
+/// Notes that a node knows this epoch. Returns whether a renewal with its number was pending.
+pub(super) fn started(root: &Path, opening: &Opening) -> Result<bool> {
+    let (folder, mut pending) = (folder(root, &opening.cloud), epochs(root, &opening.cloud)?);
+    let was_pending = pending.iter().any(|it| it.number == opening.number);
+    if pending.iter().any(|it| it.number <= opening.number) {
+        pending.retain(|it| it.number > opening.number);
+        remove(&folder)?;
+        if !pending.is_empty() {
+            make_private_dir(&folder)?;
+            write_json(&folder.join(OPENINGS_FILE), &pending)?;
+        }
+    }
+    Ok(was_pending)
+}
+
+/// Puts the nodes' files back, and takes the pending epochs out of openings.json and trust.json.
+pub(super) fn cancel(file: &ClusterFile, cloud: &CloudSection) -> Result<()> {
+    let (root, path) = (file.root(), file.root().join(&file.federation.openings));
+    let (folder, pending) = (folder(root, &cloud.name), epochs(root, &cloud.name)?);
+    for raft in cloud.nodes.iter().map(|node| file.data_dir(node).join(RAFT_DIR)) {
+        ensure!(
+            !raft.exists(),
+            "{} holds state of the new epoch, so nothing was changed. If it is a restored backup that no node has run from, delete \
+             it and `state` beside it",
+            raft.display()
+        );
+    }
+    for node in &cloud.nodes {
+        let saved = folder.join(node.id.get_ref().as_str());
+        if saved.exists() {
+            copy(&saved, &file.data_dir(node))?;
+        }
+    }
+    let mut all = cancelled(root, &cloud.name)?;
+    all.retain(|opening| !pending.contains(opening));
+    write_json(&folder.with_extension("cancelled.json"), &[all, pending.clone()].concat())?;
+    let mut openings: Vec<Opening> = read_json(&path, "the epochs")?;
+    openings.retain(|opening| !pending.contains(opening));
+    let genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
+    super::renew::write_trust(root, genesis, &openings, Vec::new())?;
+    write_json(&path, &openings)?;
+    remove(&folder)
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    for name in REPLACED {
+        match from.join(name).exists() {
+            true => write_private(&to.join(name), &files::read(&from.join(name))?)?,
+            false => files::remove(&to.join(name))?,
+        }
+    }
+    Ok(())
+}
+
+fn remove(folder: &Path) -> Result<()> {
+    std::fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))
+}

@@ -1,0 +1,158 @@
+//! Asks all nodes, through the API, what a command in the cluster folder must know before it acts, and brings the folder up to date.
+//! Only epochs and member lists are stored, and those carry root signatures.
+
+use super::create::write_json;
+use super::hello::{bearer, https_client};
+use super::pending;
+use crate::config::{ClusterFile, NodeSection, read_json};
+use crate::keys::{ADMIN_TOKEN, load_token, write_private};
+use anyhow::Result;
+use futures::future::join_all;
+use reqwest::{Client, StatusCode};
+use serde::de::DeserializeOwned;
+use std::path::Path;
+use tercet_api::members::{LISTS_FILE, MemberLists};
+use tercet_api::status::Status;
+use tercet_core::certificate::TrustBundle;
+use tercet_core::epochs::Opening;
+use tercet_core::genesis::Genesis;
+use tercet_core::ids::{CloudId, NodeId};
+
+pub(super) enum Report {
+    Silent,
+    /// Its certificate is from an authority that this folder lacks.
+    OtherAuthority,
+    /// It does not accept this folder's token.
+    OtherToken,
+    /// It runs, and gives no status: it is starting, its certificate has expired, or the folder has no token.
+    Answering,
+    Running {
+        status: Box<Status>,
+        openings: Vec<Opening>,
+        lists: MemberLists,
+    },
+}
+
+pub(super) const OUTDATED: &str = "the nodes have another authority than this folder's ca/client.pem, or refuse its admin.token, so \
+                                   it is probably an old copy. Use the current cluster folder";
+
+pub(super) struct Reports(Vec<(CloudId, NodeId, Report)>);
+
+impl Reports {
+    /// Also stores the epochs and member lists that the folder lacks, and asks the nodes that it has learned of.
+    pub async fn refresh(config: &Path) -> Result<Self> {
+        let file = ClusterFile::read_current(config)?;
+        let reports = Self::ask(&file).await?;
+        reports.store(&file)?;
+        let current = ClusterFile::read_current(config)?;
+        let is_asked = |node: &NodeSection| file.find(node.id.get_ref()).is_ok();
+        if current.clouds.iter().flat_map(|cloud| &cloud.nodes).all(is_asked) {
+            return Ok(reports);
+        }
+        let reports = Self::ask(&current).await?;
+        reports.store(&current).map(|()| reports)
+    }
+
+    pub fn of<'a>(&'a self, cloud: &'a CloudId) -> impl Iterator<Item = (&'a NodeId, &'a Report)> {
+        self.0.iter().filter(move |(of, ..)| of == cloud).map(|(_, node, report)| (node, report))
+    }
+
+    /// Whether a node of `by` has a connection from `cloud`; `None` if no leader of `by` answers.
+    pub fn sees(&self, by: &CloudId, cloud: &CloudId) -> Option<bool> {
+        let leaders = self.of(by).filter_map(|(_, report)| match report {
+            Report::Running { status, .. } if status.role == "leader" => Some(status),
+            _ => None,
+        });
+        leaders.map(|status| status.clouds.iter().any(|it| it.cloud == *cloud && it.connected)).max()
+    }
+
+    /// Whether nodes answer, and none accepts this folder.
+    pub fn is_folder_outdated(&self) -> bool {
+        self.any(|it| matches!(it, Report::OtherAuthority | Report::OtherToken))
+            && !self.any(|it| matches!(it, Report::Running { .. }))
+    }
+
+    /// Whether certificates from this folder would cut a node off from the others.
+    pub fn has_old_authorities(&self) -> bool {
+        self.is_folder_outdated() && !self.any(|it| matches!(it, Report::OtherToken | Report::Answering))
+    }
+
+    fn any(&self, is: fn(&Report) -> bool) -> bool {
+        self.0.iter().any(|(.., report)| is(report))
+    }
+
+    async fn ask(file: &ClusterFile) -> Result<Self> {
+        // A folder without the token can still renew a cloud.
+        let (client, token) = (https_client(file.root())?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
+        let nodes = file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (&cloud.name, node)));
+        let asked = nodes.map(async |(cloud, node)| {
+            (
+                cloud.clone(),
+                node.id.get_ref().clone(),
+                report(&client, node, token.as_ref().map(|token| bearer(token, cloud))).await,
+            )
+        });
+        Ok(Self(join_all(asked).await))
+    }
+
+    fn store(&self, file: &ClusterFile) -> Result<()> {
+        let (root, path) = (file.root(), file.root().join(&file.federation.openings));
+        let genesis: Genesis = read_json(&root.join(&file.federation.genesis), "the genesis")?;
+        let (mut known, mut lists) = (read_json::<Vec<Opening>>(&path, "the epochs")?, file.member_lists()?);
+        let (before, mut has_new_lists) = (known.clone(), false);
+        for (.., report) in &self.0 {
+            let Report::Running { openings, lists: theirs, .. } = report else { continue };
+            for started in openings.iter().filter(|it| it.is_epoch() && it.check(&genesis).is_ok()) {
+                // Another copy of the folder may have used the number of a renewal that is pending here.
+                let is_rival =
+                    |it: &Opening| (&it.cloud, it.number) == (&started.cloud, started.number) && it != started;
+                if pending::started(root, started)? {
+                    known.retain(|it| !is_rival(it));
+                }
+                if !known.iter().any(|it| it == started || is_rival(it)) {
+                    known.push(started.clone());
+                }
+            }
+            for list in theirs.lists.iter().filter(|list| list.check(&genesis).is_ok()) {
+                has_new_lists |= lists.lacks(list) && lists.insert(list.clone());
+            }
+        }
+        if has_new_lists {
+            write_private(&root.join(LISTS_FILE), &lists.to_file())?;
+        }
+        if known != before {
+            super::renew::write_trust(root, genesis, &known, Vec::new())?;
+            write_json(&path, &known)?;
+        }
+        Ok(())
+    }
+}
+
+async fn report(client: &Client, node: &NodeSection, token: Option<String>) -> Report {
+    let (base, has_token) = (format!("https://{}/v1", node.client_addr.get_ref()), token.is_some());
+    let token = &token.unwrap_or_default();
+    let is = |error: &reqwest::Error, cause: &str| format!("{error:?}").contains(cause);
+    let status = match client.get(format!("{base}/status")).bearer_auth(token).send().await {
+        Ok(answer) if has_token && answer.status() == StatusCode::UNAUTHORIZED => return Report::OtherToken,
+        Ok(answer) => answer.json::<Status>().await,
+        Err(error) if is(&error, "UnknownIssuer") || is(&error, "BadSignature") => return Report::OtherAuthority,
+        Err(error) if is(&error, "InvalidCertificate") => return Report::Answering,
+        Err(_) => return Report::Silent,
+    };
+    let Ok(status) = status else { return Report::Answering };
+    // Its replacement may use its address.
+    if status.node != *node.id.get_ref() {
+        return Report::Silent;
+    }
+    let (trust, lists) = (format!("{base}/trust"), format!("{base}/members/lists"));
+    let (trust, lists) = tokio::join!(get::<TrustBundle>(client, &trust, token), get(client, &lists, token));
+    Report::Running {
+        status: status.into(),
+        openings: trust.map(|it| it.openings).unwrap_or_default(),
+        lists: lists.unwrap_or_default(),
+    }
+}
+
+async fn get<T: DeserializeOwned>(client: &Client, url: &str, token: &str) -> Option<T> {
+    client.get(url).bearer_auth(token).send().await.ok()?.error_for_status().ok()?.json().await.ok()
+}
