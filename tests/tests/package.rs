@@ -31,6 +31,8 @@ fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
 fn works(root: &Path, data: &Path) {
     for part in [
         "lib/systemd/system/tercetd@.service",
+        "lib/systemd/system/tercet-backup@.service",
+        "lib/systemd/system/tercet-backup@.timer",
         "share/man/man1/tercet.1.gz",
         "share/man/man1/tercetd.1.gz",
         "share/bash-completion/completions/tercet",

@@ -258,3 +258,30 @@ fn the_readme_links_to_every_page() {
     let missing: Vec<String> = pages.filter(|page| !readme.contains(&format!("]({page})"))).collect();
     assert!(missing.is_empty(), "add these to the README's table: {missing:?}");
 }
+
+#[test]
+fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
+    if Command::new("age").arg("--version").output().is_err() {
+        return eprintln!("skipped: age is not installed; .ci/setup installs it");
+    }
+    let page = read("docs/backup.md");
+    let example =
+        page.split_once("## Schedule backups").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("sh");
+    // The event makes the file longer than a chunk of age.
+    let script = format!(
+        r#"tercet event submit --id big --payload "\"$(head -c 45000 /dev/urandom | base64 -w0)\"" --wait sealed
+        {example}
+        mkdir timer; cp -r .tercet/{{context.toml,trust.json,ca}} timer; cp backup.token timer/admin.token
+        tercet --context timer/context.toml backup create timer.age --policy nightly --cloud gcp
+        tercet --context timer/context.toml backup create plain.backup || true
+        tercet backup verify timer.age || true
+        kill $(tercet status -o json | grep -o '"pid": *[0-9]*' | tail -1 | grep -o '[0-9]*$')
+        until tercet status | grep 'gcp.*DOWN'; do sleep 0.1; done
+        rm -r .tercet/nodes/gcp-1/{{raft,state}}
+        age -d -i backup.key timer.age | tercetd renew --cloud gcp --from-backup -"#
+    );
+    run(
+        &script,
+        &["encrypted with age", "signed by", "encrypted with age", "forbidden", "age -d", "Restored the backup"],
+    );
+}

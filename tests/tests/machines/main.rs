@@ -1,10 +1,12 @@
 //! `tercetd create`: a cluster whose nodes share nothing except the files copied to their machines.
 
+mod careless;
+mod install;
 mod tokens;
 
 use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use tercet_tests::config::{address, free_addresses, set};
 use tercet_tests::process::{Process, Reaper};
@@ -19,9 +21,29 @@ fn create(config: &Path, dir: &Path) -> (bool, String) {
     (done.status.success(), text)
 }
 
+fn bash(folder: &Path, script: &str) -> Command {
+    let mut bash = Command::new("bash");
+    bash.args(["-c", &format!("exec 2>&1\nset -euo pipefail\n{script}")]).current_dir(folder).stdin(Stdio::null());
+    bash.env("PATH", format!("{}:{}", programs::folder().display(), std::env::var("PATH").unwrap()));
+    bash
+}
+
+/// The output of a script, as an error if it failed.
+fn shell(folder: &Path, script: &str) -> Result<String, String> {
+    let done = bash(folder, script).output().unwrap();
+    let text = format!("$ {script}\n{}", String::from_utf8_lossy(&done.stdout));
+    if done.status.success() { Ok(text) } else { Err(text) }
+}
+
+fn run(machine: &Path, node: &str) -> Process {
+    let mut command = Command::new(programs::tercetd());
+    command.arg("run").arg("--config").arg(machine.join("cluster.toml")).args(["--node", node]);
+    Process::start(command)
+}
+
 /// Three nodes that run from the files which `tercetd create` says to copy.
 struct Machines {
-    _nodes: [Process; 3],
+    nodes: [Process; 3],
     _reaper: Reaper,
     root: tempfile::TempDir,
     /// The cluster folder.
@@ -50,20 +72,20 @@ impl Machines {
         std::fs::write(&file, config.to_string()).unwrap();
         let (made, text) = create(&file, &dir);
         assert!(made, "{text}");
-        let pack = text.lines().find(|line| line.trim().starts_with("tar ")).and_then(|line| line.split(" |").next());
+        let pack = text
+            .lines()
+            .find(|line| line.trim().starts_with("tercetd join export"))
+            .and_then(|line| line.split(" |").next());
         let pack = pack.unwrap_or_else(|| panic!("it does not say what a machine needs: {text}"));
-        let _nodes = CLOUDS.map(|cloud| {
+        let nodes = CLOUDS.map(|cloud| {
             let (node, machine) = (format!("{cloud}-1"), root.path().join(cloud));
-            std::fs::create_dir(&machine).unwrap();
-            let copy = format!("{} | tar -C {} -xp", pack.replace("aws-1", &node), machine.display());
-            assert!(Command::new("sh").arg("-c").arg(copy).status().unwrap().success());
+            let export = pack.replace("aws-1", &node);
+            shell(root.path(), &format!("{export} | tercetd join accept --data-dir {cloud}")).unwrap();
             prepare(&machine);
-            let mut command = Command::new(programs::tercetd());
-            command.arg("run").arg("--config").arg(machine.join("cluster.toml")).arg("--node").arg(&node);
-            Process::start(command)
+            run(&machine, &node)
         });
         prepare(&dir);
-        Self { _nodes, _reaper, root, dir, config, text, _slot }
+        Self { nodes, _reaper, root, dir, config, text, _slot }
     }
 
     fn folder(&self, cloud: &str) -> PathBuf {

@@ -57,13 +57,16 @@ impl Hooks {
     }
 }
 
+/// The path, and the body with the request's head as a further member.
 fn read_post(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let head: Vec<String> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok())?;
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    Some((head[0].split(' ').nth(1)?.to_owned(), serde_json::from_slice(&body).ok()?))
+    let mut body: Value = serde_json::from_slice(&body).ok()?;
+    body["head"] = head.join("\n").into();
+    Some((head[0].split(' ').nth(1)?.to_owned(), body))
 }
 
 /// An Alertmanager that notifies the hook `pager`, and its URL.
@@ -112,6 +115,9 @@ fn a_killed_cloud_gives_one_notification_within_ten_seconds_and_one_when_it_is_b
     let alertmanager = alertmanager(&cluster, &hooks);
     let mut config = "cluster = \"prod\"\nguide_url = \"https://wiki.example/alerts\"\n".to_owned();
     config += &(receiver("chat", "slack", &hooks.url("chat")) + &receiver("plain", "webhook", &hooks.url("plain")));
+    config += "token_file = 'hook.token'\nsecret_file = 'hook.secret'\n";
+    std::fs::write(file.with_file_name("hook.token"), "t0ken\r\n").unwrap();
+    std::fs::write(file.with_file_name("hook.secret"), format!("whsec_{}\n", "A".repeat(32))).unwrap();
     config.extend(alertmanager.iter().map(|(_, url)| receiver("am", "alertmanager", url)));
     std::fs::write(&file, config).unwrap();
     assert_eq!(cli.json(&["alert", "test", "Chat"])["results"].as_array().unwrap().len(), 3);
@@ -126,6 +132,11 @@ fn a_killed_cloud_gives_one_notification_within_ten_seconds_and_one_when_it_is_b
         println!("{hook} was notified after {:?}: {body}", at - killed);
         assert!(at - killed < Duration::from_secs(10), "{hook} was notified after {:?}", at - killed);
         assert!(body.to_string().contains("https://wiki.example/alerts#clouddown"), "{body}");
+    }
+    let head = hooks.posts("plain", "aws.").remove(0).1["head"].to_string();
+    for header in ["authorization: Bearer t0ken", "webhook-id: msg_", "webhook-timestamp: 1", "webhook-signature: v1,"]
+    {
+        assert!(head.contains(header), "{head}");
     }
     cluster.run_cloud("aws");
     all.iter().for_each(|hook| drop(hooks.wait_for(hook, "aws.", 2)));

@@ -1,14 +1,13 @@
 //! A web shop on real container engines, behind a stock resolver and a registry with a password.
 
 mod guide;
-mod lab;
 mod visitor;
 
-use lab::{LIMIT, Lab};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use tercet_tests::lab::{LIMIT, Lab};
 use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, eventually};

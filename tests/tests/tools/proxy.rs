@@ -44,9 +44,9 @@ impl Sidecar {
     }
 
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> Reply {
-        let length = body.len();
+        let (length, prefix) = (body.len(), if path.starts_with('/') { "" } else { "/v1/" });
         let request = format!(
-            "{method} /v1/{path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            "{method} {prefix}{path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
         );
         fn exchange(mut stream: impl Read + Write, request: &str) -> String {
             let mut answer = String::new();
@@ -104,6 +104,8 @@ fn a_program_uses_every_domain_through_the_proxy_also_while_a_cloud_is_down() {
     messages_are_delivered_unchanged(&proxy);
     a_service_is_placed_only_on_the_available_devices(&proxy);
     a_role_outlives_neither_its_program_nor_its_promise(&cluster, &proxy);
+    a_watch_answers_when_the_holder_changes(&proxy);
+    it_describes_and_measures_its_routes(&proxy);
     only_callers_with_the_token_and_no_page_get_through(&cluster, &proxy);
     a_viewer_of_another_tenant_gains_nothing(&cluster);
     an_answer_that_the_trusted_keys_do_not_prove_is_no_success(&cluster);
@@ -289,6 +291,32 @@ fn a_role_outlives_neither_its_program_nor_its_promise(cluster: &Cluster, proxy:
     }
 }
 
+fn a_watch_answers_when_the_holder_changes(proxy: &Sidecar) {
+    let watch = |query: &str| proxy.get(&format!("tenants/default/roles/lead/watch?{query}")).ok("quorum");
+    eventually("nobody leads", LIMIT, || check(watch("")["fencingToken"] == 0, String::new));
+    assert_eq!(watch("fencingToken=0&waitMs=300")["changed"], false);
+    std::thread::scope(|scope| {
+        let watched = scope.spawn(|| watch("fencingToken=0"));
+        let tenure = proxy.post("tenants/default/roles/lead/acquire", json!({ "candidate": "b", "waitMs": 30_000 }));
+        let token = tenure.ok("quorum")["fencingToken"].take();
+        assert_eq!(watched.join().unwrap(), json!({ "leader": "b", "fencingToken": token, "changed": true }));
+    });
+}
+
+fn it_describes_and_measures_its_routes(proxy: &Sidecar) {
+    let document: Value = serde_json::from_str(&proxy.get("/openapi.json").body).unwrap();
+    let paths = document["paths"].as_object().unwrap();
+    assert!(paths.len() > 30, "{document}");
+    for (path, item) in paths {
+        for method in item.as_object().unwrap().keys() {
+            let reply = proxy.call(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
+            assert!(reply.status != 405 && !reply.body.contains("no route"), "{method} {path}: {reply:?}");
+        }
+    }
+    let series = r#"tercet_proxy_requests_total{route="/v1/tenants/{tenant}/roles/{name}/watch",status="200"}"#;
+    assert!(proxy.get("/metrics").body.contains(series));
+}
+
 fn only_callers_with_the_token_and_no_page_get_through(cluster: &Cluster, on_socket: &Sidecar) {
     let proxy = Sidecar::start(&cluster.cli(), &["--listen", "127.0.0.1:0"]);
     let token = std::fs::read_to_string(proxy.listens["tokenFile"].as_str().unwrap()).unwrap();
@@ -309,6 +337,7 @@ fn only_callers_with_the_token_and_no_page_get_through(cluster: &Cluster, on_soc
     }
     on_socket.send("POST", EVENTS, "host: proxy\r\norigin: null\r\n", &event).refused("forbidden", "browsers");
     assert_eq!(proxy.send("POST", EVENTS, &format!("{host}{bearer}"), &event).ok("certificate")["new"], true);
+    assert_eq!(["/livez", "/metrics"].map(|path| proxy.send("GET", path, &host, "").status), [200, 401]);
     on_socket.get("tenants").refused("not_found", "no route");
     cluster.cli().run(&["proxy", "--listen", "192.0.2.1:0"]).expect(2);
 }

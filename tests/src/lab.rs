@@ -1,11 +1,11 @@
-//! A private network for one test, with machines that each run a container engine. The test runs itself again in new network, mount
+//! A private network for one test, with machines that may run a container engine. The test runs itself again in new network, mount
 //! and process namespaces, so its addresses and ports are its own, and every process ends with it.
 
+use crate::process::Process;
+use crate::{eventually, programs, slots};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use tercet_tests::process::Process;
-use tercet_tests::{eventually, programs, slots};
 
 const INSIDE: &str = "TERCET_LAB";
 const NEEDED: [&str; 9] =
@@ -24,6 +24,11 @@ impl Lab {
 
     /// For a test that needs further programs.
     pub fn enter_with(programs: &[&str]) -> Option<Self> {
+        Self::enter_needing(&[&NEEDED, programs].concat())
+    }
+
+    /// For a test that needs only these programs.
+    pub fn enter_needing(needed: &[&str]) -> Option<Self> {
         if let Some(folder) = std::env::var_os(INSIDE) {
             let lab = Self { folder: folder.into() };
             lab.sh("ip link set lo up; mkdir -p /etc/docker; for it in /run /etc/docker /opt; do mount -t tmpfs none $it; done");
@@ -34,7 +39,6 @@ impl Lab {
             command.args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
             command
         };
-        let needed = [&NEEDED, programs].concat();
         let check = format!("for it in {}; do command -v $it || exit; done", needed.join(" "));
         if !unshare().args(["sh", "-c", &check]).output().is_ok_and(|output| output.status.success()) {
             eprintln!("skipped: it needs root and {}; .ci/setup installs them", needed.join(", "));
