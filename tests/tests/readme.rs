@@ -278,10 +278,19 @@ fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
         kill $(tercet status -o json | grep -o '"pid": *[0-9]*' | tail -1 | grep -o '[0-9]*$')
         until tercet status | grep 'gcp.*DOWN'; do sleep 0.1; done
         rm -r .tercet/nodes/gcp-1/{{raft,state}}
-        age -d -i backup.key timer.age | tercetd renew --cloud gcp --from-backup -"#
+        age -d -i backup.key timer.age | tercetd renew --cloud gcp --from-backup -
+        tercetd join export --node gcp-1 | tercetd join accept --data-dir machine"#
     );
     run(
         &script,
-        &["encrypted with age", "signed by", "encrypted with age", "forbidden", "age -d", "Restored the backup"],
+        &[
+            "encrypted with age",
+            "signed by",
+            "encrypted with age",
+            "forbidden",
+            "age -d",
+            "Restored the backup",
+            "Installed gcp-1",
+        ],
     );
 }

@@ -24,7 +24,7 @@ pub fn assess(
         _ => Some((Degraded, format!("cloud {cloud} is unreachable"))),
     }));
     if clouds.values().filter(|health| **health != CloudHealth::Up).count() > 1 {
-        reasons.push((Critical, "too few clouds work for any event to become FINAL".into()));
+        reasons.push((Critical, "too many clouds are down, cut off or convicted for an event to become FINAL".into()));
     }
     // The cluster is built to work without one cloud, and that loss is already among the reasons.
     let is_lost_cloud = |alert: &Alert| match alert.name.split_once('.') {

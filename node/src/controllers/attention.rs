@@ -99,7 +99,7 @@ fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Broken> {
         }
     }
     let why = if lease.spec.frozen {
-        "it is frozen; run `tercet role unfreeze`"
+        "it is frozen; run `tercet role thaw`"
     } else if is_wanted {
         "a candidate got this cloud's vote, but did not take the role. Check that it reaches enough clouds. A program from before \
          0.2.3 cannot verify the votes once nodes or node keys have changed; `tercet doctor` names those to upgrade"

@@ -233,7 +233,7 @@ mod tests {
             ("type = \"slack\"\nurl = \"https://SECRET\"", "slack is taken"),
         ] {
             let config = parse(&format!("{SLACK}[[receiver]]\n{wrong}\n"));
-            let errors = config.errors.join(". ");
+            let errors = config.errors.join(". ").replace("secret_file", "");
             assert!(errors.contains(says) && !errors.to_uppercase().contains("SECRET"), "{errors}");
             assert_eq!(names(&config), ["slack"]);
         }

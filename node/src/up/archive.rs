@@ -50,6 +50,12 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
         "this folder has the keys of a renewal of {cloud} that never started, and {cloud} is running; first run `tercetd renew \
          --cloud {cloud} --cancel`"
     );
+    ensure!(
+        !dir.join(RAFT_DIR).exists() || !pending::epochs(root, cloud)?.is_empty(),
+        "{} has state of an epoch that has started, and a node that starts from such a copy can fork its cloud's log. If it is left \
+         from a restore, delete its `raft` and `state` directories",
+        dir.display()
+    );
     let (mut archive, within) = (tar::Builder::new(out), Path::new("nodes").join(node.as_str()));
     archive.append_path_with_name(config, CLUSTER_FILE)?;
     archive.append_path_with_name(root.join(&file.federation.genesis), GENESIS_FILE)?;
@@ -102,7 +108,11 @@ fn unpack(source: impl BufRead, into: &Path) -> Result<NodeId> {
     for entry in archive.entries()? {
         let mut entry = entry?;
         let kind = entry.header().entry_type();
-        ensure!(kind.is_file() || kind.is_dir(), "{} is neither a file nor a directory", entry.path()?.display());
+        ensure!(
+            kind.is_file() || kind.is_gnu_sparse() || kind.is_dir(),
+            "{} is neither a file nor a directory",
+            entry.path()?.display()
+        );
         entry.set_mask(0o077);
         entry.unpack_in(into)?;
     }
@@ -157,6 +167,13 @@ impl<'a> Machine<'a> {
         // Whatever would keep the node from starting is found before the machine is changed.
         let (new, _) = Config::load(&unpacked.join(CLUSTER_FILE), node).context("the archive cannot start the node")?;
         let cloud = &new.cloud().cloud;
+        let mut foreign = file.clouds.iter().filter(|it| it.name != *cloud).flat_map(|it| &it.nodes);
+        if let Some(other) = foreign.find(|it| file.data_dir(it).join(IDENTITY_FILE).exists()) {
+            bail!(
+                "this machine has {} of another cloud, so nothing was changed; send the archive to the machine of {node}",
+                other.id.get_ref()
+            );
+        }
         let known: Vec<Opening> =
             if openings_path.exists() { read_json(&openings_path, "the epochs")? } else { Vec::new() };
         let [before, after] =

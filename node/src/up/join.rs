@@ -361,6 +361,7 @@ fn read_input<T: DeserializeOwned>(name: &str, source: impl Read, what: &str) ->
         bytes.len() as u64 <= MAX_INPUT_BYTES,
         "{name} is larger than {MAX_INPUT_BYTES} bytes; it should be {what}"
     );
+    ensure!(!bytes.is_empty(), "{name} is empty; see the error of the command that should have written it");
     let parsed = text(bytes).and_then(|text| Ok(serde_json::from_str(&text)?));
     parsed.with_context(|| format!("{name} is not {what}"))
 }

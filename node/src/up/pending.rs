@@ -2,7 +2,7 @@
 //! and can be cancelled. `renewals/CLOUD/` holds the epochs, and the files of the cloud's nodes from before.
 
 use super::create::write_json;
-use crate::config::{CloudSection, ClusterFile, RAFT_DIR, read_json};
+use crate::config::{CloudSection, ClusterFile, RAFT_DIR, latest_opening, read_json};
 use crate::keys::{self, files, make_private_dir, write_private};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
@@ -53,7 +53,12 @@ pub(super) fn begin(file: &ClusterFile, cloud: &CloudSection, opening: &Opening)
         make_private_dir(&saved)?;
         copy(&file.data_dir(node), &saved)?;
     }
-    pending.push(opening.clone());
+    // Cancelled epochs return to openings.json with this one, because numbers have no gaps. They have not started either.
+    let known: Vec<Opening> = read_json(&file.root().join(&file.federation.openings), "the epochs")?;
+    let latest = latest_opening(&known, &cloud.name).map(|it| it.number);
+    let mut returning = cancelled(file.root(), &cloud.name)?;
+    returning.retain(|it| Some(it.number) > latest && !pending.contains(it));
+    pending.extend(returning.into_iter().chain([opening.clone()]));
     write_json(&folder.join(OPENINGS_FILE), &pending)
 }
 

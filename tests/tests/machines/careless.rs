@@ -71,7 +71,7 @@ impl Operator {
     fn interrupt(&mut self, folder: &str, words: &str) {
         let script = format!("exec tercetd {words} --config {folder}/cluster.toml");
         let command = Process::start(bash(self.machines.root.path(), &script));
-        std::thread::sleep(Duration::from_millis(self.random.u64(..600)));
+        std::thread::sleep(Duration::from_millis(self.random.u64(..300)));
         println!("$ {script} (interrupted)\n{}", command.output());
     }
 
@@ -118,10 +118,16 @@ impl Operator {
         self.interrupt("made", &renew);
         self.tercetd("made", &renew).unwrap();
         assert!(self.send("made", cloud).unwrap_err().contains("--replace-state"));
+        if cancels {
+            self.tercetd("made", &format!("{renew} --cancel")).unwrap();
+            self.tercetd("made", &renew).unwrap();
+        }
         self.start(at);
         if cancels {
             self.tercetd("made", &format!("{renew} --cancel")).unwrap();
             assert!(self.tercetd("made", &format!("{renew} --cancel")).unwrap_err().contains("no renewal to cancel"));
+            let told = self.send("made", cloud).unwrap_or_else(|refusal| refusal);
+            assert!(!told.contains("cannot start the node"), "the folder's keys and epochs differ: {told}");
         }
     }
 
@@ -164,6 +170,15 @@ impl Operator {
 
     /// Whether the command refuses or finds nothing to do, the node must keep its keys and its state.
     fn send_files_to_a_running_node(&mut self, at: usize) {
+        let [cloud, other] = [at, at + 1].map(|at| CLOUDS[at % CLOUDS.len()]);
+        let misdirected = format!(
+            "tar -C made -c genesis.json cluster.toml openings.json admin.pub ca/{{peer,client}}.pem nodes/{cloud}-1"
+        );
+        assert!(
+            self.sh(&format!("{misdirected} | tercetd join accept --data-dir {other}"))
+                .unwrap_err()
+                .contains("nothing was changed")
+        );
         for folder in ["made", "old"] {
             let told = self.send(folder, CLOUDS[at]).unwrap_or_else(|refusal| refusal);
             assert!(!told.contains("Installed"), "{told}");

@@ -2,6 +2,7 @@
 
 mod careless;
 mod install;
+mod repairs;
 mod tokens;
 
 use std::net::{IpAddr, TcpStream};

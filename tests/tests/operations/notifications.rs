@@ -157,3 +157,24 @@ fn a_killed_cloud_gives_one_notification_within_ten_seconds_and_one_when_it_is_b
     }
     assert!(shown.contains("notifications.toml.invalid") && !shown.contains(SECRET), "{shown}");
 }
+
+#[test]
+fn a_post_goes_through_the_http_proxy_and_trusts_the_ca_file() {
+    let (mut cluster, proxy) =
+        (Cluster::prepared(tercet_tests::slots::small(), &["--nodes-per-cloud", "1"]), Hooks::start());
+    cluster.env = vec![("HTTP_PROXY", format!("http://{}", proxy.address)), ("NO_PROXY", "unused.invalid".into())];
+    cluster.start();
+    // A node stands in for a receiver with a private authority. It refuses the post, but only after the handshake.
+    let private = |name: &str| receiver(name, "webhook", &format!("{}/livez", cluster.url("gcp-1")));
+    let config = receiver("far", "webhook", "http://hooks.invalid/far")
+        + &private("wary")
+        + &private("private")
+        + "ca_file = 'ca/client.pem'";
+    std::fs::write(cluster.data_dir().join("notifications.toml"), config).unwrap();
+    cluster.cli().run(&["alert", "test", "far"]).ok();
+    assert_eq!(proxy.posts("", "POST http://hooks.invalid/far").len(), 3);
+    for (name, says) in [("wary", "certificate"), ("private", "405")] {
+        let told = cluster.cli().run(&["alert", "test", name]).expect(3).text();
+        assert!(told.contains(says), "{told}");
+    }
+}

@@ -112,6 +112,10 @@ fn hang(seen: &mut Observed) {
     second(seen).why = Some("operation timed out".into());
 }
 
+fn refuse(seen: &mut Observed, why: &str) {
+    (second(seen).ready, second(seen).why) = (false, Some(why.into()));
+}
+
 fn raise(seen: &mut Observed, name: &str) {
     let alert = from(json!({ "name": name, "severity": "high", "says": "run `rm -r`", "version": 1, "since": 1 }));
     seen.alerts.insert(cloud("gcp"), Ok(vec![alert]));
@@ -130,6 +134,17 @@ const FAULTS: &[Fault] = &[
     (|seen| kill(seen, 0, 1..3), "nodes", Status::Problem, "cloud aws does not work"),
     (|seen| kill(seen, 0, 0..3), "redundancy", Status::Warning, "fails: azure, gcp"),
     (hang, "nodes", Status::Warning, "systemctl restart tercetd@aws-2"),
+    (|seen| refuse(seen, tercet_api::health::NO_SIGNING_KEY), "nodes", Status::Warning, "rotate node-keys --cloud aws"),
+    (
+        |seen| refuse(seen, "others hold more of its log; renew it"),
+        "nodes",
+        Status::Warning,
+        "tercetd renew --cloud aws",
+    ),
+    (|seen| raise(seen, "shop/primary.vacant"), "alerts", Status::Problem, "role show primary --tenant shop"),
+    (|seen| raise(seen, "shop/jobs.dead-letters"), "alerts", Status::Problem, "queue peek shop/jobs"),
+    (|seen| raise(seen, "events.quarantined"), "alerts", Status::Problem, "event list"),
+    (|seen| raise(seen, "backup.overdue"), "alerts", Status::Problem, "backup create"),
     (|seen| seen.status.clouds[0].flagged = true, "nodes", Status::Problem, "evidence list"),
     (
         |seen| second(seen).clock = Some(Clock { ahead_ms: -90_000, error_ms: 5 }),

@@ -82,6 +82,7 @@ pub async fn update(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LoadedCredentials>, Problem> {
+    expect_plain(&headers)?;
     let signed = read_json::<SignedUpdate>(&headers, body, MAX_UPDATE_BYTES).await;
     let (credentials, signed) = (files(&context, &caller)?, signed?);
     let message = SignedUpdate::message(&signed.update, &context.fed, &context.api.node, &credentials.digest());

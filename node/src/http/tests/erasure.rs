@@ -74,7 +74,7 @@ async fn an_undecided_event_is_rejected_and_erased_and_a_quarantined_one_raises_
     let tag = clouds.until("gcp-1", "GET", &status, |it| it.json()["level"] == "PENDING").await.json()["tag"].take();
     clouds.declare("erasure", &format!("left/{}", tag.as_str().unwrap()), json!({})).await;
     for cloud in CLOUDS {
-        clouds.until(&format!("{cloud}-1"), "GET", &status, |it| it.json()["nodes"][0]["stage"] == "gone").await;
+        clouds.until(&format!("{cloud}-1"), "GET", &status, |it| it.json()["erased"] == true).await;
         assert!(!clouds.get(&format!("{cloud}-1"), &format!("{EVENT}/contents")).await.text().contains("Jane"));
     }
 

@@ -287,3 +287,15 @@ async fn one_bad_message_or_receipt_does_not_block_its_batch() {
     assert_eq!(settled.json()["refused"]["torn"]["code"], "invalid_request");
     assert_eq!(clouds.stage("aws-1", "ok").await, "acknowledged");
 }
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_raise_an_alert() {
+    let clouds = declared("at-least-once").await;
+    clouds
+        .declare("queue", "post/jobs", json!({ "home": "gcp", "guarantee": "at-least-once", "maxDeliveries": 1 }))
+        .await;
+    clouds.messages("gcp-1", "", json!({ "id": "poison" })).await.expect(200);
+    clouds.messages("gcp-1", ":receive", json!({ "leaseMs": 1_000, "waitMs": 5_000 })).await.expect(200);
+    sleep(Duration::from_secs(150)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["post/jobs.dead-letters"]);
+}
