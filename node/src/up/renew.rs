@@ -86,7 +86,7 @@ impl<'a> Renewal<'a> {
             let mut remains = [RAFT_DIR].into_iter().chain(backup.map(|_| STATE_DIR)).map(|name| folder.join(name));
             if let Some(remains) = remains.find(|it| it.exists()) {
                 bail!(
-                    "{} still exists: if {} runs from this directory, start it instead. If the state is really lost, is an old copy \
+                    "{} still exists: start {} instead, if it runs from this directory. If the state is really lost, is an old copy \
                      or is left from a restore, send it nowhere, and first move the \
                      `raft` and `state` directories of every node of {cloud} away; the cloud will fetch what the other \
                      clouds hold of its log",
