@@ -101,13 +101,13 @@ impl Core {
             members::change::run(federation.clone()),
         );
         let membership = AbortOnDropHandle::new(tokio::spawn(membership.map(drop)));
-        let lists = members::gossip::handler(members.clone());
-        let same_cloud = Arc::new(move |peer: &NodeId| members.admits_to_cloud(peer));
+        let known = members.clone();
+        let same_cloud = Arc::new(move |peer: &NodeId| known.admits_to_cloud(peer));
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
         let published = Published::default();
         let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run_with(published.clone())));
-        let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(lists));
+        let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(members));
         Ok(Self { replica, federation, controllers, membership, published, _server: server })
     }
 

@@ -84,7 +84,7 @@ fn build() -> PathBuf {
             "--bin",
             "tercet",
             "--profile",
-            if name == "debug" { "dev" } else { name },
+            if name == "debug" { "test" } else { name },
         ])
         .arg("--target-dir")
         .arg(target)

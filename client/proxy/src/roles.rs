@@ -23,6 +23,7 @@ use tercet::http::Call;
 use tercet::leases::{Candidate, Held, Views, Waiting, boottime};
 use tercet::{loopback, tell};
 use tercet_core::ids::{HolderId, LeaseId, TenantId};
+use tercet_core::leases::ABANDONED;
 use tercet_core::rejection::Code;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -98,9 +99,10 @@ impl Session {
         })
     }
 
-    async fn end(self, why: &str) {
+    /// Returns the lease, for the caller to release.
+    fn end(self, why: &str) -> Held {
         tell!("{} no longer holds {}/{}: {why}", self.candidate, self.role.0, self.role.1);
-        self.held.release(None).await;
+        self.held
     }
 }
 
@@ -234,7 +236,7 @@ impl Roles {
             sleep(left).await;
         };
         if let Some(session) = expired {
-            session.end("the program did not renew it in time").await;
+            session.end(ABANDONED).abandon().await;
         }
     }
 
@@ -264,7 +266,7 @@ async fn renew(
     }
     // A loss is final, even if a late round of votes would still extend the lease.
     if let Some(session) = roles.remove(&role, &id) {
-        tokio::spawn(session.end("the lease ended before it was renewed"));
+        tokio::spawn(session.end("the lease ended before it was renewed").abandon());
     }
     let detail = format!("this session does not hold role {}/{}; stop acting, and acquire it again", role.0, role.1);
     Err(Failure::new(Code::StaleToken, detail))
@@ -280,7 +282,7 @@ async fn release(
     let session = roles.remove(&role, &id);
     let was_held = session.is_some();
     if let Some(session) = session {
-        session.end("the program released it").await;
+        session.end("the program released it").release(None).await;
     }
     Ok(Proof::No.json(json!({ "released": was_held })))
 }

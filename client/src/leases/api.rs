@@ -112,7 +112,18 @@ impl Client {
 
     /// Gives the lease back at one cloud.
     pub async fn release_lease(&self, cloud: &CloudId, release: &Release, within: Duration) -> Result<(), Error> {
-        let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
+        self.send_release(cloud, release, false, within).await
+    }
+
+    pub(super) async fn send_release(
+        &self,
+        cloud: &CloudId,
+        release: &Release,
+        is_abandoned: bool,
+        within: Duration,
+    ) -> Result<(), Error> {
+        let mut call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
+        call.query.extend(is_abandoned.then(|| ("abandoned", true.to_string())));
         let call = call.json(&ReleaseRequest::from(release));
         self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
     }

@@ -132,7 +132,7 @@ impl Candidate {
     /// Takes votes back that were too few, for whoever stops to wait.
     pub async fn withdraw(&self) {
         // Clouds that do not hear of it in time are told on.
-        let _ = timeout(WITHDRAW, self.shared.give_back(None)).await;
+        let _ = timeout(WITHDRAW, self.shared.give_back(None, false)).await;
     }
 
     /// Waits until it is this candidate's turn, and wins the lease. Gives up after `patience`, if there is one, and says what
@@ -172,7 +172,7 @@ impl Candidate {
                     if let Some(why) = lock(&self.shared.forbidden).take() {
                         self.wait_for(Waiting::Clouds(why));
                     }
-                    self.shared.give_back(None).await;
+                    self.shared.give_back(None, false).await;
                     random(SPLIT_PAUSE.max(self.shared.duration / 2))
                 }
                 Plan::Wait(wait) => {
@@ -363,7 +363,7 @@ impl Shared {
 
     /// Gives back what was gained. Returns once enough clouds know it for a successor to be granted the lease, or
     /// when the time for telling is over.
-    async fn give_back(self: &Arc<Self>, to: Option<HolderId>) {
+    async fn give_back(self: &Arc<Self>, to: Option<HolderId>, is_abandoned: bool) {
         let Some(release) = self.campaign().release(to) else { return };
         let release: Arc<Release> = Arc::new(release);
         *lock(&self.released) = Some(release.clone());
@@ -371,7 +371,7 @@ impl Shared {
         for cloud in self.voters.clone() {
             let (shared, release, told) = (self.clone(), release.clone(), told.clone());
             tokio::spawn(async move {
-                match shared.client.release_lease(&cloud, &release, TELL_TIMEOUT).await {
+                match shared.client.send_release(&cloud, &release, is_abandoned, TELL_TIMEOUT).await {
                     Ok(()) => {
                         let _ = told.send(cloud);
                     }
@@ -443,8 +443,17 @@ impl Held {
 
     /// Gives the lease back: to whoever comes, or to `to` alone. Who calls this has stopped to act.
     pub async fn release(self, to: Option<HolderId>) {
+        self.end(to, false).await;
+    }
+
+    /// Releases the lease for a program that has died. Unlike after [`Self::release`], an alert is raised if nobody succeeds it.
+    pub async fn abandon(self) {
+        self.end(None, true).await;
+    }
+
+    async fn end(self, to: Option<HolderId>, is_abandoned: bool) {
         self.renewing.abort();
-        self.shared.give_back(to).await;
+        self.shared.give_back(to, is_abandoned).await;
         let _ = timeout(SHOW_GRACE, self.shared.showing.closed()).await;
     }
 }

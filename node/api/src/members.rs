@@ -12,6 +12,8 @@ pub const VERSIONS_HEADER: &str = "tercet-members";
 /// The detail with which a node refuses requests until it has been added and has caught up. The refusal names the node in `node`.
 pub const JOINING: &str =
     "this node is joining its cloud and has not caught up yet; add it with `tercet member add`, or ask another node";
+/// Begins the reason of a node that is not ready because the members of its cloud have the files of different epochs.
+pub const MISSED_RENEWAL: &str = "a node missed a renewal of this cloud";
 /// The file in which nodes and clients keep the [`MemberLists`].
 pub const LISTS_FILE: &str = "members.json";
 

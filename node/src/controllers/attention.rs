@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tercet_core::ids::TenantId;
-use tercet_core::leases::{Lease, Scope};
+use tercet_core::leases::{ABANDONED, Change, Lease, Scope, What};
 use tercet_core::queues::Stage;
 use tercet_core::records::Broken;
 use tokio::time::{Instant, sleep};
@@ -18,6 +18,8 @@ const SCAN_EVERY: Duration = Duration::from_secs(5);
 const VACANT_AFTER_MS: u64 = 30_000;
 /// Whoever caused a quarantine or a dead letter may deal with it at once.
 const LASTING: Duration = Duration::from_secs(120);
+/// How far back a role's history is searched for the latest release.
+const RECENT_CHANGES: u64 = 16;
 const VACANT: &str = "vacant";
 
 #[derive(Default)]
@@ -92,7 +94,12 @@ fn vacancy(view: &View<'_>, lease: &Lease) -> Result<Option<String>, Broken> {
         return Ok(None);
     };
     let is_wanted = lease.vote.as_ref().is_some_and(|vote| vote.claim.session != tenure.session);
-    if tenure.released && !is_wanted {
+    let is_abandoned = || -> Result<bool, Broken> {
+        let is_release = |it: &Change| matches!(it.what, What::Released { token, .. } if token == tenure.token);
+        let release = view.state.lease_history(view.records, lease, RECENT_CHANGES)?.into_iter().find(is_release);
+        Ok(release.is_some_and(|it| it.why.as_deref() == Some(ABANDONED)))
+    };
+    if tenure.released && !is_wanted && !is_abandoned()? {
         let agents = view.state.agents(view.records, &lease.spec.tenant)?;
         if tercet_core::agents::elect(&agents, lease, view.now).candidates.is_empty() {
             return Ok(None);

@@ -11,10 +11,11 @@ mod plan;
 mod tests;
 
 use crate::config::{CloudEntry, Directory, NodeEntry, latest_opening};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use tercet_api::members::MemberLists;
+use tercet_api::members::{MISSED_RENEWAL, MemberLists};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::members::{ListedNode, MemberList, owner_of_name};
@@ -36,6 +37,8 @@ struct Inner {
     save: Mutex<Save>,
     /// Whether a node that no list names has connected since the last check.
     met_stranger: AtomicBool,
+    /// The epoch that each member of this cloud named when it last connected.
+    epochs: Mutex<BTreeMap<NodeId, u32>>,
     /// Held on the leader while it plans or carries out a step of a change.
     changing: tokio::sync::Mutex<()>,
 }
@@ -56,7 +59,16 @@ impl Members {
         }
         let current = watch::Sender::new(Arc::new(Current::new(&configured, lists)));
         let (save, met_stranger, changing) = (Mutex::new(save), AtomicBool::new(false), Default::default());
-        Self(Arc::new(Inner { configured, node, cloud, current, save, met_stranger, changing }))
+        Self(Arc::new(Inner {
+            configured,
+            node,
+            cloud,
+            current,
+            save,
+            met_stranger,
+            epochs: Mutex::default(),
+            changing,
+        }))
     }
 
     /// For a node without a disk. After a restart it learns the lists from the others again.
@@ -111,6 +123,37 @@ impl Members {
     /// Whether a node that connects is a member of this cloud.
     pub(crate) fn admits_to_cloud(&self, peer: &NodeId) -> bool {
         self.admit(peer).is_some_and(|cloud| cloud == self.0.cloud)
+    }
+
+    /// The number of the epoch that this node's files are for.
+    pub(crate) fn epoch(&self) -> u32 {
+        latest_epoch(&self.0.configured, &self.0.cloud)
+    }
+
+    /// Records the epoch that a member of this cloud names when it connects, and returns whether it is this node's.
+    pub(crate) fn admits_epoch(&self, peer: &NodeId, epoch: u32) -> bool {
+        let before = self.0.epochs.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.clone(), epoch);
+        if epoch != self.epoch() && before != Some(epoch) {
+            tracing::warn!(%peer, "refused: it has the files of epoch {epoch}, and this node those of epoch {}", self.epoch());
+        }
+        epoch == self.epoch()
+    }
+
+    /// Names the members that missed a renewal of this cloud, which may include this node, and says what to do.
+    pub(crate) fn missed_renewal(&self) -> Option<String> {
+        let (mut epochs, nodes) =
+            (self.0.epochs.lock().unwrap_or_else(PoisonError::into_inner).clone(), self.own_nodes());
+        epochs.retain(|node, _| nodes.contains(node));
+        epochs.insert(self.0.node.clone(), self.epoch());
+        let latest = *epochs.values().max()?;
+        let behind = Vec::from_iter(epochs.iter().filter(|(_, epoch)| **epoch < latest).map(|(node, _)| node.as_str()));
+        (!behind.is_empty()).then(|| {
+            format!(
+                "{MISSED_RENEWAL}: epoch {latest} is not installed on {}; stop each, install its files with `tercetd join accept \
+                 --replace-state`, and start it",
+                behind.join(" and ")
+            )
+        })
     }
 
     /// The cloud of a node that connects. An unknown node may have joined while this one was away, so it prompts a request for lists.
@@ -168,8 +211,11 @@ impl Members {
 
 /// A list of this node's own cloud must be of its epoch, because each epoch has its own Raft group and ids.
 fn is_acceptable(configured: &Directory, own: &CloudId, list: &MemberList) -> bool {
-    let epoch = latest_opening(&configured.openings, &list.cloud).map_or(0, |opening| opening.number);
-    (list.cloud != *own || list.epoch == epoch) && list.check(&configured.genesis).is_ok()
+    (list.cloud != *own || list.epoch == latest_epoch(configured, own)) && list.check(&configured.genesis).is_ok()
+}
+
+fn latest_epoch(configured: &Directory, cloud: &CloudId) -> u32 {
+    latest_opening(&configured.openings, cloud).map_or(0, |opening| opening.number)
 }
 
 impl Current {

@@ -3,7 +3,7 @@
 //! failed dial fail with that dial's error.
 
 use super::reach::Reach;
-use super::{MEMBER_LISTS, Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
+use super::{EPOCH, MEMBER_LISTS, Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
 use crate::env::{Connection, Env};
 use crate::members::Members;
 use bytes::Bytes;
@@ -181,6 +181,9 @@ impl Inner {
         let open = async {
             let mut connection = self.env.network.dial(to.clone()).await?;
             connection.sink.send(Bytes::copy_from_slice(&[service])).await?;
+            if let Some(members) = self.members.as_ref().filter(|_| service == Service::Cloud as u8) {
+                connection.sink.send(frame(u64::MAX, EPOCH, &members.epoch().to_be_bytes())).await?;
+            }
             Ok(connection)
         };
         let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("{to} does not answer")));

@@ -48,6 +48,10 @@ impl Service {
 /// The first frame of a connection on which two nodes exchange member lists (`members/gossip.rs`).
 const MEMBER_LISTS: u8 = 3;
 
+/// In place of a method: the first request of a `Cloud` connection names the caller's epoch, and needs no answer. Each epoch has its own
+/// Raft group, whose log must never mix with another's. Older nodes neither send nor understand it.
+const EPOCH: u8 = 255;
+
 /// Methods of the `Cloud` service: the first byte of each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Method {

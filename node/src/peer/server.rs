@@ -1,8 +1,11 @@
 //! The server side of peer connections: accepts them, reads which service each is for, and answers requests. The
 //! server's task owns every connection and request, so dropping the server ends them all.
 
-use super::{Handler, MEMBER_LISTS, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe};
+use super::{
+    EPOCH, Handler, MEMBER_LISTS, Method, STATUS_FAILED, STATUS_OK, Service, Slots, StreamHandler, frame, unframe,
+};
 use crate::env::{Connection, Env, FrameSink};
+use crate::members::Members;
 use crate::shares::Shares;
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -39,7 +42,7 @@ struct Routes {
     same_cloud: Arc<dyn Fn(&NodeId) -> bool + Send + Sync>,
     methods: HashMap<Method, Handler>,
     federation: StreamHandler,
-    member_lists: Option<StreamHandler>,
+    members: Option<Members>,
 }
 
 impl PeerServer {
@@ -53,15 +56,15 @@ impl PeerServer {
         Self::start_with(env, same_cloud, methods, federation, None)
     }
 
-    /// The same for a node that exchanges member lists.
+    /// The same for a node that exchanges member lists, and refuses members of another epoch.
     pub(crate) fn start_with(
         env: Env,
         same_cloud: Arc<dyn Fn(&NodeId) -> bool + Send + Sync>,
         methods: Vec<(Method, Handler)>,
         federation: StreamHandler,
-        member_lists: Option<StreamHandler>,
+        members: Option<Members>,
     ) -> Self {
-        let routes = Arc::new(Routes { same_cloud, methods: methods.into_iter().collect(), federation, member_lists });
+        let routes = Arc::new(Routes { same_cloud, methods: methods.into_iter().collect(), federation, members });
         Self { task: tokio::spawn(accept_all(env, routes)) }
     }
 }
@@ -91,8 +94,8 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_FRAME_TIMEOUT, connection.source.recv()).await else {
         return;
     };
-    if let Some(exchange) = routes.member_lists.as_ref().filter(|_| *first == [MEMBER_LISTS]) {
-        return exchange(connection).await;
+    if let Some(members) = routes.members.clone().filter(|_| *first == [MEMBER_LISTS]) {
+        return crate::members::gossip::handler(members)(connection).await;
     }
     let service = if first.len() == 1 { Service::from_byte(first[0]) } else { None };
     match service {
@@ -123,6 +126,13 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
         // The peer may have been removed since it connected.
         let Some(request) = request.filter(|_| (routes.same_cloud)(&peer)) else { return Ok(()) };
         let (id, method, payload) = unframe(request).ok_or(io::ErrorKind::InvalidData)?;
+        if let Some(members) = routes.members.as_ref().filter(|_| method == EPOCH) {
+            let epoch = payload[..].try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+            match members.admits_epoch(&peer, u32::from_be_bytes(epoch)) {
+                true => continue,
+                false => return Ok(()),
+            }
+        }
         let handler = Method::from_byte(method).and_then(|method| Some((method, routes.methods.get(&method)?)));
         let Some((method, handler)) = handler else {
             refuse(&answers, id, "this node does not know that method; is it of another version?").await;

@@ -386,6 +386,11 @@ impl Replica {
         self.inner.shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
+    /// Why this node refuses members of its cloud, or is refused by them, after a renewal.
+    pub(crate) fn missed_renewal(&self) -> Option<String> {
+        self.inner.shared.known.members.as_ref()?.missed_renewal()
+    }
+
     /// The disk that the applied state is on.
     pub fn disk(&self) -> Option<Disk> {
         self.inner.shared.store.engine.disk()

@@ -4,6 +4,7 @@
 //!
 //! Installing never replaces the machine's cluster.toml, and sets no state aside unless it is told to.
 
+use super::join::CLUSTER_FILE;
 use super::machines::is_running;
 use super::reports::{OUTDATED, Report, Reports};
 use super::{pending, program};
@@ -21,7 +22,6 @@ use tercet_core::genesis::Genesis;
 use tercet_core::ids::NodeId;
 use tercet_core::quote::word;
 
-const CLUSTER_FILE: &str = "cluster.toml";
 const GENESIS_FILE: &str = "genesis.json";
 const AUTHORITIES: [&str; 2] = [keys::PEER_CA, keys::CLIENT_CA];
 /// Where a tar archive has its magic word.
@@ -56,6 +56,14 @@ pub async fn export_node(config: &Path, node: &NodeId, out: impl Write + IsTermi
          from a restore, delete its `raft` and `state` directories",
         dir.display()
     );
+    let has_run = |(_, it): (_, &Report)| matches!(it, Report::Running { status, .. } if status.counts.sealed > 0);
+    let is_running_here = reports.of(cloud).any(|(_, it)| !matches!(it, Report::Silent));
+    let ran_before = file.clouds.iter().any(|other| reports.of(&other.name).any(has_run));
+    if ran_before && !is_running_here && pending::epochs(root, cloud)?.is_empty() {
+        eprintln!(
+            "warning: {cloud} has run before, and none of its nodes answers; if it has lost its state, run `tercetd renew --cloud {cloud}` first"
+        );
+    }
     let (mut archive, within) = (tar::Builder::new(out), Path::new("nodes").join(node.as_str()));
     archive.append_path_with_name(config, CLUSTER_FILE)?;
     archive.append_path_with_name(root.join(&file.federation.genesis), GENESIS_FILE)?;
@@ -158,6 +166,7 @@ impl<'a> Machine<'a> {
         Ok(Self { root, unpacked, incoming: node_dir(unpacked, &node), node, file, dir })
     }
 
+    /// Checks everything before it changes the machine.
     fn install(&self, replace_state: bool) -> Result<String> {
         let Self { root, unpacked, node, file, incoming, dir } = self;
         let (config, openings_path) = (root.join(CLUSTER_FILE), root.join(&file.federation.openings));
@@ -202,6 +211,22 @@ impl<'a> Machine<'a> {
                 dir.display()
             );
         }
+        let mut notes = self.replace_files()?;
+        let (own, _) = Config::load(&config, node)?;
+        let addresses = |it: &Config| {
+            Vec::from_iter(it.directory.clouds.iter().flat_map(|it| &it.nodes).map(|it| (it.peer_addr, it.client_addr)))
+        };
+        if addresses(&own) != addresses(&new) {
+            notes +=
+                &format!(" Warning: {} has other addresses than the cluster folder; correct it.", config.display());
+        }
+        Ok(format!("Installed {node}.{notes} {start}"))
+    }
+
+    /// Returns a sentence on the node's former files, if it had any.
+    fn replace_files(&self) -> Result<String> {
+        let Self { root, unpacked, file, incoming, dir, .. } = self;
+        let (config, openings_path) = (root.join(CLUSTER_FILE), root.join(&file.federation.openings));
         // Its contents are moved, because the directory may be a mount point.
         let entries = |of: &Path| fs::read_dir(of)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
         make_private_dir(dir)?;
@@ -230,15 +255,7 @@ impl<'a> Machine<'a> {
         let mut names = entries(incoming)?;
         names.sort_by_key(|name| name == IDENTITY_FILE);
         names.iter().try_for_each(|name| put(&incoming.join(name), &dir.join(name)))?;
-        let (own, _) = Config::load(&config, node)?;
-        let addresses = |it: &Config| {
-            Vec::from_iter(it.directory.clouds.iter().flat_map(|it| &it.nodes).map(|it| (it.peer_addr, it.client_addr)))
-        };
-        if addresses(&own) != addresses(&new) {
-            aside +=
-                &format!(" Warning: {} has other addresses than the cluster folder; correct it.", config.display());
-        }
-        Ok(format!("Installed {node}.{aside} {start}"))
+        Ok(aside)
     }
 
     fn install_certificates(&self) -> Result<String> {

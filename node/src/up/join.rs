@@ -30,7 +30,7 @@ use tercet_core::register::tokens::PublicToken;
 const MAX_INPUT_BYTES: u64 = 4 << 20;
 /// The approved request, kept where it was approved.
 const REQUEST_FILE: &str = "request.json";
-const CLUSTER_FILE: &str = "cluster.toml";
+pub(super) const CLUSTER_FILE: &str = "cluster.toml";
 
 /// A new node's name, addresses and public TLS keys. It holds no secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -300,7 +300,7 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
         ));
     }
     Ok(format!(
-        "{node} is ready to join {cloud}. Start it:
+        "{node} is ready to join {cloud}. Start it with `systemctl enable --now tercetd@{node}`, or:
 
   {tercetd} run --config {config} --node {node}
 

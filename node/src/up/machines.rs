@@ -53,6 +53,12 @@ and `tercetd renew` needs them. Copy admin.token to no node: it opens every clou
     ))
 }
 
+/// The command that sends a node's archive to its machine.
+pub(super) fn exporting(config: &Path, node: &NodeSection) -> String {
+    let (id, host) = (node.id.get_ref(), node.peer_addr.get_ref().host());
+    format!("  tercetd join export --config {} --node {id} | \\\n    ssh {host} tercetd join accept", word(config))
+}
+
 /// The command that brings a renewed node's files, or only its certificates, to its machine. `tercetd join accept` decides where they go.
 pub(super) fn copying(dir: &Path, node: &NodeSection, is_renewed: bool) -> String {
     let (id, host) = (node.id.get_ref(), node.peer_addr.get_ref().host());

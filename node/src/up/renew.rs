@@ -4,7 +4,7 @@
 
 use super::certificates::Authorities;
 use super::create::{ROOTS, sign_opening, write_json};
-use super::machines::{copying, is_local, is_running};
+use super::machines::{copying, exporting, is_local, is_running};
 use super::prepare::lock_cloud;
 use super::restore::{Backup, remove_draft};
 use super::{pending, program};
@@ -13,7 +13,7 @@ use crate::config::{
 };
 use crate::env::Entropy;
 use crate::keys::{self, KeyError, load_signing_key, make_private_dir, make_signing_key, write_signing_key};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
 use tercet_core::certificate::TrustBundle;
 use tercet_core::epochs::Opening;
@@ -85,6 +85,12 @@ impl<'a> Renewal<'a> {
             let folder = file.data_dir(node);
             let mut remains = [RAFT_DIR].into_iter().chain(backup.map(|_| STATE_DIR)).map(|name| folder.join(name));
             if let Some(remains) = remains.find(|it| it.exists()) {
+                ensure!(
+                    is_local(node) || pending::epochs(root, cloud)?.is_empty(),
+                    "a restore of {cloud} is prepared and has not started. Send each node its files:\n\n{}\n\nTo begin again, delete \
+                     the `raft` and `state` directories of its nodes in this folder",
+                    Vec::from_iter(section.nodes.iter().map(|node| exporting(config, node))).join("\n")
+                );
                 bail!(
                     "{} still exists: start {} instead, if it runs from this directory. If the state is really lost, is an old copy \
                      or is left from a restore, send it nowhere, and first move the \
@@ -128,7 +134,7 @@ impl<'a> Renewal<'a> {
     pub fn start_empty(self) -> Result<String> {
         let (file, cloud) = (self.file, &self.section.name);
         self.section.nodes.iter().try_for_each(|node| remove_draft(&file.data_dir(node)))?;
-        let (number, next) = (self.opening.number, self.write()?);
+        let (number, next) = (self.opening.number, self.write(false)?);
         Ok(format!(
             "Created epoch {number} of {cloud}. Start its nodes: they announce the epoch to the other clouds, fetch the \
          old epoch's log from them, and vote once both have closed the old epoch. Declared objects are restored \
@@ -143,7 +149,7 @@ impl<'a> Renewal<'a> {
         let folders: Vec<_> = self.section.nodes.iter().map(|node| file.data_dir(node)).collect();
         let stays_here = self.section.nodes.iter().all(is_local);
         let drafts = backup.draft(&self.opening, &folders, file.storage.engine).await?;
-        let (number, next) = (self.opening.number, self.write()?);
+        let (number, next) = (self.opening.number, self.write(true)?);
         drafts.put_in_place()?;
         let (events, taken_at) = (backup.summary.events, backup.summary.header.taken_at.to_rfc3339());
         let renew = |other: &CloudSection| {
@@ -166,7 +172,7 @@ impl<'a> Renewal<'a> {
     }
 
     /// Writes the nodes' files and makes the epoch known. Returns how to start the nodes.
-    fn write(self) -> Result<String> {
+    fn write(self, has_state: bool) -> Result<String> {
         let Self { config, file, section, genesis, mut openings, opening, signer_sets, keys: fresh, root_key, sealing } =
             self;
         let (root, fed) = (file.root(), genesis.fed_id());
@@ -192,7 +198,7 @@ impl<'a> Renewal<'a> {
         write_json(&root.join(&file.federation.openings), &openings)?;
         Ok(match section.nodes.iter().all(is_local) {
             true => starting(config, file, section),
-            false => bringing(config, root, section),
+            false => bringing(config, root, section, has_state),
         })
     }
 }
@@ -236,9 +242,10 @@ fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
     format!("To start them:\n\n  {tercetd} up --data-dir {dir}{alone}")
 }
 
-/// How new files get to nodes on other machines.
-fn bringing(config: &Path, root: &Path, cloud: &CloudSection) -> String {
-    let commands: Vec<String> = cloud.nodes.iter().map(|node| copying(root, node, true)).collect();
+/// How new files get to nodes on other machines. State goes through `join export`, which refuses it once it is out of date.
+fn bringing(config: &Path, root: &Path, cloud: &CloudSection, has_state: bool) -> String {
+    let command = |node| if has_state { exporting(config, node) } else { copying(root, node, true) };
+    let commands: Vec<String> = cloud.nodes.iter().map(command).collect();
     format!(
         "Send each node its files, and start it (`systemctl enable --now tercetd@NODE`). A machine keeps its own cluster.toml. If it \
          still has state of the node, add --replace-state after `accept`, which moves that aside.\n\n{}\n\n\

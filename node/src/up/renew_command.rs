@@ -63,7 +63,7 @@ impl Renew {
             && begun.elapsed() < CONNECTION_ENDS
         {
             sleep(PAUSE).await;
-            reports = Reports::refresh(&self.config).await?;
+            reports = Reports::ask(&file).await?;
         }
         let plan = format!("{}\n{}", renewal.describe(), self.observations(&file, &reports));
         if let Some(why) = self.objection(&file, &reports).filter(|_| !self.force) {
@@ -122,6 +122,13 @@ impl Renew {
         let Some(last) = pending::epochs(file.root(), cloud)?.pop() else {
             bail!("{cloud} has no renewal to cancel; one whose nodes have started cannot be undone");
         };
+        let is_empty = |report: &Report| matches!(report, Report::Running { status, .. } if status.applied == 0);
+        if let Some((node, _)) = reports.of(cloud).find(|(_, report)| is_empty(report) && !self.force) {
+            bail!(
+                "{node} is running without state, so it may have the renewal's files. Nothing was changed; start the other nodes of \
+                 {cloud} from theirs, or stop {node} and delete its directory first"
+            );
+        }
         let answers = |cloud| reports.of(cloud).any(|(_, report)| matches!(report, Report::Running { .. }));
         ensure!(
             self.force || self.others(file).any(answers),

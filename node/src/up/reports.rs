@@ -81,7 +81,8 @@ impl Reports {
         self.0.iter().any(|(.., report)| is(report))
     }
 
-    async fn ask(file: &ClusterFile) -> Result<Self> {
+    /// Changes nothing in the folder.
+    pub async fn ask(file: &ClusterFile) -> Result<Self> {
         // A folder without the token can still renew a cloud.
         let (client, token) = (https_client(file.root())?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
         let nodes = file.clouds.iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (&cloud.name, node)));

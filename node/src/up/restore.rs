@@ -134,19 +134,15 @@ impl Drop for Drafts {
 }
 
 fn seekable(path: &Path, scratch: &Path) -> Result<File> {
-    let mut input: Box<dyn Read> = if path == Path::new("-") {
-        ensure!(
-            !io::IsTerminal::is_terminal(&io::stdin()),
-            "the standard input is a terminal; pipe the backup into this command"
-        );
-        Box::new(io::stdin())
-    } else {
-        let file = File::open(path)?;
-        if file.metadata()?.is_file() {
-            return Ok(file);
-        }
-        Box::new(file)
-    };
+    let is_stdin = path == Path::new("-");
+    ensure!(
+        !(is_stdin && io::IsTerminal::is_terminal(&io::stdin())),
+        "the standard input is a terminal; pipe the backup into this command"
+    );
+    if !is_stdin && path.metadata()?.is_file() {
+        return Ok(File::open(path)?);
+    }
+    let (_, mut input) = super::join::open_input(path)?;
     // Whatever is no backup, such as an endless device, is refused by its first bytes.
     let (mut copy, mut start) = (tempfile::tempfile_in(scratch)?, Vec::new());
     input.by_ref().take(START_BYTES).read_to_end(&mut start)?;

@@ -97,6 +97,11 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
         _ if why.starts_with(tercet_api::health::NO_SIGNING_KEY) => {
             ("cannot sign", Fix::new("with all nodes of its cloud running", seen.tercet(&of_cloud("rotate node-keys"))))
         }
+        _ if why.starts_with(tercet_api::members::MISSED_RENEWAL) => {
+            let how = "stop the node that the reason names, and pipe this into `tercetd join accept --replace-state` on its machine";
+            let named = why.split(" installed on ").nth(1).and_then(|rest| rest.split([' ', ';']).next());
+            ("is not ready", Fix::new(how, seen.tercetd(&format!("join export --node {}", named.unwrap_or("NAME")))))
+        }
         _ if why.contains("not-a-copy") => {
             let how = "start the other clouds; or, if these are its original disks";
             ("is not ready", Fix::new(how, seen.tercet(&of_cloud("backup not-a-copy"))))

@@ -63,10 +63,10 @@ const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is neede
 /// What a replica lacks for its part, as far as it knows by itself.
 pub fn waits_for(replica: &Replica) -> Option<String> {
     if !replica.takes_part() {
-        return Some(member_waits(&replica.unheard()));
+        return Some(replica.missed_renewal().unwrap_or_else(|| member_waits(&replica.unheard())));
     }
     if replica.leader().is_none() {
-        return Some(LEADER_WAITS.into());
+        return Some(leader_waits(replica));
     }
     replica.read(|view| renewal_waits(&view)).ok().flatten().map(Into::into)
 }
@@ -78,6 +78,10 @@ fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     }
     let has_no_register = view.state.register().head().results.height == 0;
     Ok((has_no_register && view.state.lacks_history(view.records)?).then_some(HISTORY_WAITS))
+}
+
+fn leader_waits(replica: &Replica) -> String {
+    replica.missed_renewal().unwrap_or_else(|| LEADER_WAITS.into())
 }
 
 /// A node with an empty log cannot know whether its cloud is new or its disk was lost: it asks all others first.
@@ -99,7 +103,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let has_quorum = !is_leader || matches!(timeout(QUORUM_TIMEOUT, replica.linearize()).await, Ok(Ok(_)));
     let leader = replica.leader().filter(|_| has_quorum);
     let takes_part = replica.takes_part();
-    let member_detail = if takes_part { "has its log".into() } else { member_waits(&replica.unheard()) };
+    let member_detail = if takes_part { "has its log".into() } else { waits_for(replica).unwrap_or_default() };
     let (open, renewal) = replica.read(|view| {
         let open = view.state.head(&context.cloud).is_some_and(|head| head.size > 0);
         Ok((open, renewal_waits(&view)?))
@@ -107,7 +111,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let queued = context.submits.queued();
     let leader_detail = match &leader {
         Some(leader) => format!("{leader} leads"),
-        None => LEADER_WAITS.to_owned(),
+        None => leader_waits(replica),
     };
     let epoch_detail = match (open, renewal) {
         (_, Some(waits)) => waits,
@@ -185,7 +189,7 @@ pub async fn health(
 }
 
 /// Probes ignore unknown parameters, and accept a flag without a value.
-fn has_flag(query: Option<&str>, flag: &str) -> bool {
+pub(super) fn has_flag(query: Option<&str>, flag: &str) -> bool {
     let mut pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.any(|(name, value)| name == flag && value != "false")
 }

@@ -306,7 +306,10 @@ pub async fn vote(
 /// Releases the lease, so that the next candidate does not have to wait for it to expire.
 #[utoipa::path(
     post, path = "/v1/tenants/{tenant}/leases/{name}/release", tag = "leases",
-    params(("tenant" = Name, Path), ("name" = Name, Path)),
+    params(
+        ("tenant" = Name, Path), ("name" = Name, Path),
+        ("abandoned" = Option<bool>, Query, description = "the holder has died, so an alert is raised if nobody succeeds it"),
+    ),
     request_body = ReleaseRequest,
     responses(
         (status = 200, body = Released),
@@ -315,6 +318,7 @@ pub async fn vote(
 pub async fn release(
     State(context): State<Arc<Context>>,
     Params((tenant, lease)): Params<(TenantId, LeaseId)>,
+    axum::extract::RawQuery(query): axum::extract::RawQuery,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Released>, Problem> {
@@ -323,7 +327,10 @@ pub async fn release(
     if release.verify(&context.fed).is_err() {
         return Err(Problem::new(Code::BadSignature, "the release is not signed by the session that it names"));
     }
-    context.propose_lease(None, leases::Command::Release(release, context.api.env.wall.now())).await?;
+    let is_abandoned = super::health::has_flag(query.as_deref(), "abandoned")
+        && context.api.federation.all_nodes_know(leases::ABANDON_SINCE).await;
+    let command = if is_abandoned { leases::Command::Abandon } else { leases::Command::Release };
+    context.propose_lease(None, command(release, context.api.env.wall.now())).await?;
     Ok(Json(Released { released: true }))
 }
 

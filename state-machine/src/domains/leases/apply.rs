@@ -29,7 +29,8 @@ pub(crate) fn apply(mut scope: Scope<'_, Fact>, command: &Command) -> Answer<Opt
         Command::Vote { claim, waited_out, voted_at } => {
             return vote(scope, claim, *waited_out, *voted_at).map(|vote| Some(Box::new(vote)));
         }
-        Command::Release(release, at) => take_release(scope, release, *at)?,
+        Command::Release(release, at) => take_release(scope, release, *at, None)?,
+        Command::Abandon(release, at) => take_release(scope, release, *at, Some(super::ABANDONED))?,
         Command::Show(grant, at) => show(scope, grant, *at)?,
         Command::Declare { tenant, lease, scope: voters, duration_ms, ledger, asked } => {
             let (preferred, frozen) = match known(scope.records, tenant, lease)? {
@@ -128,7 +129,7 @@ fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, 
     Ok(vote)
 }
 
-fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis) -> Answer {
+fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, why: Option<&str>) -> Answer {
     let mut lease = expect(scope, &release.tenant, &release.lease)?;
     let named = (release.token, release.session);
     let mut holder = None;
@@ -142,7 +143,7 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis) 
         (tenure.ends, tenure.released) = (scope.now, true);
         let holder = holder.insert(tenure.holder.clone());
         let what = What::Released { holder: holder.clone(), token: release.token, to: release.to.clone() };
-        change(scope, &mut lease, Asked::by(&*holder, at), what);
+        change(scope, &mut lease, Asked { why: why.map(Into::into), ..Asked::by(&*holder, at) }, what);
     }
     let Some(holder) = holder else { return Ok(()) };
     let Release { tenant, lease: name, token, to, .. } = release.clone();

@@ -283,7 +283,14 @@ pub enum Command {
     },
     /// Nobody gets votes any more. What was voted for is remembered: tokens grow on if it is created again.
     Remove { tenant: TenantId, lease: LeaseId },
+    /// A release on behalf of a holder that has stopped answering. The history gives [`ABANDONED`] as its reason.
+    Abandon(Release, WallMillis),
 }
+
+/// The rules version that came with [`Command::Abandon`].
+pub const ABANDON_SINCE: u32 = 9;
+/// The reason in the history of a role that was released because its holder had died.
+pub const ABANDONED: &str = "the program did not renew it in time";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
