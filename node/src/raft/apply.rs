@@ -29,17 +29,17 @@ use tercet_core::time::Millis;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 
-/// Entries applied under one lock, and about how many bytes of them; readers wait so long at most.
+/// Maximum entries, and approximate bytes, applied under one lock. These limits bound how long readers wait.
 const BATCH_ENTRIES: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
-/// Entries whose facts wait for a slow receiver before it lags.
+/// Capacity of the facts channel, in entries. A receiver that falls further behind gets `Lagged`.
 const FACT_QUEUE_BATCHES: usize = 128;
-/// Facts remembered for receivers that come back.
+/// Number of recent facts kept for receivers that reconnect.
 const RECENT_FACTS: usize = 65_536;
-/// As many of them are handed out at once, and the rest of the entry that exceeds it.
+/// Page size of `recent_facts`. A page always ends with a whole entry, so it may be larger.
 const PIECE_FACTS: usize = 1024;
 
-/// The facts of recent entries: all of those with an index beyond `after`.
+/// A buffer of the facts of all entries with an index above `after`.
 #[derive(Default)]
 struct Recent {
     after: u64,
@@ -59,7 +59,7 @@ impl Recent {
     }
 }
 
-/// What apply, flush, snapshots and readers share.
+/// State shared by applying, flushing, snapshots and readers.
 pub struct Store {
     genesis: Genesis,
     cloud: CloudId,
@@ -67,10 +67,10 @@ pub struct Store {
     pub engine: Arc<dyn Engine>,
     pub log: Arc<dyn Log>,
     machine: RwLock<Machine>,
-    /// What the engine holds.
+    /// The log position and membership of the state in the storage engine.
     stored: Mutex<Stored>,
     pub applied: watch::Sender<u64>,
-    /// When the register wants to be told that time has passed.
+    /// The time of the register's next timer.
     pub register_due: watch::Sender<Option<Millis>>,
     pub agreed: watch::Sender<Agreed>,
     pub facts: broadcast::Sender<Arc<FactBatch>>,
@@ -79,15 +79,14 @@ pub struct Store {
     pub flush: FlushControl,
     pub sessions: Sessions,
     pub(super) scrub: super::scrub::Control,
-    /// Told when the engine holds another state.
+    /// Notified when a snapshot has replaced the engine's state.
     pub reloaded: Notify,
-    /// Told when the Raft group, the requested membership or the signer set may have changed.
+    /// Notified when the Raft group, the requested membership or the signer set may have changed.
     pub regrouped: watch::Sender<()>,
 }
 
 impl Store {
-    /// Loads what the engine holds. An incomplete state is cleared; the caller sees that nothing is
-    /// applied.
+    /// Loads the state from the engine. A partly installed snapshot is cleared, so the store then has no applied entry.
     pub fn open(
         genesis: Genesis,
         cloud: CloudId,
@@ -139,7 +138,7 @@ impl Store {
         self.machine.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the engine holds.
+    /// Returns the log position and membership of the state in the storage engine.
     pub fn stored(&self) -> Stored {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -148,7 +147,7 @@ impl Store {
         *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = stored;
     }
 
-    /// Ends this replica: the first reason stands.
+    /// Marks this replica as failed. Only the first reason is kept.
     pub fn fail(&self, why: impl std::fmt::Display) {
         self.failed.send_if_modified(|reason| {
             let first = reason.is_none();
@@ -175,7 +174,7 @@ impl Store {
         Some(piece.cloned().collect())
     }
 
-    /// Puts the state that the engine now holds in place of the one in memory.
+    /// Replaces the in-memory state with the state that the engine now holds.
     pub fn reload(&self, stored: Stored) -> Result<(), Broken> {
         let loaded = load(&self.genesis, &self.cloud, &self.region, &self.engine, &stored)?;
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
@@ -183,7 +182,7 @@ impl Store {
         *self.write() = loaded;
         self.tell(due, agreed);
         self.set_stored(stored);
-        // The facts in between are unknown here.
+        // This node never saw the facts of the entries that the snapshot skipped.
         *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Recent { after: applied, ..Recent::default() };
         self.flush.flushed.send_replace(next);
         self.applied.send_replace(applied);
@@ -206,7 +205,7 @@ impl Store {
         drop(recent);
         self.applied.send_replace(applied);
         for batch in batches {
-            // Nobody listens: nobody misses it.
+            // Sending fails only if there is no receiver, which is harmless.
             let _ = self.facts.send(batch);
         }
     }
@@ -215,7 +214,7 @@ impl Store {
     fn apply(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), Broken> {
         let mut answers = Vec::new();
         let mut batches = Vec::new();
-        // Readers wait for what is done under the lock, so entries are decoded before it and dropped behind it.
+        // Readers wait while the lock is held, so entries are decoded before it is taken and dropped after its release.
         let mut decoded = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
             decoded.push((entry.log_id, Decoded::from(entry.payload)));
@@ -255,7 +254,7 @@ impl Store {
             self.regrouped.send_replace(());
         }
         for (responder, outcome) in answers {
-            // Only the leader has somebody who asked.
+            // An entry has a responder only on the leader that proposed it.
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
@@ -284,7 +283,7 @@ fn load(
     })
 }
 
-/// An entry as it is applied.
+/// A decoded log entry, ready to be applied.
 enum Decoded {
     Blank,
     Command(Result<command::Entry, CodecError>),
@@ -332,7 +331,7 @@ fn bytes((entry, _): &EntryResponder<TypeConfig>) -> usize {
     }
 }
 
-/// Cuts a batch where so much is applied that readers should get in between.
+/// Splits a batch into runs of about `BATCH_BYTES`, so that readers can take the lock between runs.
 fn runs(batch: Vec<EntryResponder<TypeConfig>>) -> Vec<Vec<EntryResponder<TypeConfig>>> {
     let (mut runs, mut run, mut size) = (Vec::new(), Vec::new(), 0);
     for entry in batch {

@@ -1,8 +1,8 @@
-//! The replica's part in backups: reading the state as a snapshot does (`sessions.rs`), and making the first state and log of a new
-//! Raft group from a backup.
+//! The replica's part in backups: reading the state as a snapshot does (`sessions.rs`), and creating the first state
+//! and log of a new Raft group from a backup.
 //!
-//! Every member of that group starts with the same state, as if it had installed a snapshot at index 1. No entry leads there, so a
-//! member that lacks the state fetches it from the others instead of replaying an empty history.
+//! Every member of that group starts with the same state, as if it had installed a snapshot at index 1. No log entries
+//! produce that state, so a member that lacks it must fetch it from the others instead of replaying an empty history.
 
 use super::Replica;
 use super::apply::Store;
@@ -46,7 +46,7 @@ impl Replica {
 }
 
 impl StateReader {
-    /// Passes the next rows to `take`. After the last ones, it returns the log index whose state all of them make up.
+    /// Passes the next rows to `take`. With the last rows, it returns the log index of the state that was read.
     pub async fn next(&mut self, take: impl FnOnce(&[RowRef<'_>]) -> io::Result<()>) -> io::Result<Option<u64>> {
         let (piece, end) = sessions::read(&self.store, self.session, self.piece).await?;
         self.piece += 1;
@@ -61,7 +61,8 @@ impl Drop for StateReader {
     }
 }
 
-/// Fills the empty engine and log of one node of `opening`, a new epoch of the backup's cloud. After an error both must be discarded.
+/// Restores a backup into the empty engine and log of one node. `opening` is the new epoch of the backup's cloud. After
+/// an error, both the engine and the log must be discarded.
 pub async fn restore(
     mut backup: Reader<impl Read>,
     opening: &Opening,
@@ -94,7 +95,8 @@ pub async fn restore(
 
     let begin_log = async {
         log.purge(RESTORED)?;
-        // These files may be used again later, by a node that has lost its disk and its votes. So it first asks the others.
+        // A node that has lost its disk and its Raft votes may be started from these files again. The mark makes it ask
+        // the other members before it votes.
         durably(|done| log.save_mark((!is_alone).then_some(ASKS), done)).await?;
         let vote = SavedVote { term: RESTORED.term, node: RESTORED.node, committed: false };
         durably(|done| log.save_vote(vote, done)).await

@@ -25,16 +25,16 @@ use tercet_core::codec;
 use tercet_core::records::Broken;
 
 const NAME: &str = "checkpoint";
-/// Named like a spool, so that the next start removes what a crash left.
+/// The draft is named like a spool file, so that the next start removes it after a crash.
 const DRAFT: &str = "spool-checkpoint";
 const FORMAT: &[u8] = b"tercet checkpoint 1";
 /// Free space that writing a checkpoint must leave for the log and the state, in bytes.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// A checkpoint that was read to its end.
+/// A checkpoint whose checksums were all verified.
 #[derive(Clone, Copy)]
 pub struct Verified {
-    /// The last log entry whose effects it holds.
+    /// The last log entry that the checkpoint includes.
     pub index: u64,
     pub bytes: u64,
 }
@@ -57,7 +57,7 @@ async fn verify_file(path: PathBuf) -> io::Result<Verified> {
     let mut reader = Reader::open(&path)?;
     while let Some(piece) = off_worker(true, || reader.next_piece())? {
         off_worker(true, || with_rows(&piece, |_| ()))?;
-        // A node that stops does not wait for the rest.
+        // Yield, so that shutdown can cancel a long verification.
         tokio::task::yield_now().await;
     }
     let index = reader.end()?.last_log_id.map_or(0, |id| id.index);
@@ -98,7 +98,7 @@ async fn write_pieces(store: &Arc<Store>, session: u64, path: &Path) -> io::Resu
     spool::write(&mut file, &[])?;
     spool::write(&mut file, &codec::encode(&(pieces, meta)))?;
     off_worker(true, || file.sync_all())?;
-    // Verification should read the disk, not the page cache. It is only advice, so a refusal changes nothing.
+    // Drop the cached pages, so that verification reads the disk. This is only a hint, so an error is ignored.
     let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     Ok(())
 }
@@ -153,7 +153,7 @@ impl Reader {
         Ok(piece)
     }
 
-    /// Reads the remaining pieces, and returns the position behind them.
+    /// Reads the remaining pieces, and returns the snapshot's log position, which follows them.
     fn end(mut self) -> io::Result<SnapshotMeta> {
         while !self.is_at_end {
             self.next_piece()?;

@@ -15,12 +15,12 @@ use tercet_core::records::{Broken, Row};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
-/// How long a change stays in memory at most, if the disk keeps up.
+/// Maximum time that a change stays unflushed, if the disk keeps up.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
-/// Changed bytes that start a flush at once. An event's record changes with every vote and audit: the longer a flush
-/// waits, the more of these are one write.
+/// A flush starts at once when this many bytes have changed. An event's record changes with every vote and audit, so a
+/// later flush merges more of those changes into one write.
 const FLUSH_BYTES: usize = 16 << 20;
-/// Changed bytes beyond which applying waits.
+/// Applying pauses while this many bytes are unflushed.
 const MAX_UNFLUSHED_BYTES: usize = 128 << 20;
 
 pub struct FlushControl {
@@ -28,11 +28,11 @@ pub struct FlushControl {
     pub flushed: watch::Sender<u64>,
     /// Counts the bytes of changed records that were flushed. It wraps around.
     pub flushed_bytes: AtomicUsize,
-    /// Since when something waits, and how many bytes.
+    /// The time of the oldest unflushed change, and the number of unflushed bytes.
     pending: watch::Sender<Option<(Instant, usize)>>,
     forced: AtomicBool,
     wake: Notify,
-    /// Held by whoever changes the engine, and by whoever reads rows that have to be of one moment.
+    /// Held to write to the engine, and to read rows that must be consistent with each other.
     exclusive: Arc<Mutex<()>>,
 }
 
@@ -48,7 +48,7 @@ impl FlushControl {
         }
     }
 
-    /// Wakes the flushing task only where that changes when a flush is due.
+    /// Records unflushed changes. It wakes the flush task only if the next flush becomes due earlier.
     pub fn changed(&self, since: Instant, bytes: usize) {
         self.pending.send_if_modified(|pending| {
             let news = pending.is_none_or(|(_, before)| before < FLUSH_BYTES && bytes >= FLUSH_BYTES);
@@ -57,7 +57,7 @@ impl FlushControl {
         });
     }
 
-    /// Keeps everybody else from the engine, in the order of asking.
+    /// Takes the exclusive lock on the engine. Callers get it in FIFO order.
     pub async fn exclude(&self) -> OwnedMutexGuard<()> {
         self.exclusive.clone().lock_owned().await
     }
@@ -75,7 +75,7 @@ impl FlushControl {
         }
     }
 
-    /// Bounds what is in memory only.
+    /// Applies backpressure: waits for a flush if the unflushed changes have reached `MAX_UNFLUSHED_BYTES`.
     pub async fn wait_for_room(&self, store: &Store) {
         if store.read().overlay.active_bytes() < MAX_UNFLUSHED_BYTES {
             return;
@@ -115,7 +115,7 @@ impl FlushControl {
     }
 }
 
-/// Flushes whenever it is due, until the replica fails or stops.
+/// Runs each flush when it is due, until the replica fails or stops.
 pub async fn run(store: Arc<Store>) {
     loop {
         store.flush.due().await;
@@ -126,7 +126,7 @@ pub async fn run(store: Arc<Store>) {
     }
 }
 
-/// One flush of everything applied so far.
+/// Flushes everything applied so far.
 pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
     let _exclusive = store.flush.exclude().await;
     let (frozen, rows, stored) = {
@@ -142,15 +142,17 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
-        // None of their keys is among the records: engines may order two values of one generation as they like.
+        // These rows must share no key with the frozen records, because an engine may keep either of two values that
+        // one generation has for a key.
         let mut rows = machine.state.hot_rows();
         rows.extend([if mutant!(FlushedWithoutLastApplied) { store.stored().row() } else { stored.row() }]);
         (frozen, rows, stored)
     };
     let next = stored.applied.as_ref().map_or(0, |id| id.index + 1);
-    // The log outlives this task, so an error means that it is gone with everything else.
+    // The state must not get ahead of the durable log. An error means that the log was dropped, which happens only at
+    // shutdown.
     let _ = store.log.durable().wait_for(|durable| *durable >= next).await;
-    // Nobody may read what is there without its place in the log.
+    // After a failed write, the engine may hold rows without their log position, so the state becomes unusable.
     write(store, frozen, rows).await.inspect_err(|broken| store.write().unusable = Some(broken.to_string()))?;
     store.set_stored(stored);
     let flushed = store.write().overlay.thaw();

@@ -9,7 +9,7 @@ use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 use tercet_core::state::State;
 use tercet_core::transparency::NoteBody;
 
-/// Changes over the applied state that are thrown away.
+/// Temporary changes on top of the applied state, which are never stored.
 struct Draft<'a> {
     applied: &'a Overlay,
     changes: MemoryRecords,
@@ -34,7 +34,7 @@ impl RecordsMut for Draft<'_> {
 }
 
 impl Replica {
-    /// The note at the end of the log, and its index; `None` if the log does not reach `least`.
+    /// Returns the index of the log's last entry and the note at that index, or `None` if the log ends before `least`.
     pub fn foresee(&self, least: u64) -> Result<Option<(u64, NoteBody)>, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();

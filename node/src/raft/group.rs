@@ -21,16 +21,16 @@ use tercet_core::{members, mutant};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a member may take to apply what its leader has, and still count as caught up.
+/// Time that a member gets to apply the leader's entries and still count as caught up.
 const CATCH_UP: Duration = Duration::from_secs(1);
-/// How long the leader waits for that member's answer.
+/// Timeout for asking a member whether it has caught up.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The Raft group as of one log entry.
 pub(crate) struct Group {
     /// Voters and learners.
     pub ids: BTreeMap<NodeId, u64>,
-    /// During a change, both the old and the new voters.
+    /// The voters. During a joint configuration, this includes both the old and the new ones.
     pub voters: BTreeSet<NodeId>,
     pub is_joint: bool,
     stored: StoredMembership,
@@ -45,7 +45,7 @@ impl Group {
         Self { ids, voters, is_joint: stored.get_joint_config().len() > 1, stored: stored.clone() }
     }
 
-    /// The latest one in a node's log, committed or not.
+    /// Returns the latest group in this node's log, committed or not.
     pub(super) fn latest(raft: &Raft) -> Self {
         Self::of(&raft.server_metrics().borrow_watched().membership_config)
     }
@@ -55,7 +55,7 @@ impl Group {
     }
 }
 
-/// What a node knows of its group without its Raft log, which it may have lost.
+/// This node's knowledge of its group apart from the Raft log, which it may have lost.
 pub(super) struct Known {
     pub node: NodeId,
     /// The members in the configuration, sorted.
@@ -77,7 +77,8 @@ impl Known {
         self.members.as_ref().is_some_and(Members::has_joined)
     }
 
-    /// The members by id, if this node may initialise a group of them: not after any change, because then the group exists.
+    /// Returns the initial members by id, if this node may initialise the group. Returns `None` after any membership
+    /// change, because the group then exists already.
     pub fn founders(&self) -> Option<BTreeMap<u64, String>> {
         let nodes = match self.members.as_ref().and_then(Members::own_list) {
             _ if self.has_joined() => return None,
@@ -88,7 +89,7 @@ impl Known {
         Some((1..).zip(nodes.iter().map(NodeId::to_string)).collect())
     }
 
-    /// This node's id. A node that joins has none until a list names it.
+    /// Returns this node's Raft id. A joining node has none until a member list names it.
     pub fn id(&self, stored: &StoredMembership) -> Option<u64> {
         let list = self.members.as_ref().and_then(Members::own_list);
         if let Some(list) = list.as_ref().filter(|list| mutant!(RaftIdByPosition) && list.is_member(&self.node)) {
@@ -127,7 +128,8 @@ impl Replica {
         Group::of(&self.inner.shared.store.read().membership).voters
     }
 
-    /// Whether this node has no leader, or leads without hearing a majority of the voters. A learner counts for neither side.
+    /// Whether this node has no leader, or leads without hearing from a majority of the voters. Learners are not
+    /// counted.
     pub(crate) fn is_leaderless(&self) -> bool {
         let Some(raft) = self.inner.shared.raft.get().filter(|_| self.leader().is_some()) else { return true };
         let mut heard = self.heard();
@@ -179,14 +181,14 @@ impl Replica {
         }
     }
 
-    /// Fails if the group is no longer `group`.
+    /// Changes the membership. Fails if the current membership is no longer `group`.
     async fn change(&self, group: &Group, change: ChangeMembers<u64, String>) -> Result<(), String> {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *group.stored.log_id() };
         let changed = super::serve::raft(self)?.change_membership_if(change, true, [unchanged]).await;
         changed.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Asks a member whether it has applied what this node has.
+    /// Asks a member whether it has applied all entries that this node has applied.
     pub(crate) async fn health_of(&self, node: &NodeId) -> MemberHealth {
         let shared = &self.inner.shared;
         if *node == shared.known.node {

@@ -12,11 +12,13 @@ use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tokio::time::timeout;
 
-/// How long the other member may take. It needs two round trips and two writes; where the whole cloud stops at once it never does.
+/// Timeout for the leadership transfer at shutdown. The successor needs two round trips and two writes. If the whole
+/// cloud is stopping, no successor takes over.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Replica {
-    /// Returns once another member leads, or if none takes over soon. On a follower it does nothing.
+    /// Transfers leadership, and returns once another member leads or after a short timeout. On a follower it does
+    /// nothing.
     pub async fn hand_over(&self) {
         let Some(next) = self.successor(|_| true) else { return };
         if !matches!(timeout(PATIENCE, self.transfer_to(next)).await, Ok(Some(_))) {
@@ -27,7 +29,7 @@ impl Replica {
     /// Asks a voter to take over, and returns the next leader if there is one soon.
     pub(crate) async fn transfer_to(&self, next: u64) -> Option<NodeId> {
         let mut leadership = self.leadership();
-        // An error means that Raft has ended, and with it this node's office.
+        // An error means that Raft has stopped, so this node no longer leads anyway.
         let _ = self.inner.shared.raft.get()?.trigger().transfer_leader(next).await;
         let handed_over = leadership.wait_for(|now| !now.is_leader && now.leader.is_some());
         let leader = timeout(2 * self.patience(), handed_over).await.ok()?.ok()?.leader.clone()?;
@@ -35,7 +37,7 @@ impl Replica {
         Some(leader)
     }
 
-    /// Of the eligible voters that were heard of lately, the one that has the most of the log.
+    /// Returns the id of the eligible voter with the longest replicated log, among those heard from recently.
     pub(crate) fn successor(&self, is_eligible: impl Fn(&NodeId) -> bool) -> Option<u64> {
         let raft = self.inner.shared.raft.get()?;
         let (group, replicated) = (Group::latest(raft), raft.metrics().borrow_watched().replication.clone()?);
@@ -45,7 +47,7 @@ impl Replica {
     }
 }
 
-/// Takes the office over if this node was asked to, and else forgets how long it would have waited for the leader.
+/// Handles a leadership transfer. The chosen node starts an election; any other node stops waiting for the old leader.
 pub async fn take(replica: &Replica, request: Bytes) -> Result<Bytes, String> {
     let request: TransferLeaderRequest<TypeConfig> = decode(&request)?;
     encode(raft(replica)?.handle_transfer_leader(request).await)

@@ -10,11 +10,11 @@ use crate::storage::Engine;
 use std::sync::Arc;
 use tercet_core::records::{Broken, EVENTS};
 
-/// Keys that the first part is made for; each further part is made for twice as many: 20 MB with ten million events.
+/// Capacity of the filter's first part, in keys. Each further part is twice as large. Ten million events take 20 MB.
 const FIRST_KEYS: usize = 1 << 20;
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 5;
-/// Bits of a line of the cache, and what counts them.
+/// Bits in a cache line.
 const LINE_BITS: usize = 512;
 const LINE_SHIFT: u32 = LINE_BITS.trailing_zeros();
 /// Keys read from the engine at once.
@@ -24,7 +24,7 @@ type Line = [u64; LINE_BITS / u64::BITS as usize];
 
 struct Part {
     lines: Vec<Line>,
-    /// Keys that still fit.
+    /// Remaining capacity, in keys.
     room: usize,
 }
 
@@ -58,7 +58,7 @@ fn probes(bits: u64) -> impl Iterator<Item = (usize, u64)> {
     })
 }
 
-/// Keys of events end with a tag, which is a salted hash itself.
+/// Uses the key's last 16 bytes as its hash. An event's key ends with its tag, which is already a salted hash.
 fn hash(key: &[u8]) -> (u64, u64) {
     let mut end = [0; 16];
     let take = key.len().min(end.len());
@@ -67,10 +67,10 @@ fn hash(key: &[u8]) -> (u64, u64) {
     (half(0..8), half(8..16))
 }
 
-/// Keys of events, those that the engine held before among them once they were read.
+/// A Bloom filter of event keys. It includes the keys that were already in the engine once `fill` has read them.
 pub struct Known {
     parts: Vec<Part>,
-    /// From where on the engine's keys were not read yet.
+    /// The key at which `fill` continues reading the engine; `None` once it has read all keys.
     unread: Option<Vec<u8>>,
 }
 
@@ -81,7 +81,7 @@ impl Default for Known {
 }
 
 impl Known {
-    /// Whether nobody ever wrote this key.
+    /// Whether this key has certainly never been written.
     pub fn is_new(&self, key: &[u8]) -> bool {
         self.unread.is_none() && !self.holds(hash(key))
     }
@@ -104,7 +104,7 @@ impl Known {
         }
     }
 
-    /// Takes the next keys that an engine has from `unread` on.
+    /// Adds the next page of the engine's keys, which begins at `unread`.
     pub fn read(&mut self, keys: &[Vec<u8>]) {
         for key in keys {
             self.insert(key);
@@ -120,10 +120,10 @@ fn read_keys(engine: &dyn Engine, from: &[u8]) -> Result<Vec<Vec<u8>>, Broken> {
     engine.keys(from, &[EVENTS + 1], READ_KEYS)
 }
 
-/// Reads the keys that the engine held at the start, and again whenever a snapshot takes its place.
+/// Fills the filter with the engine's event keys, at startup and again after each installed snapshot.
 pub async fn fill(store: Arc<Store>) {
     loop {
-        // Whoever puts a snapshot in place excludes this.
+        // The lock keeps a snapshot from being installed during this read.
         let still = store.flush.exclude().await;
         let from = store.read().overlay.known.unread.clone();
         let Some(from) = from else {

@@ -9,7 +9,7 @@ use tercet_core::time::WallMillis;
 
 const KEY: &[u8] = b"\xfflast-run";
 
-/// The row of a node that last ran at this time.
+/// Returns the row that records `at` as the time when this node last ran.
 pub(crate) fn last_run_row(at: WallMillis) -> Row {
     (KEY.to_vec(), codec::encode(&at))
 }
@@ -22,7 +22,7 @@ impl Replica {
     /// A failed write stops the replica, as a failed flush does.
     pub(crate) async fn store_last_run(&self, now: WallMillis) {
         let store = self.inner.shared.store.clone();
-        // The write must keep its turn at the engine even if the caller is cancelled.
+        // The lock moves into the blocking task, so that it stays held even if the caller is cancelled.
         let exclusive = store.flush.exclude().await;
         let written = flush::blocking(&store, move |store| {
             let _exclusive = exclusive;

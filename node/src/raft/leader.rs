@@ -15,19 +15,19 @@ use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::ids::NodeId;
 
-/// What a leader is asked.
+/// A query that only the leader can answer.
 pub trait ForLeader: Serialize + DeserializeOwned + Send + 'static {
-    /// How it travels.
+    /// The peer RPC method that carries the query.
     const METHOD: Method;
     type Answer: Serialize + DeserializeOwned + Send;
-    /// What a leader needs to answer it.
+    /// The context that the leader needs to answer the query.
     type Node: Send + Sync + 'static;
 
-    /// On the leader. It fails with `NotLeader` if this node is none, whatever the asking one believed.
+    /// Answers the query on the leader. It fails with `NotLeader` if this node does not lead after all.
     fn answer(self, node: &Self::Node) -> impl Future<Output = Result<Self::Answer, ProposeError>> + Send;
 }
 
-/// How a leader answers its followers. A question is not passed on once more.
+/// Returns the handler with which a leader answers its followers. A query is never forwarded a second time.
 pub fn method<Q: ForLeader>(node: Arc<Q::Node>) -> (Method, Handler) {
     let handler: Handler = Arc::new(move |_, request| {
         let node = node.clone();
@@ -40,7 +40,8 @@ pub fn method<Q: ForLeader>(node: Arc<Q::Node>) -> (Method, Handler) {
 }
 
 impl Replica {
-    /// The leader's answer, within `limit` if that is another node. Asked once: whoever has time asks again.
+    /// Returns the leader's answer. `limit` is the timeout if the leader is another node. Retries are left to the
+    /// caller.
     pub async fn ask<Q: ForLeader>(
         &self,
         question: Q,
@@ -55,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// The answer of a node that should lead.
+    /// Sends a query to the presumed leader, and returns its answer.
     pub(super) async fn ask_at<A: DeserializeOwned>(
         &self,
         leader: &NodeId,
@@ -66,21 +67,21 @@ impl Replica {
         let mut leadership = self.leadership();
         let replaced = async {
             let other = |now: &Leadership| now.is_leader || now.leader.as_ref().is_some_and(|now| now != leader);
-            // Without an error: this replica outlives the call.
+            // This cannot fail, because the replica outlives the call.
             let _ = leadership.wait_for(other).await;
-            // What it answered before is on its way.
+            // An answer that the old leader has already sent may still be in flight.
             tokio::time::sleep(self.inner.heartbeat).await;
         };
         let answer = tokio::select! {
             biased;
             answer = call::<_, Result<A, ProposeError>>(&self.inner.peers, leader, method, question, limit) => answer,
-            // It hangs, and whoever asked can ask again: the next leader answers.
+            // The old leader hangs. The caller can retry with the new one.
             () = replaced => return Err(ProposeError::OutcomeUnknown),
         };
         answer.unwrap_or_else(|error| {
             tracing::debug!(%leader, ?method, %error, "the leader did not answer");
             match error.kind() {
-                // There was no connection: the question never left.
+                // No connection was made, so the query was certainly not sent.
                 ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable => Err(ProposeError::NoLeader),
                 _ => Err(ProposeError::OutcomeUnknown),
             }

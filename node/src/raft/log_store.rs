@@ -16,17 +16,18 @@ use tercet_core::mutant;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// Bytes of entries in one message to a follower (one entry is sent whatever its size).
+/// Maximum bytes of entries in one message to a follower. A single larger entry is still sent.
 const REPLICATION_BYTES: usize = 2 << 20;
-/// Bytes of entries that apply reads ahead.
+/// Maximum bytes of entries that are read ahead for applying.
 const APPLY_READ_BYTES: usize = 2 << 20;
 
-/// Work on so many bytes, or entries, is done where it is. A write is only queued, and a read mostly finds the log's cache:
-/// handing the other tasks of a worker to another thread costs more than the rare wait (a fifth of one client's CPU time).
+/// Work up to this many bytes, or entries, runs directly on the async worker. A write is only queued, and a read
+/// usually hits the log's cache. Moving the worker's other tasks to another thread costs more than the rare wait: a
+/// fifth of the CPU time with one client.
 pub const IN_PLACE_BYTES: usize = 1 << 20;
 const IN_PLACE_ENTRIES: u64 = 64;
 
-/// Runs what may wait for a disk without holding up the tasks of this worker.
+/// Runs `work`. If it may block on the disk, the async worker's other tasks first move to another thread.
 pub fn off_worker<T>(blocks: bool, work: impl FnOnce() -> T) -> T {
     let multi = Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread);
     if blocks && multi { tokio::task::block_in_place(work) } else { work() }
@@ -49,7 +50,7 @@ impl LogStore {
     }
 }
 
-/// The bounds as `from <= index < to`.
+/// Converts a range to half-open bounds, `from <= index < to`.
 fn half_open(range: impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -96,7 +97,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             if ready.is_empty() {
                 match store.read(from, to, APPLY_READ_BYTES) {
                     Ok(entries) => ready = entries.into(),
-                    // The range ends with the error.
+                    // The stream ends after the error.
                     Err(error) => return Some((Err(error), (store, ready, to, to))),
                 }
             }
@@ -108,8 +109,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// For the planted bug `ReceivedVotesNotSynced`: whether every command among these is what other
-/// clouds sent.
+/// For the planted bug `ReceivedVotesNotSynced`: whether all of these records hold input from other clouds.
 fn come_from_clouds(records: &[Record]) -> bool {
     records.iter().all(|record| match to_entry(record.clone()).map(|entry| entry.payload) {
         Ok(EntryPayload::Normal(proposal)) => {
@@ -133,7 +133,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (tell, told) = oneshot::channel();
-        // Nobody waits any more if Raft stopped in the meantime.
+        // The receiver is gone if Raft has stopped in the meantime.
         let done = Done::new(move |result| drop(tell.send(result)));
         off_worker(self.log.blocks(), || self.log.save_vote(saved_vote(vote), done))?;
         if mutant!(VotesNotSynced) {

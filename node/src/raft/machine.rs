@@ -18,20 +18,20 @@ use tercet_core::state::State;
 use tercet_core::time::Millis;
 use tokio::time::Instant;
 
-/// First byte of the node's own keys. The state machine's records come before it.
+/// First byte of the node's own keys. All keys of the state machine sort before it.
 pub const NODE_PREFIX: u8 = 0xff;
 const APPLIED_KEY: &[u8] = b"\xffapplied";
-/// A scan that meets tombstones reads on in pages that double up to this many rows.
+/// A scan that meets tombstones continues with pages that double in size, up to this many rows.
 const MAX_PAGE_ROWS: usize = 4096;
 
-/// What an engine says about the state it holds.
+/// Metadata of the state in the storage engine, stored in the same engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// Not set while a snapshot is written over the state: then it is neither the old nor the new.
+    /// False while a snapshot is being installed, when the engine holds neither the old state nor the new one.
     pub complete: bool,
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
-    /// The snapshot that this state began with. Up to it the log may have a hole.
+    /// The position of the last installed snapshot. The log may lack entries up to this position.
     pub installed: Option<LogId>,
 }
 
@@ -46,7 +46,7 @@ impl Stored {
         Self { complete: true, applied: meta.last_log_id, membership: meta.last_membership.clone(), installed: None }
     }
 
-    /// What it is a snapshot of.
+    /// Returns the snapshot metadata of this state.
     pub fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
@@ -56,10 +56,10 @@ impl Stored {
     }
 }
 
-/// Usual keys are stored in the maps themselves, so comparing one follows no pointer.
+/// Keys of the usual length are stored inline in the maps, so comparing one follows no pointer.
 type Key = SmallVec<[u8; 40]>;
 
-/// Changed rows. Records of events are most of them; their keys are hashes, so they are found by those and not in order.
+/// Changed rows. Most are event records, whose keys are hashes, so those are kept in a hash map instead of in order.
 #[derive(Default)]
 pub struct Rows {
     events: HashMap<Key, Vec<u8>, TagHashes>,
@@ -95,7 +95,7 @@ impl Rows {
         rows
     }
 
-    /// Rows of a range, at most `limit`, ascending. Records of events are not meant to be read so.
+    /// Returns at most `limit` rows of a range, ascending. This is slow for event records, which are not kept in order.
     fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         let copy = |(key, value): (&Key, &Vec<u8>)| (key.to_vec(), value.clone());
@@ -117,7 +117,7 @@ fn as_refs<'r>((key, value): (&'r Key, &'r Vec<u8>)) -> RowRef<'r> {
     (key, value)
 }
 
-/// Changes over an engine.
+/// Unflushed changes on top of the storage engine.
 pub struct Overlay {
     active: Rows,
     active_bytes: usize,
@@ -143,7 +143,8 @@ impl Overlay {
         self.frozen.clone()
     }
 
-    /// The frozen changes are in the engine. They are given back, so that they are freed outside of any lock.
+    /// Removes the frozen changes once they are in the engine. They are returned, so that the caller can free them
+    /// outside the lock.
     pub fn thaw(&mut self) -> Arc<Rows> {
         std::mem::take(&mut self.frozen)
     }
@@ -154,7 +155,8 @@ impl Overlay {
         if frozen.is_empty() && active.is_empty() {
             return Ok(stored);
         }
-        // Tombstones count as rows here, so the first `limit` of the union are among the first of each.
+        // Tombstones count as rows here, so the first `limit` rows of the union are among the first `limit` of each
+        // source.
         let mut merged: BTreeMap<_, _> = stored.into_iter().collect();
         merged.extend(frozen);
         merged.extend(active);
@@ -221,14 +223,14 @@ impl Records for EngineRecords<'_> {
     }
 }
 
-/// Everything that one lock protects.
+/// The applied state: everything that the state lock protects.
 pub struct Machine {
     pub state: State,
     pub overlay: Overlay,
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
     pub installed: Option<LogId>,
-    /// Since when something waits for a flush.
+    /// The time of the oldest unflushed change.
     pub dirty_since: Option<Instant>,
     /// When the latest entry was applied here.
     pub applied_at: Instant,
@@ -244,7 +246,7 @@ impl Machine {
         }
     }
 
-    /// The logged time of the latest entry, and what passed since.
+    /// Returns the logged time of the latest entry, plus the time since it was applied.
     pub fn now(&self) -> Millis {
         Millis(self.state.now().0 + self.applied_at.elapsed().as_millis() as u64)
     }

@@ -77,7 +77,7 @@ pub struct ReplicaConfig {
     pub cloud: CloudId,
     pub region: String,
     pub node: NodeId,
-    /// The nodes that the cloud began with, sorted, and this node. They count until the cloud has a member list.
+    /// The cloud's initial nodes, sorted, and this node. They are used until the cloud has a member list.
     pub members: Vec<NodeId>,
     /// Folder of the Raft log; `None` keeps it in memory (simulation).
     pub log_dir: Option<PathBuf>,
@@ -95,7 +95,8 @@ pub struct Leadership {
     pub is_leader: bool,
 }
 
-/// The facts of one applied entry. There are none if a snapshot took the place of the state: then facts are missing before it.
+/// The facts of one applied entry. A batch without facts means that a snapshot replaced the state, so facts before this
+/// index are missing.
 #[derive(Debug, Clone)]
 pub struct FactBatch {
     pub index: u64,
@@ -123,17 +124,17 @@ pub struct Committed {
     pub reply: Result<Reply, Rejection>,
 }
 
-/// Local applied state under its lock: the state and the records that it reads.
+/// A view of the local applied state and its records, valid while the read lock is held.
 pub struct View<'a> {
     pub state: &'a State,
     pub records: &'a dyn Records,
-    /// Log index up to which this is applied.
+    /// The index of the last applied log entry.
     pub applied: u64,
-    /// The logged time of the latest entry, and what passed since by this node's monotonic clock.
+    /// The logged time of the latest entry, plus the time since then on this node's monotonic clock.
     pub now: Millis,
 }
 
-/// How far what all clouds share has come. Unlike the applied index it rests while only events pass.
+/// The progress of the state that all clouds share. Unlike the applied index, it does not change with ordinary events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
     /// The register's last link.
@@ -147,10 +148,10 @@ impl Agreed {
     }
 }
 
-/// How long a last flush may take.
+/// Timeout for the final flush at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the replica's tasks share.
+/// State shared by the replica's tasks.
 struct Shared {
     known: group::Known,
     heartbeat: Duration,
@@ -160,16 +161,16 @@ struct Shared {
     store: Arc<Store>,
     raft: OnceLock<Raft>,
     peers: PeerClient,
-    /// The logged time never follows it; only a planted bug would.
+    /// Used only by the planted bug `WallClockForAt`. Logged time never follows the wall clock.
     wall: Arc<dyn WallClock>,
     incoming: Mutex<Option<serve::Incoming>>,
     may_vote: AtomicBool,
     leadership: watch::Sender<Leadership>,
     alerts: LocalAlerts,
     acknowledged: reverted::Acknowledged,
-    /// Members that have to answer once before this node begins.
+    /// Members that must answer once before this node starts Raft.
     unheard: Mutex<BTreeSet<NodeId>>,
-    /// When this node, as a follower, last took something from a leader.
+    /// When this node, as a follower, last accepted a message from a leader.
     heard_leader: watch::Sender<Option<Instant>>,
     stopping: AtomicBool,
 }
@@ -192,11 +193,11 @@ struct Inner {
     election_max: Duration,
     limits: propose::Limits,
     proposals: mpsc::Sender<propose::Pending>,
-    /// Ended when the last handle goes, or by `stop`.
+    /// Background tasks. They end when the last handle is dropped, or in `stop`.
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// The Raft log in a folder, or in memory without one.
+/// Opens the Raft log in `dir`, or creates one in memory if `dir` is `None`.
 pub async fn open_log(dir: Option<PathBuf>) -> anyhow::Result<Arc<dyn Log>> {
     let Some(dir) = dir else { return Ok(Arc::new(MemoryLog::default())) };
     let open = tokio::task::spawn_blocking(move || {
@@ -206,7 +207,7 @@ pub async fn open_log(dir: Option<PathBuf>) -> anyhow::Result<Arc<dyn Log>> {
     Ok(Arc::new(open.await.context("opening the Raft log")??))
 }
 
-/// One replica of its cloud's state. Clones are handles to the same one.
+/// One replica of its cloud's state. Clones are handles to the same replica.
 #[derive(Clone)]
 pub struct Replica {
     inner: Arc<Inner>,
@@ -219,7 +220,7 @@ impl Replica {
         Self::start_on(config, log, env, peers).await
     }
 
-    /// The same with a given log: a simulated disk that outlives its node.
+    /// Like `start`, but with a given log, such as a simulated disk that outlives its node.
     pub async fn start_on(
         config: ReplicaConfig,
         log: Arc<dyn Log>,
@@ -241,7 +242,7 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            // A node that has just stopped being alone may still have the only copy.
+            // Just after a one-node cloud has grown, this node's checkpoint may still be the only copy of the state.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
                 checkpoint::restore_if_needed(dir, &*engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
@@ -284,8 +285,8 @@ impl Replica {
         tasks.spawn(sessions::sweep(shared.store.clone()));
         tasks.spawn(retention::run(shared.clone()));
         tasks.spawn(reclaim::run(shared.store.clone(), shared.alerts.clone()));
-        // Only a replica that has to ask others first starts in the background: they may have to
-        // ask this one, which it can answer once its methods are registered.
+        // A replica that must first ask the other members starts in the background. They may be waiting for its answer
+        // too, and it can answer only after this function has returned and its methods are registered.
         if !alone && !plan.needs_others() && shared.store.log.state().mark.is_none() {
             plan.reverted = reverted::is_reverted(&shared).await;
         }
@@ -313,7 +314,7 @@ impl Replica {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The peer methods this replica answers: register them with the peer server.
+    /// Returns this replica's peer RPC handlers, which the caller registers with the peer server.
     pub fn methods(&self) -> Vec<(Method, Handler)> {
         serve::methods(self)
     }
@@ -327,7 +328,7 @@ impl Replica {
         self.propose_here(request_id, command.borrow()).await
     }
 
-    /// Proposes here or, if another node leads, through it.
+    /// Proposes on this node if it leads, and otherwise forwards the command to the leader.
     pub async fn propose_anywhere(
         &self,
         request_id: Option<RequestId>,
@@ -336,7 +337,7 @@ impl Replica {
         self.propose_there(request_id, &command).await
     }
 
-    /// Reads local applied state, possibly old. Keep `f` short: it holds up applying.
+    /// Reads the local applied state, which may be stale. Keep `f` short, because it blocks applying.
     pub fn read<R>(&self, f: impl FnOnce(View<'_>) -> Result<R, Broken>) -> Result<R, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();
@@ -347,18 +348,20 @@ impl Replica {
             applied: machine.applied_index(),
             now: machine.now(),
         });
-        // Whoever cannot read its own records must not go on signing and serving.
+        // A node that cannot read its own records must stop signing and serving.
         result.inspect_err(|broken| store.fail(format!("applied state cannot be read: {broken}")))
     }
 
-    /// Reads what was flushed, without a lock: rows that change no more are as `read` shows them, others may be older.
+    /// Reads flushed records without the state lock. Rows that no longer change are the same as in `read`; other rows
+    /// may be older.
     pub fn read_flushed<R>(&self, f: impl FnOnce(&dyn Records) -> Result<R, Broken>) -> Result<R, Broken> {
         let store = &self.inner.shared.store;
         let result = f(&machine::EngineRecords(&*store.engine));
         result.inspect_err(|broken| store.fail(format!("flushed state cannot be read: {broken}")))
     }
 
-    /// ReadIndex: once it returns, `read` sees everything committed before the call. Only on a leader.
+    /// Waits for a ReadIndex barrier, after which `read` sees everything committed before the call. It fails on a
+    /// follower.
     pub async fn linearize(&self) -> Result<u64, ProposeError> {
         self.check_running()?;
         if mutant!(ReadWithoutReadIndex) && self.leadership().borrow().is_leader {
@@ -376,12 +379,13 @@ impl Replica {
         }
     }
 
-    /// Whether this replica votes and stands for election: not while it catches up after it lost its log.
+    /// Whether this replica votes and stands for election. It does neither while it catches up after losing its log.
     pub fn takes_part(&self) -> bool {
         self.inner.shared.raft.get().is_some() && self.inner.shared.may_vote.load(Ordering::SeqCst)
     }
 
-    /// Members that have to answer once before this node begins: its log is empty, so its cloud is new or its disk was lost.
+    /// Returns the members that must still answer before this node starts Raft. A node waits for them if its log is
+    /// empty, because either its cloud is new or its disk was lost.
     pub fn unheard(&self) -> Vec<NodeId> {
         self.inner.shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
@@ -391,7 +395,7 @@ impl Replica {
         self.inner.shared.store.engine.disk()
     }
 
-    /// The size of the applied state on that disk. It may block.
+    /// Returns the size of the applied state on disk. This call may block.
     pub fn state_bytes(&self) -> u64 {
         self.inner.shared.store.engine.size_bytes()
     }
@@ -401,7 +405,7 @@ impl Replica {
         self.inner.shared.store.applied.subscribe()
     }
 
-    /// When the register wants to be told that time has passed; `None` while it waits for nothing.
+    /// Watches the time of the register's next timer. The value is `None` while no timer is set.
     pub fn register_due(&self) -> watch::Receiver<Option<Millis>> {
         self.inner.shared.store.register_due.subscribe()
     }
@@ -414,18 +418,18 @@ impl Replica {
         self.inner.shared.leadership.subscribe()
     }
 
-    /// Where background tasks of this node report that they fail.
+    /// Returns the alerts through which this node's background tasks report their failures.
     pub fn local_alerts(&self) -> LocalAlerts {
         self.inner.shared.alerts.clone()
     }
 
-    /// Facts from now on, bounded (a slow receiver gets `Lagged`).
+    /// Subscribes to future facts. The channel is bounded, so a slow receiver gets `Lagged`.
     pub fn facts(&self) -> broadcast::Receiver<Arc<FactBatch>> {
         self.inner.shared.store.facts.subscribe()
     }
 
-    /// The next facts of recent entries with index > `after`, oldest first: a bounded piece, empty if there are none. `None` if
-    /// the memory of them does not reach back so far.
+    /// Returns a bounded page of the facts of entries after index `after`, oldest first. The page is empty if there are
+    /// no such facts. Returns `None` if the buffer of recent facts does not reach back that far.
     pub fn recent_facts(&self, after: u64) -> Option<Vec<Arc<FactBatch>>> {
         self.inner.shared.store.recent_facts(after)
     }
@@ -443,13 +447,13 @@ impl Replica {
         if shared.stopping.swap(true, Ordering::SeqCst) {
             return;
         }
-        // One of them may keep flushes away.
+        // An open snapshot session may be blocking flushes, including the final one below.
         shared.store.sessions.close_all();
         if let Some(raft) = shared.raft.get() {
-            // A task that panicked was reported by `failed`.
+            // The error is ignored, because `failed` has already reported a task that panicked.
             let _ = raft.shutdown().await;
         }
-        // What is not flushed is applied again from the log.
+        // The final flush is optional: unflushed entries are applied again from the log at the next start.
         let flush = shared.store.flush.flush_now(&shared.store);
         if tokio::time::timeout(STOP_TIMEOUT, flush).await.is_err() {
             tracing::warn!("stopping without a final flush, which took longer than {STOP_TIMEOUT:?}");
@@ -459,8 +463,8 @@ impl Replica {
         shared.resign();
     }
 
-    /// On the leader, every other member and how long ago it last answered an append or a heartbeat, if it ever did in this
-    /// term; nothing on a follower, which hears from the leader alone.
+    /// On the leader, returns each other member with the time since it last answered an append or a heartbeat (`None`
+    /// if it has not in this term). On a follower the list is empty, because a follower hears only from the leader.
     pub fn heard(&self) -> Vec<(NodeId, Option<Duration>)> {
         let shared = &self.inner.shared;
         let Some(raft) = shared.raft.get() else { return Vec::new() };
@@ -471,14 +475,15 @@ impl Replica {
         others.map(|(member, id)| (member, ago(id))).collect()
     }
 
-    /// Who leads, if this node heard of it lately: a follower keeps the name of a leader that is gone until there is another.
+    /// Returns the leader, if it is this node or was heard from recently. Raft alone would keep naming a dead leader
+    /// until the next one is elected.
     pub fn leader(&self) -> Option<NodeId> {
         let Leadership { leader, is_leader, .. } = self.leadership().borrow().clone();
         let heard = *self.inner.shared.heard_leader.borrow();
         leader.filter(|_| is_leader || heard.is_some_and(|at| at.elapsed() <= self.patience()))
     }
 
-    /// Whoever was not heard of for so long would have been replaced as a leader.
+    /// Returns the longest election timeout. A leader that is silent for this long would be replaced.
     pub fn patience(&self) -> Duration {
         self.inner.election_max
     }
@@ -489,9 +494,9 @@ impl Replica {
     }
 }
 
-/// Everything that runs beside Raft.
+/// Runs the tasks that need a started Raft instance.
 async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose::Pending>) {
-    // Only this task sets it.
+    // This cannot fail, because only this task sets `shared.raft`.
     let _ = shared.raft.set(raft.clone());
     let leadership = shared.leadership.subscribe();
     tokio::join!(
@@ -501,15 +506,16 @@ async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose:
     );
 }
 
-/// Publishes who leads, and ends the replica when Raft has ended.
+/// Publishes changes of leadership, and fails the replica if Raft stops unexpectedly.
 async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
-    // These change with the leadership alone; `metrics` with every entry and heartbeat.
+    // Server metrics change only with leadership or membership, whereas `metrics` changes with every entry and
+    // heartbeat.
     let mut metrics = raft.server_metrics();
     loop {
         {
             let now = metrics.borrow_watched();
             let is_leader = now.state == ServerState::Leader;
-            // After a restart Raft remembers that this node led; it does not, until it is elected again.
+            // After a restart, Raft may still name this node as leader. It is not the leader until it is elected again.
             let leader = now.current_leader.filter(|id| is_leader || *id != now.id);
             let leader = leader.and_then(|id| NodeId::new(now.membership_config.get_node(&id)?).ok());
             let leadership = Leadership { term: now.vote.leader_id.term, leader, is_leader };

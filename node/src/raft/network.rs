@@ -27,11 +27,11 @@ use tercet_core::codec;
 use tercet_core::ids::NodeId;
 use tokio::time::{Instant, timeout_at};
 
-/// Messages with entries to one follower that wait for their answer.
+/// Maximum append requests in flight to one follower.
 const PIPELINE_REQUESTS: usize = 32;
 /// How long a follower may take to make entries durable.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer to a call without entries may take, at least.
+/// Minimum timeout of a call that carries no entries.
 const MIN_CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Calls one method of a peer.
@@ -45,7 +45,7 @@ pub async fn call<Q: Serialize, A: DeserializeOwned>(
     send(peers, to, method, request, timeout).await.await
 }
 
-/// Sends a request; what it returns waits for the answer.
+/// Sends a request, and returns a future that resolves to the answer.
 async fn send<Q: Serialize, A: DeserializeOwned>(
     peers: &PeerClient,
     to: &NodeId,
@@ -68,7 +68,7 @@ async fn send<Q: Serialize, A: DeserializeOwned>(
 pub struct Network {
     pub peers: PeerClient,
     pub store: Arc<Store>,
-    /// It holds Raft, which holds this.
+    /// The reference is weak to avoid a cycle: `Shared` holds Raft, which holds this network.
     pub shared: Weak<Shared>,
 }
 
@@ -81,7 +81,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One other member.
+/// The RPC client for one other member.
 #[derive(Clone)]
 pub struct Member {
     peers: PeerClient,
@@ -91,7 +91,7 @@ pub struct Member {
     to: NodeId,
 }
 
-/// A peer that cannot be reached is left alone for a while; one that is late is asked again.
+/// Classifies an error for Raft, which backs off from an unreachable peer and retries at once after a timeout.
 fn rpc_error(error: io::Error) -> RPCError<TypeConfig> {
     match error.kind() {
         io::ErrorKind::TimedOut => NetworkError::new(&error).into(),
@@ -154,10 +154,12 @@ impl Member {
     }
 }
 
-/// The vote that member `from` answered with, unless it is for the node that asked, in a later term than it asked in:
-/// then that node forgot the term, since its disk was put back from an older copy. openraft 0.10.0-alpha.37 would
-/// take such a vote up as its own, beside the campaign that it runs, and could lead in the lower term, or without
-/// the entries of the higher one. The node learns of the term alone: the vote becomes one for the member.
+/// Returns the vote that member `from` answered with, unless that vote is for the asking node in a later term than the
+/// request's. The asking node has then forgotten that term, because its disk was restored from an older copy.
+///
+/// openraft 0.10.0-alpha.37 would adopt such a vote as its own, beside its running campaign, and could then lead in the
+/// lower term, or without the entries of the higher one. So the vote is replaced by one for `from`, and the node learns
+/// only the term.
 fn unremembered(asked: &Vote, answered: Vote, from: u64) -> Vote {
     let (ours, theirs) = (asked.leader_id, answered.leader_id);
     match theirs.node_id == ours.node_id && theirs.term > ours.term {
@@ -196,8 +198,8 @@ impl RaftNetworkV2<TypeConfig> for Member {
         self.appended(&request, answer).await
     }
 
-    /// Keeps several requests under way. They are sent one after the other, since a follower refuses entries that come before
-    /// their predecessors; both ends of a peer connection keep the order, and the answers are put back in order here.
+    /// Pipelines append requests. They are sent in order, because a follower refuses entries that arrive before their
+    /// predecessors. Both ends of a peer connection keep that order, and the answers are put back in order here.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -233,7 +235,7 @@ impl RaftNetworkV2<TypeConfig> for Member {
                 }
             }
         };
-        // What follows a refusal was sent in vain: the stream ends with the refusal.
+        // The stream ends at the first refusal, because the follower will also refuse all later requests.
         let until_refused = |goes_on: &mut bool, (result, next): (_, bool)| {
             let result = std::mem::replace(goes_on, next).then_some(result);
             future::ready(result)
@@ -257,9 +259,9 @@ impl RaftNetworkV2<TypeConfig> for Member {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let answer = self.ask_vote(Method::RaftPreVote, &request, option).await?;
-        // A refusal tells the candidate of a later term. openraft 0.10.0-alpha.37 takes the vote in it as not
-        // committed, but compares it before: the same vote, committed there and not here, would end the round, and
-        // with it the grants that arrive later.
+        // A refused pre-vote carries the responder's vote. openraft 0.10.0-alpha.37 clears that vote's `committed` flag
+        // only after comparing it with its own. The same vote, committed there but not here, would end the round and
+        // discard later grants, so the flag is cleared here.
         Ok(VoteResponse { vote: Vote { committed: false, ..answer.vote }, ..answer })
     }
 

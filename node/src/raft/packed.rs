@@ -5,17 +5,19 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use tercet_core::codec::{CodecError, MAX_BYTES};
 
-/// Begins what is compressed; the length of the plain bytes and an LZ4 block follow. Plain bytes begin with something else.
+/// First byte of compressed data. The uncompressed length and an LZ4 block follow. Uncompressed data never begins with
+/// this byte.
 const COMPRESSED: u8 = b'z';
 const PREFIX_BYTES: usize = 5;
-/// What is shorter stays as it is, in bytes.
+/// Data shorter than this many bytes is not compressed.
 const COMPRESSED_FROM: usize = 8 << 10;
-/// So many bytes tell whether the rest is worth the time: most of a snapshot is hashes, which nothing shortens.
+/// Size of the sample that decides whether compression is worthwhile. A snapshot is mostly hashes, which do not
+/// compress.
 const SAMPLE_BYTES: usize = 16 << 10;
-/// Begins packed strings.
+/// First byte of packed strings.
 const STRINGS: u8 = 0;
 
-/// The shorter form.
+/// Compresses the bytes, or returns them unchanged if compression saves too little.
 pub fn compress(plain: Vec<u8>) -> Bytes {
     let sample = &plain[plain.len() / 2..];
     let sample = &sample[..sample.len().min(SAMPLE_BYTES)];
@@ -47,7 +49,7 @@ pub fn decompress(bytes: &[u8]) -> Result<Cow<'_, [u8]>, CodecError> {
     plain.map(Cow::Owned).map_err(|error| CodecError(error.to_string()))
 }
 
-/// Byte strings in one piece, each after its length.
+/// Concatenates length-prefixed byte strings, and compresses the result.
 pub fn pack<'s>(strings: impl Iterator<Item = &'s [u8]> + Clone) -> Bytes {
     let mut out = Vec::with_capacity(1 + strings.clone().map(|string| 4 + string.len()).sum::<usize>());
     out.push(STRINGS);
@@ -58,7 +60,7 @@ pub fn pack<'s>(strings: impl Iterator<Item = &'s [u8]> + Clone) -> Bytes {
     compress(out)
 }
 
-/// The strings of a piece that was decompressed.
+/// Splits the decompressed output of `pack` into its strings.
 pub fn unpack(plain: &[u8]) -> Result<Vec<&[u8]>, CodecError> {
     let cut = || CodecError("packed strings are truncated".into());
     let mut rest = plain.strip_prefix(&[STRINGS]).ok_or_else(cut)?;

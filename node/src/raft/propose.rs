@@ -26,47 +26,47 @@ use tercet_core::rejection::Rejection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Commands of clients on this node that wait for their outcome.
+/// Maximum client commands on this node that wait for their outcome.
 const MAX_IN_FLIGHT: usize = 4096;
-/// Their bytes, counted in units of this many.
+/// The size of waiting commands is counted in units of this many bytes.
 const BYTE_UNIT: usize = 1024;
 const MAX_IN_FLIGHT_UNITS: usize = 64 << 10;
-/// As much of them is in Raft's hands at once, and the rest waits: what the other clouds send and votes on leases have a way
-/// of their own up to there, and find no more than this before them.
+/// Maximum size of client events inside Raft at once, in units. Further events wait outside. Input from other clouds
+/// and lease votes bypass that wait, so at most this much of events is ahead of them.
 const MAX_IN_RAFT_UNITS: usize = 256;
-/// The same for what comes from the other clouds: a few commands a peer, each with full chunks.
+/// Maximum waiting commands with input from other clouds: a few per peer, each with full chunks.
 const MAX_CLOUDS: usize = 256;
 const MAX_CLOUDS_UNITS: usize = 128 << 10;
-/// Votes on leases and reports of agents: small, and late ones end tenures, so neither events nor peers hold
-/// them up.
+/// Maximum waiting lease votes and agent reports. They are small, and a delay can cost a holder its role, so they do
+/// not share a limit with events or with input from other clouds.
 const MAX_LEASES: usize = 1024;
 const MAX_LEASES_UNITS: usize = 4 << 10;
-/// The largest command, in bytes: it has to fit a message to a follower.
+/// Maximum size of a command, in bytes. It must fit into one message to a follower.
 const MAX_COMMAND_BYTES: usize = MAX_FRAME_BYTES / 2;
 /// How long a command may take to be committed and applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What Raft says of a command that it was given.
+/// Raft's result for a submitted command.
 type Written = ClientWriteResult<TypeConfig>;
 
-/// A command on its way to the proposer.
+/// A command that is queued for the proposer task.
 pub struct Pending {
     body: Bytes,
     answer: oneshot::Sender<Result<Sent, ProposeError>>,
 }
 
-/// The command is in Raft's hands: its outcome arrives here.
+/// The receiver for the outcome of a command that was submitted to Raft.
 struct Sent(tokio::sync::oneshot::Receiver<Written>);
 
-/// Bounds what waits. What comes from the other clouds (their logs, evidence, epochs) has room of its
-/// own, so that no flood of clients keeps this cloud from auditing and voting; clients are told first.
+/// Admission control for commands. Input from other clouds (logs, evidence, epochs) has its own limits, so that a flood
+/// of client requests cannot keep this cloud from auditing and voting. Clients are shed first.
 pub struct Limits {
-    /// This cloud refuses to sign: an event that it took now would be lost when it is renewed.
+    /// Set while this cloud refuses to sign. An event that it accepted now would be lost when the cloud is renewed.
     no_events: AtomicBool,
     clients: Room,
     clouds: Room,
     leases: Room,
-    /// Clients' turns to go to Raft, first come, first served.
+    /// Limits the size of client events inside Raft. Permits are granted in FIFO order.
     turns: Arc<Semaphore>,
 }
 
@@ -107,7 +107,7 @@ impl Limits {
         }
     }
 
-    /// Waits until a command may go to Raft. Only events ever wait: one of them that gives up has changed nothing.
+    /// Waits until a command may enter Raft. Only events wait, and one that times out here has changed nothing.
     async fn turn(
         &self,
         command: &Command,
@@ -144,7 +144,7 @@ pub fn queue() -> (mpsc::Sender<Pending>, mpsc::Receiver<Pending>) {
     mpsc::channel(MAX_IN_FLIGHT + MAX_CLOUDS + MAX_LEASES)
 }
 
-/// The clock of one leadership.
+/// The source of logged time during one leader's term.
 struct Clock {
     leader: LeaderId,
     base: u64,
@@ -160,7 +160,7 @@ impl Clock {
     }
 }
 
-/// Stamps commands and hands them to Raft, one after the other.
+/// Timestamps commands and submits them to Raft, in order.
 pub async fn run(
     raft: Raft,
     store: Arc<Store>,
@@ -172,7 +172,7 @@ pub async fn run(
     loop {
         let pending = tokio::select! {
             pending = queue.recv() => pending,
-            // A new leadership starts its clock, also when nothing is proposed yet.
+            // A new leader starts its clock at once, even if nothing is proposed yet.
             changed = leadership.changed() => {
                 if changed.is_err() {
                     return;
@@ -194,7 +194,7 @@ pub async fn run(
             }
             Err(error) => Err(error),
         };
-        // Whoever asked may have gone; the command is then on its way all the same.
+        // The caller may have given up. A submitted command proceeds anyway.
         let _ = pending.answer.send(sent);
     }
 }
@@ -205,7 +205,7 @@ async fn submit(raft: &Raft, leader: LeaderId, proposal: Proposal) -> Result<Sen
     written.map(|()| Sent(outcome)).map_err(|_| ProposeError::Stopped)
 }
 
-/// The clock of the current leadership; a new one starts where the log ends.
+/// Returns the clock of the current term. A new clock continues from the logged time at the end of the log.
 async fn current_clock<'c>(
     raft: &Raft,
     store: &Store,
@@ -216,7 +216,7 @@ async fn current_clock<'c>(
     if clock.as_ref().is_none_or(|clock| clock.leader != leader) {
         let started = Instant::now();
         let mut applied = store.applied.subscribe();
-        // The first entry of this leadership comes after everything logged before.
+        // Once an entry of this term is applied, so are all entries of earlier terms.
         let base = loop {
             applied.mark_unchanged();
             {
@@ -227,7 +227,7 @@ async fn current_clock<'c>(
             }
             tokio::select! {
                 _ = applied.changed() => {}
-                // Another term begins with another entry.
+                // If the term changes, wait for the new term's first entry instead.
                 _ = leadership.changed() => leader = raft.as_leader().map_err(forwarded)?.to_committed_leader_id(),
             }
         };
@@ -247,7 +247,7 @@ pub fn forwarded(forward: ForwardToLeader<TypeConfig>) -> ProposeError {
     not_leader(forward.leader_node.and_then(|name| NodeId::new(name).ok()))
 }
 
-/// A command that a follower passes on.
+/// A command that a follower forwards to the leader.
 #[derive(Serialize, Deserialize)]
 pub struct Forwarded {
     request_id: Option<RequestId>,
@@ -265,7 +265,8 @@ impl ForLeader for Forwarded {
 }
 
 impl Replica {
-    /// Whether events are refused while this node leads, because its cloud may not sign what it knows.
+    /// Sets whether this node, as leader, refuses events, queue commands and lease votes because its cloud must not
+    /// sign.
     pub fn refuse_events(&self, refuse: bool) {
         self.inner.limits.no_events.store(refuse, Ordering::Relaxed);
     }
@@ -299,8 +300,8 @@ impl Replica {
         let (answer, answered) = oneshot::channel();
         let pending = Pending { body: compress(body), answer };
         self.inner.proposals.send(pending).await.map_err(|_| ProposeError::Stopped)?;
-        // Not handed to Raft in time: closing the answer keeps the proposer from doing so later,
-        // unless it does so at this very moment.
+        // On a timeout, dropping `answered` keeps the proposer from submitting the command later. It may be submitting
+        // it at this very moment, so the outcome is unknown.
         let sent = tokio::time::timeout_at(deadline, answered).await.map_err(|_| ProposeError::OutcomeUnknown)?;
         let Sent(outcome) = sent.map_err(|_| ProposeError::Stopped)??;
         let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| ProposeError::OutcomeUnknown)?;
@@ -327,10 +328,10 @@ impl Replica {
         }
         let forwarded = Borrowed { request_id, command };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        // An election takes so long; what certainly changed nothing is tried again meanwhile.
+        // Attempts that certainly changed nothing are retried for as long as an election may take.
         let patience = (Instant::now() + 2 * self.inner.election_max).min(deadline);
         let mut leadership = self.leadership();
-        // Where an earlier answer pointed.
+        // The leader that the previous attempt's error named.
         let mut hint: Option<NodeId> = None;
         loop {
             self.check_running()?;
@@ -353,7 +354,7 @@ impl Replica {
             if Instant::now() >= patience {
                 return result;
             }
-            // The new leader, or this node, may need a moment to know.
+            // The new leader, or this node, may need a moment to learn the election's result.
             let _ = tokio::time::timeout(self.inner.heartbeat, leadership.changed()).await;
         }
     }

@@ -36,17 +36,18 @@ const MAX_ALONE_BYTES: u64 = 2 << 30;
 /// The pause after a failed checkpoint.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// How much of the Raft log is kept behind a snapshot, so that a member that was away rarely needs one.
+/// Limits for the part of the Raft log that is kept behind a snapshot, so that a returning member rarely needs a
+/// snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
     /// Entries between two snapshots.
     pub snapshot_entries: u64,
     pub kept_entries: u64,
-    /// A log that is longer is purged, however few entries it has.
+    /// A log with more bytes than this is purged, however few entries it has.
     pub max_bytes: u64,
-    /// The newest bytes that this leaves.
+    /// A purge by size keeps this many of the newest bytes.
     pub kept_bytes: u64,
-    /// Nothing is kept for a member that was not heard of for so long: it may never come back.
+    /// No entries are kept for a member that has been silent for this long, because it may never return.
     pub member_idle: Duration,
 }
 
@@ -78,7 +79,8 @@ pub async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// A learner may lack the state, so it does not replace the checkpoint.
+/// Whether this node is the only voter, and so needs a checkpoint. Learners do not count, because they may lack the
+/// state.
 fn is_sole_voter(shared: &Shared) -> bool {
     let voters = Group::of(&shared.store.read().membership).voters;
     if voters.is_empty() { shared.is_alone() } else { voters.len() == 1 && voters.contains(&shared.known.node) }
@@ -99,7 +101,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
             None
         }
     };
-    // The log is to be purged up to here because of its age, or behind a checkpoint.
+    // The index up to which the log should be purged, because the entries are old or in the checkpoint.
     let mut expired = 0;
     loop {
         sleep(CHECK).await;
@@ -134,7 +136,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
             }
             store.scrub.checkpointed.send_replace(erased);
         }
-        // A fatal error is told by Raft's metrics.
+        // The error is ignored, because `watch_raft` reports a fatal Raft error.
         let is_purging = purge(raft, upto).await.unwrap_or(false);
         let is_held_back = alone.as_ref().map_or(upto < expired || is_long(shared, raft), |alone| alone.is_due);
         if !is_purging && !is_held_back {
@@ -169,7 +171,8 @@ fn report(shared: &Shared, closed: io::Result<()>) {
     shared.alerts.set("node.raft-log", "cleanup-fails", Severity::Medium, failure);
 }
 
-/// When the entries that are still in the log were applied. Those from before this start count as applied at the start.
+/// Records when the entries in the log were applied. Entries from before the node started count as applied at its
+/// start.
 #[derive(Default)]
 struct Ages {
     /// Oldest first: the start of an [`AGE_STEP`], and the last index applied in it.
@@ -275,14 +278,14 @@ fn is_long(shared: &Shared, raft: &Raft) -> bool {
         || store.log.before_newest(retention.max_bytes).is_some()
 }
 
-/// How far a group of several may purge. A member that is heard of, or reads a snapshot, finds the entries that it lacks, unless
-/// they are more than the whole state.
+/// Returns the index up to which a group of several nodes may purge. Entries are kept for a live member that lacks them
+/// or is reading a snapshot, unless they are larger than the whole state.
 fn surplus(shared: &Shared, raft: &Raft, expired: u64) -> u64 {
     let (store, Retention { kept_entries, max_bytes, kept_bytes, member_idle, .. }) = (&shared.store, shared.retention);
     let (snapshot, followed) = {
         let metrics = raft.metrics();
         let now = metrics.borrow_watched();
-        // Only a leader hears of the others.
+        // Only a leader has heartbeat times of the other members.
         let heard = now.heartbeat.iter().flatten().filter_map(|(member, at)| Some((member, (*at)?.into_inner())));
         let lives = heard.filter(|(_, at)| openraft::Instant::elapsed(at) < member_idle).map(|(member, _)| member);
         let matched = lives.filter_map(|member| now.replication.as_ref()?.get(member)?.as_ref());
@@ -310,7 +313,8 @@ async fn purge(raft: &Raft, upto: u64) -> Result<bool, Fatal<TypeConfig>> {
     if upto <= purged {
         return Ok(false);
     }
-    // Raft purges no further than its last snapshot reaches: the next time, if this one takes longer.
+    // Raft purges only up to its last snapshot. If the new snapshot is not ready in time, the next call purges the
+    // rest.
     if upto > snapshot {
         raft.trigger().snapshot().await?;
     }

@@ -21,20 +21,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 
-/// How long a member waits for those who might remember.
+/// Timeout for calls to other members about acknowledged entries.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The mark of a log that has to ask all other members before it goes on: no log gets so far.
+/// A log mark that makes the node ask all other members before it votes. No real log reaches this position.
 pub const ASKS: Position = Position { term: 0, node: 0, index: u64::MAX };
 
-/// What the others have acknowledged to this node in the last term that it led.
+/// The log position that each member acknowledged to this node, in the last term that this node led.
 #[derive(Default)]
 pub struct Acknowledged(Mutex<BTreeMap<u64, Upto>>);
 
 #[derive(Default, Clone, Copy)]
 struct Upto {
     term: u64,
-    /// The index after it.
+    /// The index after the last acknowledged entry.
     next: u64,
 }
 
@@ -62,14 +62,14 @@ impl Acknowledged {
         }
     }
 
-    /// The index after what a member acknowledged in a term.
+    /// Returns the index after the last entry that `member` acknowledged in `term`, or 0.
     fn next(&self, member: u64, term: u64) -> u64 {
         let known = self.all().get(&member).copied().unwrap_or_default();
         if known.term == term { known.next } else { 0 }
     }
 }
 
-/// Whether somebody leads to whom this node acknowledged more than it has.
+/// Whether this node has acknowledged more entries to the current leader than its log now holds.
 pub async fn is_reverted(shared: &Shared) -> bool {
     let next = shared.store.log.state().last.map_or(0, |last| last.index + 1);
     let others = shared.known.others();
@@ -78,7 +78,7 @@ pub async fn is_reverted(shared: &Shared) -> bool {
     answers.into_iter().any(|answer| matches!(answer, Ok(MemberAnswer::Acknowledged { next: known }) if known > next))
 }
 
-/// What a member acknowledged to this node, if it leads.
+/// Answers how much of the log `member` has acknowledged to this node. The answer is 0 unless this node leads.
 pub fn acknowledged(shared: &Shared, member: &NodeId) -> MemberAnswer {
     let leadership = shared.leadership.borrow().clone();
     let id = shared.raft.get().and_then(|raft| Group::latest(raft).ids.get(member).copied());
@@ -86,8 +86,9 @@ pub fn acknowledged(shared: &Shared, member: &NodeId) -> MemberAnswer {
     MemberAnswer::Acknowledged { next }
 }
 
-/// A member refused entries because it lacks the one before them. If it had acknowledged that one, Raft may hear of the refusal
-/// only once the member knows that it has to catch up.
+/// Handles a member's refusal of entries whose predecessor it lacks. If the member had acknowledged that predecessor,
+/// it has lost data. Raft then sees the refusal only after the member has stopped voting; otherwise the member could
+/// help to elect a leader that lacks committed entries.
 pub async fn check_refusal(
     shared: &Shared,
     member: u64,
@@ -103,7 +104,7 @@ pub async fn check_refusal(
         Ok(_) => {
             return Err(io::Error::other(format!("{to} has lost entries that it acknowledged, and must be restarted")));
         }
-        // One of an earlier version does not know the question.
+        // A member that runs an older version does not know the request.
         Err(error) if error.kind() == io::ErrorKind::Other => {}
         Err(error) => return Err(error),
     }
@@ -115,7 +116,8 @@ pub async fn check_refusal(
     Ok(())
 }
 
-/// The leader says that this node lacks what it acknowledged.
+/// Handles the leader's report that this node has lost acknowledged entries. The node marks its log and stops, so that
+/// it catches up without voting after a restart.
 pub async fn rejoin(shared: &Shared) -> io::Result<MemberAnswer> {
     if shared.store.log.state().mark.is_some() {
         return Ok(MemberAnswer::Rejoining);

@@ -14,15 +14,15 @@ use tokio::time::Instant;
 /// A slot of tokio's timer wheel.
 const SLOT: Duration = Duration::from_millis(64);
 
-/// When the wheel of this process began to turn.
+/// When this process's timer wheel started.
 static WHEEL: OnceLock<Instant> = OnceLock::new();
 
-/// To be called right before the process builds its runtime. Without it, as in simulations, ticks are not moved.
+/// Call this right before the process builds its runtime. Without it, as in simulations, ticks are not aligned.
 pub fn about_to_start() {
     let _ = WHEEL.set(Instant::now());
 }
 
-/// How much later a timer fires at the beginning of a slot.
+/// Returns the time from `due` to the start of the next slot.
 fn until_slot(due: Duration) -> Duration {
     let over = (due.as_nanos() % SLOT.as_nanos()) as u64;
     if over == 0 { Duration::ZERO } else { SLOT - Duration::from_nanos(over) }
@@ -56,7 +56,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep(duration)
     }
 
-    /// openraft's ticks are the only ones that are longer than a slot.
+    /// Aligns sleeps that are longer than a slot. In openraft, only ticks are that long.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         let left = deadline.saturating_duration_since(Self::Instant::now());
         match WHEEL.get().filter(|_| left > SLOT) {

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// The file beside the Raft log that holds the serial, as text.
+/// The file beside the Raft log that holds the serial of the last scrubbed erasure, as text.
 const SCRUBBED: &str = "scrubbed";
 /// The least time between two checks for erasures.
 const CHECK: Duration = Duration::from_millis(500);
@@ -29,14 +29,14 @@ const CHECK: Duration = Duration::from_millis(500);
 const REST: u32 = 4;
 /// The pause after a failure doubles from [`CHECK`] up to this.
 const MAX_RETRY: Duration = Duration::from_secs(60);
-/// Failures raise an alert after this time. A change of leader is shorter.
+/// Failures raise an alert after this time, which is longer than a change of leader takes.
 const ALERT_AFTER: Duration = Duration::from_secs(30);
 
-/// How far this node's files are free of erased payloads.
+/// This node's progress in removing erased payloads from its files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scrubbed {
     pub serial: u64,
-    /// What the current run does, or why the last one failed.
+    /// The current step of a running scrub, or the reason why the last one failed.
     pub activity: Option<String>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Control {
     scrubbed: watch::Sender<Scrubbed>,
     /// Asks `retention.rs` to purge the log up to here, and to drop any checkpoint that was begun before.
     pub purge_upto: watch::Sender<u64>,
-    /// The last such request for which no older checkpoint is left.
+    /// The last value of `purge_upto` for which no older checkpoint is left.
     pub checkpointed: watch::Sender<u64>,
 }
 
@@ -140,7 +140,7 @@ impl Replica {
     }
 }
 
-/// 0 if the file is missing or damaged, which only causes another run.
+/// Reads the last scrubbed serial. Returns 0 if the file is missing or damaged, which only causes another scrub.
 fn recorded(dir: &Path) -> u64 {
     let text = fs::read_to_string(dir.join(SCRUBBED)).unwrap_or_default();
     text.strip_suffix('\n').and_then(|serial| serial.parse().ok()).unwrap_or(0)

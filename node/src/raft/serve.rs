@@ -17,7 +17,7 @@ use tercet_core::ids::NodeId;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// What Raft answers to it.
+/// The result of fetching and installing a snapshot.
 type Fetched = Result<SnapshotResponse<TypeConfig>, String>;
 
 /// A snapshot that the leader offered and this node fetches.
@@ -74,12 +74,12 @@ pub(super) fn raft(replica: &Replica) -> Result<&Raft, String> {
     replica.inner.shared.raft.get().ok_or_else(|| "this node has not joined its Raft group yet; retry".to_owned())
 }
 
-/// Its first poll hands the entries to Raft, so they keep the order of the connection.
+/// Handles an append request. The first poll passes the entries to Raft, so they keep the connection's order.
 async fn append(replica: &Replica, from: &NodeId, request: Bytes) -> Result<Bytes, String> {
     let request: AppendEntriesRequest<TypeConfig> = decode(&request)?;
     group::check_sole_voter(replica, from)?;
     let heard = || replica.inner.shared.heard_leader.send_replace(Some(Instant::now()));
-    // The answer may wait for the disk.
+    // Record the leader's contact now, because the answer may wait for the disk.
     if replica.leadership().borrow().leader.as_ref() == Some(from) {
         heard();
     }
@@ -129,7 +129,7 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
     encode(answer)
 }
 
-/// Starts to fetch the snapshot, or tells how far that is.
+/// Starts fetching an offered snapshot. If the offer is a repeat, it returns the state of the running fetch.
 fn take_offer(
     shared: &Arc<Shared>,
     raft: &Raft,

@@ -27,51 +27,55 @@ use tercet_core::records::{Broken, Row};
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
-/// Pieces asked for at the same time: a busy machine takes longer to pass one on than to read it.
+/// Number of pieces requested concurrently. A busy machine takes longer to transfer a piece than to read it.
 pub const PIECES_AHEAD: usize = 4;
 /// Rows read from the engine at once.
 const READ_ROWS: usize = 256;
-/// Snapshots read by others at the same time.
+/// Maximum concurrent snapshot sessions.
 const MAX_SESSIONS: usize = 4;
-/// A reader that is silent for so long has gone. A disk that writes back gigabytes may stand still for seconds.
+/// A session is closed after its reader has been silent for this long. A disk that writes back gigabytes may stall for
+/// seconds.
 pub const READER_IDLE: Duration = Duration::from_secs(30);
 /// Interval between checks for idle readers.
 const SWEEP: Duration = Duration::from_secs(1);
-/// How long a flush waits for a reader that is about to have everything. Applying goes on meanwhile, as long as memory holds it.
+/// Maximum time that a nearly finished reader blocks flushes. Applying continues meanwhile, up to the limit of
+/// unflushed bytes.
 const HOLD_FLUSH: Duration = Duration::from_secs(5);
-/// How long a member may take to put a fetched snapshot in place.
+/// Maximum time for a member to install a fetched snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// Bytes of keys that wait for one reader: with 33-byte keys, thirty million changes. They lie in a file.
+/// Maximum bytes of changed keys that one reader must read again: thirty million keys of 33 bytes. They are spooled to
+/// a file.
 const MAX_NOTED_BYTES: usize = 1 << 30;
 
-/// Packed keys and values; with the last of them, what they are a snapshot of.
+/// Packed keys and values. The last piece also carries the snapshot's metadata.
 type Piece = (Bytes, Option<SnapshotMeta>);
 
-/// Keeps flushes away, since a moment.
+/// A lock that blocks flushes, and the time when it was taken.
 type Still = (OwnedMutexGuard<()>, Instant);
 
-/// How far a session is.
+/// The stage of a snapshot session.
 enum Stage {
     Reading,
-    /// Everything was read; the member puts it in place.
+    /// The member has read all pieces, and is installing the snapshot.
     Read,
-    /// The member has it, and is heard of again in a moment.
+    /// The member has installed the snapshot, and log replication is about to resume.
     Installed,
 }
 
 struct Session {
     reader: Arc<Mutex<Reader>>,
-    /// Where Raft goes on for a member that was offered this snapshot: it is not over with the last piece.
+    /// For an offered snapshot, the index after which log replication resumes. The session outlives its last piece, so
+    /// that those entries are not purged.
     log_after: Option<u64>,
     /// The number of the next piece.
     next: u64,
-    /// The last ones: an answer may be late or lost, and is asked for again.
+    /// The latest pieces, kept because a reader asks again if an answer is late or lost.
     recent: VecDeque<Piece>,
     stage: Stage,
     last_used: Instant,
-    /// Held by whoever reads the next piece.
+    /// Held while the next piece is read.
     turn: Arc<tokio::sync::Mutex<()>>,
-    /// Towards the end.
+    /// Blocks flushes while the last pieces are read.
     still: Option<Still>,
 }
 
@@ -81,17 +85,17 @@ pub struct Idle {
     pub reading: bool,
 }
 
-/// Who reads the applied state, and which part of the log they will need.
+/// The open snapshot sessions, and the part of the log that their readers will need.
 pub struct Sessions {
     open: Mutex<HashMap<u64, Session>>,
-    /// Told when a session is opened.
+    /// Notified when a session is opened.
     opened: Notify,
     pub spool_dir: Option<PathBuf>,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Sessions {
-    /// Changes are noted in `spool_dir`, or in memory without one.
+    /// Changed keys are spooled to `spool_dir`, or to memory if it is `None`.
     pub fn new(spool_dir: Option<PathBuf>, entropy: Arc<dyn Entropy>) -> Self {
         Self { open: Mutex::default(), opened: Notify::new(), spool_dir, entropy }
     }
@@ -100,8 +104,8 @@ impl Sessions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its id is random: a reader must not go on with a session of another start of this node.
-    /// `log_after` is what an offered snapshot reaches at least.
+    /// Opens a session. Its id is random, so that a reader cannot continue a session from before this node restarted.
+    /// For an offered snapshot, `log_after` is the lowest index that the snapshot can have.
     pub fn open(&self, log_after: Option<u64>) -> io::Result<u64> {
         let mut id = [0; 8];
         self.entropy.fill(&mut id);
@@ -135,19 +139,19 @@ impl Sessions {
         self.lock().clear();
     }
 
-    /// The log after this index will be asked for.
+    /// Returns the lowest index after which a reader will need the log.
     pub fn log_after(&self) -> Option<u64> {
         self.lock().values().filter_map(|session| session.log_after).min()
     }
 
-    /// Nothing if it was closed.
+    /// Returns how long a session has been idle, or `None` if it is closed.
     pub fn idle(&self, id: u64) -> Option<Idle> {
         let open = self.lock();
         let session = open.get(&id)?;
         Some(Idle { since: session.last_used.elapsed(), reading: matches!(session.stage, Stage::Reading) })
     }
 
-    /// A member has put in place what it read, and goes on with the log.
+    /// Records that the member has installed the snapshot and continues with the log.
     pub fn installed(&self, id: u64) {
         if let Some(session) = self.lock().get_mut(&id) {
             session.stage = Stage::Installed;
@@ -155,7 +159,7 @@ impl Sessions {
         }
     }
 
-    /// Closes what nobody needs any more.
+    /// Closes idle sessions, and releases flush locks that were held too long.
     pub fn sweep(&self) {
         self.lock().retain(|_, session| {
             session.still = session.still.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
@@ -167,12 +171,13 @@ impl Sessions {
         });
     }
 
-    /// Notes what a flush has written: afterwards, so that whoever read it before does so again.
+    /// Records the keys that a flush has changed. Call it after the write, so that readers that saw the old values read
+    /// them again.
     pub fn note(&self, rows: &[RowRef<'_>]) {
         let reading = |(id, session): (&u64, &Session)| {
             matches!(session.stage, Stage::Reading).then(|| (*id, session.reader.clone()))
         };
-        // One of them may be in the middle of a piece.
+        // A reader may be busy with a piece, so the session map is unlocked before waiting for it.
         let readers: Vec<_> = self.lock().iter().filter_map(reading).collect();
         for (id, reader) in readers {
             if let Err(error) = reader.lock().unwrap_or_else(PoisonError::into_inner).note(rows) {
@@ -182,7 +187,7 @@ impl Sessions {
         }
     }
 
-    /// A member is still putting in place what it read.
+    /// Keeps a session open while the member is still installing its snapshot.
     pub fn still_installing(&self, id: u64) {
         if let Some(session) = self.lock().get_mut(&id).filter(|session| matches!(session.stage, Stage::Read)) {
             session.last_used = Instant::now();
@@ -212,7 +217,7 @@ impl Sessions {
                 }
                 session.still.take()
             };
-            // What it has read is lost with it.
+            // An error loses the rows that were just read, so the session cannot continue.
             let (read, still) = next_piece(store, &reader, still).await.inspect_err(|_| self.close(id))?;
             let mut open = self.lock();
             let session = open.get_mut(&id).ok_or_else(closed)?;
@@ -241,7 +246,8 @@ pub async fn sweep(store: Arc<Store>) {
     }
 }
 
-/// A piece for a reader: one of the next, or of the last ones again. Whoever asked may go away before it is there.
+/// Returns an upcoming piece, or a recent one again. The read runs in its own task, so that cancelling the caller loses
+/// no rows.
 pub async fn read(store: &Arc<Store>, id: u64, piece: u64) -> io::Result<Piece> {
     let store = store.clone();
     let reading = tokio::spawn(async move { store.sessions.read(&store, id, piece).await });
@@ -256,31 +262,31 @@ async fn next_piece(
     let blocks = store.engine.blocks();
     let read = || off_worker(blocks, || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&*store.engine));
     let (mut rows, mut end) = read()?;
-    // What it ends with has to be of one moment. Under load there is always a flush that changes something, so the next one
-    // waits until that is read.
+    // The last rows must be consistent with one log position. Under load every flush changes more keys, so flushes are
+    // blocked until the remaining keys are read.
     if end && still.is_none() {
         still = Some((store.flush.exclude().await, Instant::now()));
-        // This node may have begun to take another one's state, and failed.
+        // The engine is inconsistent if this node has meanwhile failed to install another node's snapshot.
         store.read().check().map_err(io::Error::other)?;
         let (more, nothing_left) = read()?;
         rows.extend(more);
         end = nothing_left;
     }
-    // A key may be there twice, with what changed in between.
+    // A key appears twice if it changed between two reads. The later value wins.
     let rows: BTreeMap<Vec<u8>, Vec<u8>> = rows.into_iter().collect();
     let strings = rows.iter().flat_map(|(key, value)| [key.as_slice(), value.as_slice()]);
     let piece = (off_worker(blocks, || pack(strings)), end.then(|| store.stored().meta()));
     Ok((piece, still.filter(|(_, since)| !end && since.elapsed() < HOLD_FLUSH)))
 }
 
-/// A way through the rows of an engine that changes.
+/// A cursor over the rows of an engine that keeps changing.
 pub struct Reader {
-    /// The key from which on nothing was read yet; nothing once everything was read.
+    /// The first key that was not read yet; `None` once the first pass is complete.
     from: Option<Vec<u8>>,
-    /// Keys that were changed after they were read, flush by flush; some are there twice.
+    /// Keys that changed after they were read, in one chunk per flush. A key may appear more than once.
     changed: Spool,
     noted_bytes: usize,
-    /// Those of a flush that are being read again.
+    /// The changed keys of the flush that is being read again.
     again: vec::IntoIter<Vec<u8>>,
 }
 
@@ -303,7 +309,7 @@ impl Reader {
         self.changed.push(pack(keys.into_iter()))
     }
 
-    /// The next piece, and whether nothing is left. A piece holds at least one row, whatever its size.
+    /// Returns the next piece's rows, and whether they are the last. A piece holds at least one row, whatever its size.
     pub fn read(&mut self, engine: &dyn Engine) -> io::Result<(Vec<Row>, bool)> {
         let (mut rows, mut bytes, piece_bytes) = (Vec::new(), 0, engine.piece_bytes());
         let failed = |broken: Broken| io::Error::other(broken);

@@ -34,15 +34,15 @@ use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tokio::time::Instant;
 
-/// How often the leader asks how far a member is.
+/// Interval at which the leader polls a member that is fetching a snapshot.
 const POLL: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A snapshot as openraft passes it around.
 pub enum SnapshotData {
-    /// Of the own engine, to be read when a member asks for it.
+    /// This node's own state, which is read only when a member fetches it.
     Own(Arc<Store>),
-    /// Another member's, fetched completely.
+    /// Another member's state, fetched completely.
     Fetched(Spool),
 }
 
@@ -55,13 +55,13 @@ pub enum MemberRequest {
     Offer { vote: Vote, session: u64 },
     /// A member that lost its state asks for a snapshot.
     Open,
-    /// The next piece; they are counted from 0.
+    /// Fetches one piece. Pieces are numbered from 0.
     Fetch { session: u64, piece: u64 },
-    /// What a member with an empty log asks before it takes part.
+    /// A member with an empty log asks for the others' votes and log positions before it takes part.
     Status,
-    /// What a member asks that starts: whether its log ends where it should.
+    /// A starting member asks how much of the log it has acknowledged, to detect lost entries.
     Acknowledged,
-    /// The leader tells a member that its log does not.
+    /// The leader tells a member that it has lost acknowledged entries.
     Rejoin,
     /// A member with an empty log asks whether the leader knows it as a learner.
     Learner,
@@ -73,19 +73,19 @@ pub enum MemberRequest {
 
 #[derive(Serialize, Deserialize)]
 pub enum MemberAnswer {
-    /// The offer is being fetched or put in place.
+    /// The offered snapshot is being fetched or installed.
     Working,
-    /// It is in place.
+    /// The offered snapshot is installed.
     Installed(SnapshotResponse<TypeConfig>),
     Opened {
         session: u64,
-        /// The least that it will hold.
+        /// The snapshot will include at least this entry.
         applied: Option<LogId>,
     },
     /// Keys and values, packed.
     Rows {
         rows: Bytes,
-        /// With the last ones.
+        /// The snapshot's metadata, sent with the last piece.
         end: Option<SnapshotMeta>,
     },
     Status {
@@ -93,10 +93,10 @@ pub enum MemberAnswer {
         last: Option<LogId>,
     },
     Acknowledged {
-        /// The index after the last entry that the member has acknowledged to this node, if that leads.
+        /// The index after the last entry that the member has acknowledged to this node; 0 unless this node leads.
         next: u64,
     },
-    /// It knows, and takes no part in votes until it has caught up.
+    /// The member knows that it has lost entries, and does not vote until it has caught up.
     Rejoining,
     Lists(Vec<MemberList>),
     CaughtUp(bool),
@@ -145,8 +145,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Brings the own state to a member, which goes on with the log after `log_after`. The member does the work; this asks until it
-/// is done, as long as it sees progress.
+/// Offers this node's state to a member, which then continues with the log after `log_after`. The member fetches the
+/// snapshot itself; this function polls until it is installed, or until the member stops making progress.
 pub async fn offer(
     peers: &PeerClient,
     sessions: &Sessions,
@@ -166,7 +166,8 @@ pub async fn offer(
                 return Ok(response);
             }
             Ok(MemberAnswer::Working) => sessions.still_installing(session),
-            // What it has fetched is worth waiting for, unless it answered that it gave up.
+            // Give up only if the member reported a failure. After a network error, its partial transfer may still
+            // finish.
             Err(error) if matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData) => {
                 return Err(error);
             }
@@ -199,7 +200,7 @@ impl Drop for CloseOnDrop<'_> {
     }
 }
 
-/// Fetches all rows of a session, and keeps them aside.
+/// Fetches all rows of a session into a spool, without changing the applied state.
 pub async fn fetch(peers: &PeerClient, store: &Store, from: &NodeId, session: u64) -> io::Result<Snapshot> {
     let mut spool = Spool::create(store.sessions.spool_dir.as_deref(), &format!("rows-{session}"))?;
     let requests = (0..).map(|piece| MemberRequest::Fetch { session, piece });
@@ -224,12 +225,13 @@ pub async fn fetch(peers: &PeerClient, store: &Store, from: &NodeId, session: u6
     unreachable!("pieces are counted in 64 bits")
 }
 
-/// Asks again while the other one may only stand still: it keeps the piece, and a snapshot may have taken long already.
+/// Fetches one piece, and retries while the sender may only be stalled. The sender keeps recent pieces, and restarting
+/// a long transfer is expensive.
 async fn fetch_piece(peers: &PeerClient, from: &NodeId, request: MemberRequest) -> io::Result<MemberAnswer> {
     let begun = Instant::now();
     loop {
         match call(peers, from, Method::RaftSnapshot, &request, READER_IDLE).await {
-            // It was answered: the session is closed, or its engine fails.
+            // `Other` means that the sender refused: the session is closed, or its engine has failed.
             Err(error) if error.kind() == io::ErrorKind::Other || begun.elapsed() > READER_IDLE => return Err(error),
             Err(_) => tokio::time::sleep(POLL).await,
             Ok(answer) => return Ok(answer),
@@ -237,10 +239,10 @@ async fn fetch_piece(peers: &PeerClient, from: &NodeId, request: MemberRequest) 
     }
 }
 
-/// Puts a snapshot in place of the applied state.
+/// Replaces the applied state with a snapshot.
 pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: SnapshotData) -> Result<(), Broken> {
-    // openraft hands back the own snapshot at a restart only if it is newer than the state, which it
-    // cannot be: it is the state.
+    // At a restart, openraft installs a node's own snapshot only if it is newer than the state. That cannot happen
+    // here, because the snapshot is the state.
     if matches!(&snapshot, SnapshotData::Own(own) if Arc::ptr_eq(own, store)) {
         return Err(Broken("this node's own state was offered to it as a snapshot".into()));
     }
@@ -251,7 +253,7 @@ pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: Snap
     let stored = Stored { installed: meta.last_log_id, ..Stored::of(meta) };
     flush::blocking(store, move |store| {
         replace(&*store.engine, &stored, &mut |take| copy(&mut snapshot, take))?;
-        // Whoever began to read in the meantime.
+        // Close any session that was opened during the installation.
         store.sessions.close_all();
         store.reload(stored)
     })
@@ -267,12 +269,13 @@ pub fn replace(engine: &dyn Engine, stored: &Stored, rows: &mut GiveRows<'_>) ->
     engine.write(&refs(&[stored.row()]))
 }
 
-/// Drops all applied state. An engine that was never cleared takes a snapshot several times as fast, so an empty one is not.
+/// Drops all applied state. An empty engine is left alone, because one that was never cleared installs a snapshot
+/// several times as fast.
 pub fn clear(engine: &dyn Engine) -> Result<(), Broken> {
     if engine.keys(&[], &[NODE_PREFIX], 1)?.is_empty() { Ok(()) } else { engine.clear() }
 }
 
-/// Gives every row, a piece at a time; what comes later for a key stands.
+/// Passes every row to `take`, one piece at a time. If a key appears twice, the later value wins.
 fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Broken> {
     match snapshot {
         SnapshotData::Fetched(spool) => {
@@ -281,7 +284,7 @@ fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Brok
                 with_rows(&piece, |rows| take(rows)).map_err(damaged)??;
             }
         }
-        // Another store in the same process, which openraft's suite has.
+        // The snapshot of another store in the same process, as in openraft's test suite.
         SnapshotData::Own(other) => {
             let mut reader = Reader::new(Spool::Memory(VecDeque::new()));
             let mut end = false;
@@ -295,7 +298,7 @@ fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Brok
     Ok(())
 }
 
-/// Shows the rows of a packed piece.
+/// Unpacks a piece, and passes its rows to `take`.
 pub fn with_rows<T>(piece: &[u8], take: impl FnOnce(&[RowRef<'_>]) -> T) -> io::Result<T> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     let plain = decompress(piece).map_err(|error| damaged(error.to_string()))?;

@@ -8,22 +8,22 @@ use std::path::{Path, PathBuf};
 use tercet_core::codec;
 
 const PREFIX: &str = "spool-";
-/// Length and checksum.
+/// Size of a chunk's header: its length and checksum.
 const HEAD_BYTES: usize = 8 + 4;
-/// A file that is longer gets a successor, and is removed once it was read: whoever puts a snapshot in place needs little
-/// more room than for the snapshot.
+/// A new file is started at this size, and each file is removed once it has been read. Installing a snapshot therefore
+/// needs little more disk space than the snapshot itself.
 const FILE_BYTES: u64 = 64 << 20;
 
-/// First in, first out.
+/// A FIFO queue of chunks, in memory or in files.
 pub enum Spool {
     Memory(VecDeque<Bytes>),
     Files(SpoolFiles),
 }
 
 pub struct SpoolFiles {
-    /// What the names of all files begin with.
+    /// The common prefix of the files' paths.
     path: PathBuf,
-    /// The oldest first. There is always one: the last is written to.
+    /// The files, oldest first. There is always at least one, and new chunks go to the last.
     parts: VecDeque<Part>,
     made: u64,
     end: File,
@@ -33,7 +33,7 @@ pub struct SpoolFiles {
 struct Part {
     path: PathBuf,
     bytes: u64,
-    /// Not read yet.
+    /// The number of unread pieces in this file.
     pieces: u64,
 }
 
@@ -86,7 +86,7 @@ impl SpoolFiles {
 }
 
 impl Spool {
-    /// An empty one, in `dir` under a name of its own, or in memory without one.
+    /// Creates an empty spool in `dir`, or in memory if `dir` is `None`. `name` must be unique in the directory.
     pub fn create(dir: Option<&Path>, name: &str) -> io::Result<Self> {
         match dir {
             Some(dir) => SpoolFiles::create(dir.join(format!("{PREFIX}{name}"))).map(Self::Files),
@@ -148,7 +148,7 @@ pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Removes what a crash left behind.
+/// Removes the spool files that a crash left behind.
 pub fn remove_leftovers(dir: &Path) -> io::Result<()> {
     files(dir)?.into_iter().try_for_each(fs::remove_file)
 }

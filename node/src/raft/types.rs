@@ -29,16 +29,16 @@ pub type Entry = alias::EntryOf<TypeConfig>;
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
-/// A command on its way through Raft: encoded once by whoever proposed it, and passed on as bytes.
+/// A command in the Raft log. Its proposer encodes it once, and it is replicated as bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     pub at: u64,
-    /// Encoded: the optional request id, and the command; compressed if that makes it shorter.
+    /// The encoded request id (optional) and command, compressed if that makes them shorter.
     pub body: Bytes,
 }
 
 impl Proposal {
-    /// What [`Self::body`] holds, before [`super::packed::compress`] has shortened it.
+    /// Encodes the contents of [`Self::body`], before [`super::packed::compress`] is applied.
     pub fn encode_body(request_id: &Option<RequestId>, command: &Command) -> Vec<u8> {
         codec::encode(&(request_id, command))
     }
@@ -61,7 +61,7 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// What applying an entry answered; nothing for Raft's own entries.
+/// The reply to an applied entry; `None` for Raft's own entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied(pub Option<Result<Reply, Rejection>>);
 
@@ -87,7 +87,7 @@ pub fn vote(saved: SavedVote) -> Vote {
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
-/// The kind of payload and, for a proposal, its time.
+/// Size of a proposal's header: one byte for the payload's kind, and eight for its time.
 const PROPOSAL_HEADER_BYTES: usize = 9;
 
 pub fn to_record(entry: &Entry) -> Record {
