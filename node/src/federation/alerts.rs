@@ -16,9 +16,9 @@ use tokio::time::timeout;
 
 /// How long another member has to answer. The alerts of one that does not are left out.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
-/// A cloud or a member that is away for less may only be restarting.
+/// A cloud or member raises an alert after being unreachable for this long. A shorter absence may be a restart.
 pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
-/// Alerts about another cloud or member.
+/// Names of the alerts about another cloud or member.
 pub(crate) const UNREACHABLE: &str = "unreachable";
 pub(crate) const LOG_REJECTED: &str = "log-rejected";
 
@@ -31,7 +31,8 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
 }
 
 impl Shared {
-    /// The local alerts of every member of this cloud that answers, each with the node that observed it, and the other members.
+    /// Returns the local alerts of this cloud's members, each with the node that observed it, and the members that did
+    /// not answer.
     pub(crate) async fn local_alerts(&self) -> (Vec<(NodeId, LocalAlert)>, Vec<NodeId>) {
         let (members, mut alerts, mut silent) = (self.members.own_nodes(), Vec::new(), Vec::new());
         let answers = join_all(Vec::from_iter(members.iter().map(|member| of_member(self, member)))).await;

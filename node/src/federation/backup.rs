@@ -53,8 +53,8 @@ struct Backup {
 }
 
 impl Federation {
-    /// The bytes of a backup, produced as fast as they are taken. If it fails midway, its last frame says why. With
-    /// `recipients` it is encrypted to them.
+    /// Streams a backup as fast as the caller reads it. If the backup fails midway, its last frame says why. If
+    /// `recipients` are given, it is encrypted to them.
     pub(crate) async fn backup(
         &self,
         recipients: Option<Vec<[u8; 32]>>,
@@ -95,7 +95,7 @@ fn keys(shared: &Shared) -> Result<Vec<Opening>, Broken> {
     shared.replica.read(|view| Ok(view.state.trusted_keys()))
 }
 
-/// Why this state alone could not bring the cluster back.
+/// Returns the reason, if any, why a backup of the current state could not restore the cluster by itself.
 fn obstacle(shared: &Shared) -> Result<Option<&'static str>, Broken> {
     if shared.signed.borrow().is_none() || shared.is_outdated()? || shared.peer_status.is_replaced() {
         return Ok(Some("it is not signing (`tercet status` says why)"));
@@ -135,7 +135,8 @@ impl Backup {
             .replica
             .read(|view| Ok(view.state.note_body_at(index).cloned().zip(view.state.signing_keys().cloned())));
         let (body, signers) = read.map_err(|error| error.to_string())?.ok_or("the last rows were read too slowly")?;
-        // The state must know the keys of its note, and be as complete as it was at the start.
+        // The backup's trust bundle must contain the keys of its note. A renewal since the start could also have left
+        // the state incomplete.
         if keys(shared).map_err(|error| error.to_string())? != self.keys {
             return Err("a cloud was renewed or changed its keys meanwhile".into());
         }

@@ -21,7 +21,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a follower waits for its leader's verdict.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Asks a leader whether too few clouds have answered it within this time.
+/// Asks the leader whether it has heard from less than a quorum of clouds within this time.
 #[derive(Serialize, Deserialize)]
 pub(super) struct IsCutOff(Duration);
 
@@ -65,7 +65,7 @@ async fn is_cut_off(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
     Ok(false)
 }
 
-/// Returns when the latest unanswered ping or dial began.
+/// Pings the peers that have been silent for `quiet`. Returns when the latest unanswered ping or dial began.
 fn ping_quiet_peers(shared: &Shared, quiet: Duration) -> Option<Instant> {
     let pending = shared.peer_status.clouds().into_iter().filter_map(|cloud| {
         shared.peer_status.with(&cloud, |peer| {
@@ -90,7 +90,8 @@ fn heard(shared: &Shared, limit: Duration) -> Vec<CloudId> {
     heard
 }
 
-/// A convicted cloud does not count: its votes finalize nothing.
+/// Whether this cloud and those heard from within `limit` form a quorum. A convicted cloud does not count, because its
+/// votes finalize nothing.
 fn hears_quorum(shared: &Shared, limit: Duration) -> Result<bool, Broken> {
     let heard = heard(shared, limit);
     shared.replica.read(|view| {

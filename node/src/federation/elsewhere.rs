@@ -13,19 +13,19 @@ use tercet_core::records::Broken;
 
 /// How long another cloud may take to answer.
 const WAIT: Duration = Duration::from_secs(1);
-/// The most statements taken from one cloud: a few answers of the liar, each under a few notes.
+/// Maximum statements accepted from one cloud: a few votes of the Byzantine cloud, each under a few notes.
 const MAX_STATEMENTS: usize = 32;
 
 #[derive(Debug, Default)]
 pub struct Elsewhere {
-    /// Nothing of them is verified.
+    /// The event's bodies as other clouds hold them. They are not verified.
     pub bodies: Vec<PackedBody>,
-    /// Each is signed by its cloud, and proven.
+    /// Votes of convicted clouds, with verified signatures and inclusion proofs.
     pub testimony: Vec<Statement>,
 }
 
 impl Federation {
-    /// As far as the other clouds answer in time.
+    /// Collects the other clouds' bodies and testimony for one event. Clouds that do not answer in time are left out.
     pub async fn elsewhere(&self, tag: Tag) -> Result<Elsewhere, Broken> {
         let (liars, openings) = self.shared.replica.read(|view| {
             let liars: Vec<_> = view.state.genesis().clouds().filter(|cloud| view.state.is_flagged(cloud)).collect();
@@ -35,7 +35,7 @@ impl Federation {
         let ask =
             |link: Link, question| async move { tokio::time::timeout(WAIT, link.ask(question)).await.ok().flatten() };
         let bodies = links.iter().map(|link| ask(link.clone(), Question::Bodies(vec![tag])));
-        // While nobody lied there is none.
+        // Testimony exists only after a conviction.
         let witnesses = links.iter().filter(|link| !liars.is_empty() && !liars.contains(&link.cloud));
         let testimony = witnesses.map(|link| ask(link.clone(), Question::Testimony(vec![tag])));
         let mut found = Elsewhere::default();

@@ -13,20 +13,22 @@ use tercet_core::{epochs, mirrors};
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Introduces the other clouds' first epochs. A later one closes the epoch before it, and the configuration may name one that was
-/// never started. So that is learned only from another cloud, which in the end has it from the renewed nodes themselves.
+/// Introduces the other clouds' first epochs from the configuration. Later epochs are not taken from there: each closes
+/// the epoch before it, and the configuration may name one that was never started. They are learned only from other
+/// clouds, and so ultimately from the renewed nodes themselves.
 pub(super) async fn introduce_configured(shared: &Shared) {
     let is_first = |opening: &&Opening| opening.cloud != shared.me && opening.number == 0;
     introduce(shared, shared.directory.openings.iter().filter(is_first).cloned().collect()).await;
 }
 
-/// Introduces whatever is new among these, in the order of their numbers.
+/// Introduces the openings that the state does not know yet, in the order of their numbers.
 pub(super) async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
     openings.sort_by_key(|opening| opening.number);
     for opening in openings {
         if (opening.cloud == shared.me && !takes_own(shared, &opening)) || knows(shared, &opening.id(&shared.fed)) {
             continue;
         }
+        // PROTOCOL.md, "Epoch openings": without the root key's signature, a peer could invent keys for another cloud.
         if let Err(error) = opening.check(&shared.directory.genesis) {
             tracing::warn!(cloud = %opening.cloud, "an epoch was not introduced: {error}");
             continue;
@@ -36,8 +38,8 @@ pub(super) async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
     }
 }
 
-/// Whether an epoch of this cloud is news to its state: its past while it recovers, and before it opened any, what openings.json
-/// lacks.
+/// Whether an epoch of this cloud that a peer reported should be introduced. A recovering cloud accepts its past
+/// epochs. A cloud that has not opened an epoch yet accepts those that openings.json lacks.
 fn takes_own(shared: &Shared, opening: &Opening) -> bool {
     let lacks = !shared.directory.openings.contains(opening);
     let takes = shared
@@ -46,8 +48,9 @@ fn takes_own(shared: &Shared, opening: &Opening) -> bool {
     takes.unwrap_or(false)
 }
 
-/// Says if others know an epoch of this cloud that is later than the configured one, or does not go together with it: they
-/// take the first that they hear of, and nothing of another.
+/// Reports an epoch of this cloud that the others know and openings.json lacks. It is either later than the configured
+/// epoch or conflicts with it. The others keep the first epoch that they learn of, and accept nothing of a conflicting
+/// one.
 pub(super) fn rival(shared: &Shared, found: &[Opening]) -> Option<Rival> {
     let configured = shared.configured_epoch()?;
     let lacks = |opening: &&Opening| {

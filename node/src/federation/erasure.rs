@@ -25,7 +25,7 @@ pub(crate) struct Subject {
     pub key: Option<EventKey>,
 }
 
-/// A node's stage, and why it is not further.
+/// A node's stage of the erasure, and the reason why it has not progressed further.
 type Answer = (Stage, Option<String>);
 
 pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
@@ -59,7 +59,7 @@ async fn of_member(shared: &Shared, node: &NodeId, subject: &Subject) -> NodeEra
 }
 
 fn own(shared: &Shared, subject: &Subject) -> Result<Answer, Broken> {
-    // Read first: the state may only be newer than what was scrubbed.
+    // Read the scrubbed serial first, so that the state read below is at least as new.
     let scrubbed = shared.replica.scrubbed();
     Ok(match shared.replica.read(|view| deleted_at(&view, subject))? {
         Err(earlier) => earlier,

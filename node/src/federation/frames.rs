@@ -27,21 +27,22 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) const PROTOCOL: u32 = 1;
 /// The largest message, in bytes: a full chunk with its bodies, leaves and proofs.
 pub(super) const MAX_MESSAGE_BYTES: usize = 12 << 20;
-/// Messages read ahead of whoever handles them. With the window it bounds a connection's memory.
+/// Maximum received messages that wait to be handled. Together with the window, this bounds a connection's memory.
 const READ_AHEAD: usize = 8;
-/// How long a peer may leave a message unread before its connection is given up.
+/// A connection is closed if the peer leaves a message unread for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Chunks of one subscription that may be sent and not yet acknowledged.
 pub(super) const WINDOW_CHUNKS: usize = 4;
-/// The most tags of one question for bodies, and the most body bytes of its answer.
+/// Maximum tags in one request for bodies, and maximum body bytes in its answer.
 pub(super) const MAX_ASKED_TAGS: usize = 512;
 pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
-/// The most evidence and openings of one question and its answer.
+/// Maximum pieces of evidence, and maximum openings, in one answer.
 pub(super) const MAX_ASKED_EVIDENCE: usize = 16;
 pub(super) const MAX_OPENINGS: usize = 256;
-/// The same with signer sets, which travel in the form of openings. Nodes before 0.2.3 ignore them as invalid.
+/// Maximum openings and signer sets in one answer. Signer sets are sent in the form of openings, and nodes before 0.2.3
+/// ignore them as invalid.
 pub(super) const MAX_TRUSTED_KEYS: usize = MAX_OPENINGS + CLOUDS * MAX_SIGNER_SETS as usize;
-/// The most evidence ids that are announced: the latest.
+/// Maximum evidence ids in an announcement. The latest ones are sent.
 pub(super) const MAX_ANNOUNCED: usize = 1024;
 
 /// The serial of the [`Request::Ack`] by which a subscriber asks for [`Extension::Version`]. No subscription has it, so nodes up to
@@ -50,11 +51,11 @@ pub(crate) const ASK_VERSION: u64 = u64::MAX;
 /// The first byte of an [`Extension`]. Other frames begin with the codec's version.
 const EXTENSION: u8 = 0xE0;
 
-/// From the subscriber, which dialled, to the server.
+/// A message from the subscriber, which dialled, to the server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// The first message. `notes` are the latest notes that the subscriber holds, one a log: they
-    /// show the server how much of its own log is known elsewhere.
+    /// The first message. `notes` holds the subscriber's latest note of each log. They show the server how much of its
+    /// own log is known elsewhere.
     Hello {
         protocol: u32,
         fed: FedId,
@@ -72,7 +73,7 @@ pub enum Request {
     Unsubscribe {
         cloud: CloudId,
     },
-    /// One chunk of that subscription is durable, or was dropped.
+    /// Acknowledges that one chunk of the subscription is durable, or was dropped.
     Ack {
         cloud: CloudId,
         serial: u64,
@@ -83,7 +84,7 @@ pub enum Request {
     },
 }
 
-/// From the server to the subscriber.
+/// A message from the server to the subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Welcome {
@@ -99,7 +100,7 @@ pub enum Reply {
         serial: u64,
         chunk: Box<LogChunk>,
     },
-    /// New evidence or new epochs are held here.
+    /// Announces that the server holds new evidence or new epochs.
     News {
         openings: Vec<EpochId>,
         evidence: Vec<Hash>,
@@ -115,24 +116,24 @@ pub enum Question {
     Bodies(Vec<Tag>),
     Evidence(Vec<Hash>),
     Openings,
-    /// The latest note held of a cloud.
+    /// Asks for the latest note that the server holds of a cloud.
     Note(CloudId),
-    /// The root of a log at a size.
+    /// Asks for the root of a log at a size.
     Root {
         cloud: CloudId,
         size: u64,
     },
-    /// A leaf, and the proof that it is in the log of that size.
+    /// Asks for a leaf, and its inclusion proof in the log of that size.
     Leaf {
         cloud: CloudId,
         index: u64,
         size: u64,
     },
-    /// What convicted clouds answered for these tags, and their notes that fit no mirror.
+    /// Asks for convicted clouds' votes on these tags, and for their notes that match no mirror.
     Testimony(Vec<Tag>),
     /// A forwarded queue request, to or from a node of version 0.2.0 or earlier.
     Errand(Box<ForwardedRequest>),
-    /// A batch of message copies, to or from such a node.
+    /// A batch of message copies, to or from a node of version 0.2.0 or earlier.
     Copies(Option<Box<Parcel>>),
 }
 
@@ -148,14 +149,15 @@ pub enum Answer {
         statements: Vec<Statement>,
         strays: Vec<SignedNote>,
     },
-    /// To a cloud that asks for its own note: the state here is an old one, so what it holds says nothing.
+    /// The answer to a cloud that asks for its own note, if the server runs on an old copy of its state. The server's
+    /// note would then prove nothing.
     Outdated,
     Errand(Result<Served, Failed>),
     Copies(Result<Has, Failed>),
 }
 
 impl Question {
-    /// Whether a domain answers it, which may take long.
+    /// Whether a domain answers this question, which may take long.
     pub(super) fn is_for_domain(&self) -> bool {
         matches!(self, Self::Errand(_) | Self::Copies(_))
     }
@@ -191,7 +193,7 @@ impl Extension {
         frame.into()
     }
 
-    /// `None` for any other frame.
+    /// Decodes an extension. Returns `None` for any other frame, and for an unknown type.
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (&[EXTENSION, kind], rest) = frame.split_first_chunk::<2>()? else { return None };
         let (number, rest) = rest.split_first_chunk::<8>()?;
@@ -214,7 +216,7 @@ pub(super) enum Frame<T> {
     Extension(Extension),
 }
 
-/// The sending half: encodes, and gives up on a peer that does not read.
+/// The sending half of a connection. It encodes messages, and times out if the peer does not read.
 pub(super) struct Sender(Box<dyn FrameSink>);
 
 impl Sender {
@@ -237,7 +239,8 @@ impl Sender {
     }
 }
 
-/// A sending half with a task of its own. If both ends waited for their large messages to be read, neither would read.
+/// A sending half with its own task. Without it, both ends could block on sending large messages, and neither would
+/// read.
 pub(super) struct Outbox {
     requests: mpsc::Sender<Frame<Request>>,
     _task: AbortOnDropHandle<io::Result<()>>,
@@ -288,7 +291,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// Takes a connection apart into its two halves.
+/// Splits a connection into its sending and receiving halves.
 pub(super) fn split<T: DeserializeOwned + Send + 'static>(connection: Connection) -> (Sender, Receiver<T>) {
     let Connection { sink, source, .. } = connection;
     let (sender, messages) = mpsc::channel(READ_AHEAD);

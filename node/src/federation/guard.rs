@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Longer than the third cloud takes to elect a leader, or to dial again.
+/// How long a peer that is not signing must keep answering before its answer counts. This is longer than the third
+/// cloud takes to elect a leader, or to dial again.
 const DOUBT: Duration = Duration::from_secs(3);
-/// Between two questions.
+/// Interval at which a peer is asked for its note of this cloud's log.
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn lead(shared: Arc<Shared>) {
@@ -30,7 +31,7 @@ pub(super) async fn lead(shared: Arc<Shared>) {
             calm_since = None;
             continue;
         };
-        // It may have taken more of our log from the third cloud since it greeted.
+        // The peer may have received more of this cloud's log from the third cloud since its greeting.
         shared.peer_status.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
         if asked >= *calm_since.get_or_insert_with(Instant::now) + DOUBT {
             shared.peer_status.update(&link.cloud, |peer| peer.vouches = true);

@@ -16,18 +16,19 @@ use tercet_core::rejection::Rejection;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::mpsc;
 
-/// Verified pieces that wait to be proposed.
+/// Maximum verified pieces that wait to be proposed.
 pub(super) const MAX_QUEUED: usize = 8;
-/// Commands proposed and not yet applied, and their bytes beyond which none follows: votes on leases wait behind them.
+/// Maximum commands in flight, and the bytes in flight at which no further command is proposed. Both are small, because
+/// lease votes queue behind these commands.
 const MAX_PROPOSED: usize = 3;
 const MAX_PROPOSED_BYTES: usize = 512 << 10;
-/// The most bytes of one command. A single chunk may have more.
+/// Maximum bytes of one command. A single larger chunk is still proposed.
 const MAX_COMMAND_BYTES: usize = 256 << 10;
-/// What a leaf counts for beside its body: it is applied as long as so many bytes of bodies.
+/// The cost of one leaf, in bytes. Applying a leaf takes as long as applying this many bytes of bodies.
 const LEAF_BYTES: usize = 256;
-/// Room for the results of everything that can be under way.
+/// Capacity of the results channel, which has room for all pieces that can be queued or in flight.
 pub(super) const MAX_RESULTS: usize = MAX_QUEUED + (MAX_PROPOSED + 1) * MAX_CHUNKS;
-/// Pause after the replica had no room.
+/// Delay before retrying a proposal that the replica refused as overloaded.
 const OVERLOADED_RETRY: Duration = Duration::from_millis(20);
 
 /// A verified piece: a chunk with the serial of its subscription, or loose bodies.
@@ -36,7 +37,7 @@ pub(super) enum Piece {
     Bodies(Vec<PackedBody>),
 }
 
-/// What became of a piece.
+/// The outcome of a proposed piece.
 #[derive(Debug)]
 pub(super) enum Settled {
     Chunk {
@@ -45,7 +46,7 @@ pub(super) enum Settled {
         outcome: ChunkOutcome,
         note: Box<SignedNote>,
     },
-    /// The proposal was refused by the state machine, or is lost: start over from the state.
+    /// The proposal was rejected or lost. The connection must restart from the applied state.
     Lost(String),
 }
 
@@ -56,13 +57,13 @@ struct Batch {
     bytes: usize,
 }
 
-/// What an outcome says of a chunk beside what became of it.
+/// The details of a proposed chunk that are reported with its outcome.
 struct Sent {
     serial: u64,
     note: SignedNote,
 }
 
-/// A command that was answered.
+/// A finished proposal, with its result.
 struct Proposed {
     chunks: Vec<Sent>,
     bytes: usize,
@@ -102,7 +103,7 @@ async fn next(held: &mut Option<Piece>, queue: &mut mpsc::Receiver<Piece>) -> Op
     }
 }
 
-/// Takes what waits as well, as much as one command may hold. What does not fit is held.
+/// Batches `first` with as many queued pieces as one command may hold. A piece that does not fit is left in `held`.
 fn gather(first: Piece, held: &mut Option<Piece>, queue: &mut mpsc::Receiver<Piece>) -> Batch {
     let mut batch = Batch::default();
     let mut piece = Some(first);

@@ -14,24 +14,24 @@ use tercet_core::ids::{CloudId, Hash};
 use tercet_core::records::Broken;
 use tercet_core::transparency::SignedNote;
 
-/// How long one investigation may take: about 64 questions at most.
+/// Timeout of one investigation, which asks at most about 64 questions.
 const HUNT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Investigates, beside everything else, a signed note that does not fit. `link` leads to a cloud
-/// that holds the leaves under it.
+/// Investigates in the background a signed note that does not match the mirror. `link` leads to a cloud that holds the
+/// leaves under that note.
 pub(super) fn start(shared: &Arc<Shared>, theirs: SignedNote, link: Link) {
     spawn(shared, theirs.body.origin.cloud.clone(), Some(theirs), link);
 }
 
-/// The same, under the latest note of `cloud` that the other side holds.
+/// Like `start`, but with the latest note of `cloud` that the peer holds.
 pub(super) fn start_with_latest(shared: &Arc<Shared>, cloud: CloudId, link: Link) {
     spawn(shared, cloud, None, link);
 }
 
 fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link: Link) {
     let flagged = shared.replica.read(|view| Ok(view.state.is_flagged(&cloud))).unwrap_or(true);
-    // One investigation of a cloud at a time, and none of a convicted one.
+    // Each cloud is investigated at most once at a time, and a convicted cloud not at all.
     if flagged || !lock(&shared.peer_status.hunts).insert(cloud.clone()) {
         return;
     }
@@ -56,7 +56,7 @@ fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link:
     });
 }
 
-/// Looks for the contradiction between the mirror of `cloud` here and what `link` holds.
+/// Searches for a contradiction between the local mirror of `cloud` and the log that the peer at `link` holds.
 async fn hunt(
     shared: &Shared,
     cloud: &CloudId,
@@ -82,7 +82,7 @@ async fn hunt(
         let forked = ours.body.root != theirs.body.root;
         return Ok(forked.then(|| Evidence::fork_at_size(ours, theirs)));
     }
-    // Our leaves prove at most what our note covers.
+    // Inclusion proofs under the local note need all the leaves that it covers.
     if head.size < ours.body.size {
         return Ok(None);
     }
@@ -105,8 +105,8 @@ async fn hunt(
     Ok(Some(Evidence::fork_at_index(here, there)))
 }
 
-/// The first index below `common` at which the two logs hold different leaves: the roots agree
-/// before it and differ after it, so halving finds it.
+/// Finds the first index below `common` at which the two logs differ. The roots agree before that index and differ
+/// after it, so a binary search finds it.
 async fn first_difference(shared: &Shared, cloud: &CloudId, common: u64, link: &Link) -> Result<Option<u64>, Broken> {
     let (mut same, mut differs) = (0, common);
     match agree(shared, cloud, common, link).await? {
@@ -124,7 +124,7 @@ async fn first_difference(shared: &Shared, cloud: &CloudId, common: u64, link: &
     Ok(Some(differs - 1))
 }
 
-/// Whether both sides have the same root at a size; `None` if one cannot say.
+/// Whether both sides have the same root at a size; `None` if either side does not know its root.
 async fn agree(shared: &Shared, cloud: &CloudId, size: u64, link: &Link) -> Result<Option<bool>, Broken> {
     let mine: Option<Hash> = shared.replica.read(|view| view.state.root_at(view.records, cloud, size))?;
     Ok(match link.ask(Question::Root { cloud: cloud.clone(), size }).await {
@@ -144,6 +144,8 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
     if held {
         return;
     }
+    // PROTOCOL.md, "Evidence": only a cloud's own signatures prove a fault. Without this check, a peer could get an
+    // honest cloud convicted.
     if let Err(error) = evidence.verify(&shared.directory.genesis, &openings) {
         tracing::warn!(evidence = %id, cloud = %evidence.cloud, "{error}");
         return;

@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 /// How long a follower waits for the leader's answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a new leader waits between attempts to learn that it leads.
+/// Interval at which a new leader retries its first linearizable read.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// What the leader measured, by its monotonic clock since this process started.
+/// Measures how long this leader has known each lease vote, on its monotonic clock.
 pub(super) struct Clock {
     started: Instant,
     waits: Mutex<Waits>,
@@ -40,13 +40,13 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// How long this leader has known the latest vote on this lease, as applied here.
+    /// Returns how long this leader has known the latest vote on a lease. The first call for a vote starts its timer.
     fn known_for(&self, lease: &Lease) -> Duration {
         lock(&self.waits).known_for(lease, self.started.elapsed())
     }
 }
 
-/// What is asked of the leader.
+/// A lease request that only the leader can answer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum LeaseQuestion {
     Look { tenant: TenantId, lease: LeaseId, candidate: Option<HolderId> },
@@ -70,7 +70,7 @@ pub struct LeaseStatus {
     pub lease: Lease,
     pub look: Look,
     pub election: Election,
-    /// Whether the latest vote may still hold: it is neither released nor out of time.
+    /// Whether the latest vote may still be valid: it is neither released nor expired.
     pub holds: bool,
 }
 
@@ -81,7 +81,7 @@ struct AskVote {
 }
 
 impl LeaseQuestion {
-    /// This cloud's answer, on any of its nodes.
+    /// Returns the leader's answer, on any node of this cloud.
     pub async fn ask(self, shared: &Shared) -> Result<LeaseAnswer, ProposeError> {
         shared.replica.ask(self, shared, ASK_TIMEOUT).await
     }
@@ -114,7 +114,7 @@ async fn look(
     name: LeaseId,
     candidate: Option<HolderId>,
 ) -> Result<LeaseAnswer, ProposeError> {
-    // Whoever reads this may act on it: what a deposed leader knows is not good enough.
+    // A candidate may act on this answer, so it must not come from a deposed leader.
     shared.replica.linearize().await?;
     let Some(lease) = read(shared, &tenant, &name)? else {
         return Ok(LeaseAnswer::Refused(Rejection::UnknownLease { tenant, lease: name }));
@@ -137,7 +137,8 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
     if signed.verify(&shared.fed).is_err() {
         return Ok(LeaseAnswer::BadSignature);
     }
-    // As with notes: a state put back from an old copy must not speak before somebody showed what it holds.
+    // PROTOCOL.md, "Leases", Voting: a cloud votes once per key. A state restored from an old copy has forgotten votes
+    // and could vote twice, so no vote is cast until peers have shown what they hold of this cloud's log (`guard.rs`).
     if !shared.peer_status.is_vouched_for() {
         return Ok(LeaseAnswer::Refused(Rejection::NothingShown));
     }
@@ -149,6 +150,8 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         let Claim { tenant, lease, .. } = claim;
         return Ok(LeaseAnswer::Refused(Rejection::UnknownLease { tenant, lease }));
     };
+    // PROTOCOL.md, "Leases", Time: another session gets a vote only after this leader has known the latest one for `W`.
+    // Otherwise two holders could act at once.
     let known_for = shared.leases.known_for(&lease);
     let judged = shared.replica.read(|view| Ok(view.state.judge_claim(&lease, &claim, known_for))).map_err(stopped)?;
     let waited_out = match judged {
@@ -160,7 +163,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
     };
     let command = leases::Command::Vote { claim: claim.clone(), waited_out, voted_at: shared.env.wall.now() };
     let committed = shared.replica.propose(None, Command::Leases(Box::new(command))).await?;
-    // This leader has known the vote from now on.
+    // Start the timer of the new vote.
     if let Some(lease) = read(shared, &claim.tenant, &claim.lease)? {
         shared.leases.known_for(&lease);
     }
@@ -209,7 +212,7 @@ async fn sign_vote(shared: &Shared, vote: &Vote, index: u64) -> Result<Option<Ve
     }
 }
 
-/// A follower's signature over the vote that its own replica holds (`Method::SignLease`).
+/// Handles `Method::SignLease` on a follower: signs the vote that its own replica holds.
 pub(super) async fn sign(shared: Arc<Shared>, request: Bytes) -> Result<Bytes, String> {
     let AskVote { index, claim } = codec::decode(&request).map_err(|error| error.to_string())?;
     follow(&shared, index).await?;
@@ -219,7 +222,8 @@ pub(super) async fn sign(shared: Arc<Shared>, request: Bytes) -> Result<Bytes, S
     Ok(codec::encode(&own_key(&shared).sign(&vote.message(&shared.fed))).into())
 }
 
-/// A new leader begins to measure: it has known the votes it finds from now on, and no sooner.
+/// Starts a new leader's timers for all existing votes. PROTOCOL.md, "Leases", Time: a new leader waits a full `W`,
+/// because it cannot know how old a vote is. Otherwise it could vote while the previous holder still acts.
 pub(super) async fn lead(shared: Arc<Shared>) {
     *lock(&shared.leases.waits) = Waits::default();
     while shared.replica.linearize().await.is_err() {
@@ -244,7 +248,7 @@ fn read(shared: &Shared, tenant: &TenantId, lease: &LeaseId) -> Result<Option<Le
     shared.replica.read(|view| view.state.lease(view.records, tenant, lease)).map_err(stopped)
 }
 
-/// A replica that cannot read its state has ended.
+/// Maps an unreadable state to `Stopped`, because such a replica has failed.
 fn stopped(_: Broken) -> ProposeError {
     ProposeError::Stopped
 }

@@ -41,7 +41,7 @@ enum Reader {
     At(NodeId),
 }
 
-/// In JSON, so that the API's types can gain fields.
+/// A message between members. It is sent as JSON, so that the API's types can gain fields.
 #[derive(Serialize, Deserialize)]
 enum Message {
     Open { device: DeviceId, request: LogRequest },
@@ -62,7 +62,7 @@ impl Requests {
         all
     }
 
-    /// Returns whether there was room.
+    /// Opens a request. Returns false if too many are open.
     fn open(&self, device: DeviceId, request: LogRequest, reader: Reader) -> bool {
         let mut all = self.current();
         let tenant = request.service.split('/').next();
@@ -137,7 +137,7 @@ impl Federation {
         true
     }
 
-    /// In the background, so that a member that is down delays no reader.
+    /// Sends a message to the other members in the background, so that a member that is down delays no reader.
     fn tell_members(&self, message: Message) {
         let shared = self.shared.clone();
         self.shared.tasks.spawn(async move {

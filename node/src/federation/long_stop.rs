@@ -1,8 +1,10 @@
-//! A cloud that was stopped for over an hour may be an old copy of its disks, and one peer may not know that. So it signs only once both
-//! other clouds have shown what they hold of its log (`guard.rs`), or an operator has stated that it is not a copy.
+//! A cloud that was stopped for over an hour may be an old copy of its disks, and one peer may be unable to tell. So it
+//! signs only once both other clouds have shown what they hold of its log (`guard.rs`), or an operator has stated that
+//! it is not a copy.
 //!
-//! Each node stores when it last ran. A node that starts after a long stop stores nothing until its doubt has ended, so restarting does
-//! not end it. It also ends once another node of the cloud has none: then only this node was stopped.
+//! Each node stores when it last ran. After a long stop, a node does not update that time while it may be a copy, so a
+//! restart does not bypass the check. The check also ends if another node of the cloud is sure that it is no copy: then
+//! only this node was stopped.
 
 use super::{Federation, Shared};
 use crate::peer::{Handler, Method};
@@ -18,13 +20,13 @@ use tokio::time::{Instant, sleep, timeout};
 const LONG_STOP: Duration = Duration::from_secs(60 * 60);
 /// How often a running node stores the time.
 const STORE_EVERY: Duration = Duration::from_secs(5 * 60);
-/// Between two checks while there is doubt, and how long another node has to answer.
+/// Interval between checks while this node may be a copy.
 const PAUSE: Duration = Duration::from_millis(200);
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Clouds that start together have answered by then, so nobody is alarmed.
+/// Delay before a silent cloud is reported. Clouds that start together have answered by then.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// Runs before the node's other tasks start.
+/// Detects a long stop. It must run before the node's other tasks start.
 pub(super) fn check(shared: &Shared) {
     let last_run = shared.replica.last_run().ok().flatten();
     let stopped = last_run.map(|at| Duration::from_millis(shared.env.wall.now().0.saturating_sub(at.0)));
@@ -66,7 +68,7 @@ fn end_doubt(shared: &Shared) {
     }
 }
 
-/// The answer of a convicted cloud would prove nothing.
+/// Whether this node still needs an answer from `cloud`. A convicted cloud's answer would prove nothing.
 fn is_awaited(shared: &Shared, cloud: &CloudId) -> bool {
     let is_flagged = shared.replica.read(|view| Ok(view.state.is_flagged(cloud))).unwrap_or(false);
     !is_flagged && shared.peer_status.with(cloud, |peer| peer.answered) != Some(true)
@@ -91,7 +93,8 @@ async fn is_any_member_sure(shared: &Shared) -> bool {
     join_all(asked).await.contains(&true)
 }
 
-/// Answers whether this node is sure that its cloud is no copy. One that is catching up cannot know.
+/// Returns the handler that answers whether this node is sure that its cloud is no copy. A node that is catching up
+/// cannot know.
 pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
     let handler: Handler = Arc::new(move |_, _| {
         let is_sure = !may_be_copy(&shared) && shared.replica.takes_part();
@@ -101,7 +104,8 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
 }
 
 impl Federation {
-    /// An operator states that this cloud runs on its original disks. Returns whether this node was in doubt.
+    /// Records an operator's statement that this cloud runs on its original disks. Returns whether this node still
+    /// suspected a copy.
     pub(crate) fn declare_not_a_copy(&self) -> bool {
         self.shared.peer_status.may_be_copy.swap(false, Ordering::SeqCst)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tercet_core::ids::Tag;
 use tokio::time::Instant;
 
-/// How long a body may be missing before it is asked for; then the pause doubles up to the longest.
+/// How long a body may be missing before it is requested. The retry delay then doubles, up to `MAX_PAUSE`.
 const PATIENCE: Duration = Duration::from_millis(300);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
@@ -22,7 +22,7 @@ struct Missing {
 }
 
 impl MissingBodies {
-    /// Takes the tags that are missing now, in ascending order.
+    /// Sets the missing bodies. `tags` must be in ascending order.
     pub fn update(&mut self, tags: &[Tag], now: Instant) {
         self.0.retain(|tag, _| tags.binary_search(tag).is_ok());
         for tag in tags {
@@ -30,20 +30,20 @@ impl MissingBodies {
         }
     }
 
-    /// How many have been asked for in vain for minutes.
+    /// Returns the number of bodies whose retry delay has reached its maximum.
     pub fn stuck(&self) -> usize {
         self.0.values().filter(|entry| entry.pause == MAX_PAUSE).count()
     }
 
-    /// Makes those due that have been asked for before.
+    /// Resets the backoff of all bodies that were requested before, so that they are due now.
     pub fn retry(&mut self, now: Instant) {
         for entry in self.0.values_mut().filter(|entry| entry.asked > 0) {
             (entry.due, entry.pause) = (now, PATIENCE);
         }
     }
 
-    /// The next question for each of so many clouds, which take turns for each body. Those with the shortest pause come first, and of
-    /// them the oldest.
+    /// Returns the tags to request from each of `clouds` clouds. Successive requests for a body go to the clouds in
+    /// turn. Bodies with the shortest retry delay come first, and among them the oldest.
     pub fn questions(&self, clouds: usize, now: Instant) -> Vec<Vec<Tag>> {
         let mut due = Vec::from_iter(self.0.iter().filter(|(_, entry)| entry.due <= now));
         due.sort_by_key(|(_, entry)| (entry.pause, entry.since));

@@ -70,13 +70,13 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How this node stands with another cloud.
+/// The status of this node's connection to another cloud.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct PeerCloud {
     pub cloud: CloudId,
     /// Whether a stream from that cloud is up (always false on a follower).
     pub connected: bool,
-    /// The node that serves it.
+    /// The node of that cloud that serves the stream.
     pub via: Option<NodeId>,
     /// Why signing is refused because of this peer, if it is.
     pub refusal: Option<String>,
@@ -85,7 +85,7 @@ pub struct PeerCloud {
 /// Programs that know these rules can read motions and service counts.
 const COMMANDS_SINCE: u32 = 4;
 
-/// What every part of the federation works with. Domains see the public fields, and the methods in `requests.rs`.
+/// State shared by all parts of the federation. Domains see the public fields, and the methods in `requests.rs`.
 pub(crate) struct Shared {
     pub directory: Arc<Directory>,
     pub members: Members,
@@ -96,7 +96,7 @@ pub(crate) struct Shared {
     pub domains: Domains,
     node: NodeId,
     keys: SigningKeys,
-    /// The [`Opening::number`] of the signer set that `keys` were last brought in line with.
+    /// The [`Opening::number`] of the signer set that `keys` were last switched to.
     switched_to: AtomicU32,
     peers: PeerClient,
     peer_status: PeerStatus,
@@ -112,12 +112,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Another cloud that a node belongs to.
+    /// Returns the cloud that `node` is a member of, unless that is this cloud.
     fn other_cloud_of(&self, node: &NodeId) -> Option<CloudId> {
         self.members.admit(node).filter(|cloud| *cloud != self.me)
     }
 
-    /// An epoch of this cloud, whether the state knows it already or only the configuration.
+    /// Looks up an epoch of this cloud, in the state or else in the configuration.
     fn own_opening(&self, epoch: &EpochId) -> Option<Opening> {
         let known = self.replica.read(|view| Ok(view.state.openings())).unwrap_or_default();
         let mut all = known.into_iter().chain(self.directory.openings.iter().cloned());
@@ -129,12 +129,12 @@ impl Shared {
         latest_opening(&self.directory.openings, &self.me)
     }
 
-    /// The own epoch that this cloud asks the others for, while it recovers.
+    /// While this cloud recovers, returns the lost epoch of its own log that it fetches from the others.
     fn lost_epoch(&self) -> Option<EpochId> {
         self.replica.read(|view| view.state.lost_epoch(view.records)).ok().flatten()
     }
 
-    /// The latest notes held, one a log, the own one first if this node signs.
+    /// Returns the latest note of each log. This cloud's own note comes first, if this node has signed one.
     fn notes(&self) -> Vec<SignedNote> {
         let own = self.signed.borrow().as_ref().map(|note| SignedNote::clone(note));
         let others = self.replica.read(|view| {
@@ -246,7 +246,7 @@ impl Federation {
         LeaseQuestion::Vote(Box::new(claim)).ask(&self.shared).await
     }
 
-    /// What this cloud's leader knows of a lease, and when somebody may have it.
+    /// Returns a lease's status on this cloud's leader, including when it can next be claimed.
     pub async fn look_at_lease(
         &self,
         tenant: TenantId,
@@ -314,7 +314,7 @@ impl Federation {
         register::knows_rules_of_motion(&self.shared, motion).await
     }
 
-    /// How long the latest probe of each other cloud took, on a leader that probes them.
+    /// Returns the latency of the latest probe of each other cloud. Only a leader probes.
     pub fn probes(&self) -> BTreeMap<CloudId, Duration> {
         lock(&self.shared.probes).clone()
     }
@@ -336,7 +336,7 @@ impl Federation {
     }
 }
 
-/// Whoever drops a node without stopping it does not want its tasks to live on.
+/// Cancels the tasks of a node that is dropped without being stopped.
 impl Drop for Federation {
     fn drop(&mut self) {
         self.shared.stop.cancel();

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// How long a question to another cloud may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the leader's own tasks want from the connection to a cloud.
+/// A request from one of the leader's tasks to the task that owns the connection to another cloud.
 pub(super) enum Wish {
     Ask {
         question: Question,
@@ -34,12 +34,12 @@ pub(super) enum Wish {
     },
     /// Fetch these bodies, verify and propose them.
     Bodies(Vec<Tag>),
-    /// Take this third cloud's log from here too.
+    /// Subscribe to the third cloud's log on this connection too.
     Relay(CloudId),
     StopRelay(CloudId),
-    /// An epoch began: take each log in its current one.
+    /// An epoch has begun: resubscribe to each log in its current epoch.
     FollowEpochs,
-    /// Nothing arrives although there must be news: dial again.
+    /// The connection delivers nothing although there is new data: dial again.
     Restart,
 }
 
@@ -48,7 +48,7 @@ pub(super) enum Wish {
 pub(super) struct Link {
     pub cloud: CloudId,
     pub wishes: mpsc::Sender<Wish>,
-    /// The version of its leader, from one round trip after the greeting.
+    /// The version of that cloud's leader, known one round trip after the greeting.
     pub version: watch::Receiver<Option<u32>>,
 }
 
@@ -59,7 +59,7 @@ impl Link {
         version.wait_for(Option::is_some).await.ok().and_then(|rules| *rules)
     }
 
-    /// `None` if the connection ended or no answer came in time.
+    /// Asks the other cloud. Returns `None` if the connection ended or no answer came in time.
     pub async fn ask(&self, question: Question) -> Option<Answer> {
         self.ask_within(question, ASK_TIMEOUT).await
     }
@@ -73,7 +73,7 @@ impl Link {
         tokio::time::timeout(limit, exchange).await.ok().flatten()
     }
 
-    /// Leaves a wish if there is room for one; whoever wishes will wish again.
+    /// Queues a request for the connection's task. Returns false if the queue is full; callers retry later.
     pub fn wish(&self, wish: Wish) -> bool {
         self.wishes.try_send(wish).is_ok()
     }
@@ -83,7 +83,7 @@ impl Link {
 #[derive(Clone)]
 pub(super) struct Rival {
     pub why: String,
-    /// Whether the others take nothing any more of the epoch that is configured here.
+    /// Whether the other clouds no longer accept the epoch that this node is configured with.
     pub replaced: bool,
 }
 
@@ -92,31 +92,32 @@ pub(super) struct Rival {
 pub(super) struct Peer {
     pub link: Option<Link>,
     pub via: Option<NodeId>,
-    /// The node that greeted us last: only a leader does, so it is the one to dial.
+    /// The node of this peer that last greeted this node. Only leaders greet, so it is the one to dial.
     pub greeted_by: Option<NodeId>,
-    /// Whether it showed what it holds of our log since this process started.
+    /// Whether this peer has shown what it holds of this cloud's log since this process started.
     pub answered: bool,
-    /// Whether that is enough without the third cloud (`guard.rs`).
+    /// Whether this peer's answer allows signing without an answer from the third cloud (`guard.rs`).
     pub vouches: bool,
-    /// A valid note of our own log that it showed and that we have not yet found in our log.
+    /// A valid note of this cloud's log that this peer showed, and that has not been found in the local log yet.
     pub shown: Option<SignedNote>,
     pub refusal: Option<String>,
     /// Why this cloud does not sign yet, if that depends on this peer (`long_stop.rs`, `restore.rs`).
     pub withheld: Option<String>,
-    /// What it knows of this cloud's epochs that is missing here. True for as long as this process lives.
+    /// An epoch of this cloud that this peer knows and this node lacks. It stays set until the process ends.
     pub rival: Option<Rival>,
-    /// When the stream of its log, from itself, last brought something that fits.
+    /// When the direct stream of this peer's log last delivered a chunk that matched the mirror.
     pub progress: Option<Instant>,
-    /// Since when what it streams does not fit what is held here.
+    /// Whether the latest chunk of this peer's log was rejected, so that its subscription was paused.
     pub misfit: bool,
-    /// When it last sent anything.
+    /// When this peer last sent anything.
     pub heard: Option<Instant>,
-    /// Since when a ping or a dial has gone unanswered.
+    /// The time of the ping or dial that this peer has not answered yet.
     pub pinged: Option<Instant>,
 }
 
 impl Peer {
-    /// `cloud` is this peer, and `notes` are those of its greeting.
+    /// Records this peer's greeting. `cloud` is the peer, and `notes` are those of the greeting. A peer that sends a
+    /// note of its own log is signing, so its answer alone is enough.
     pub fn has_answered(&mut self, cloud: &CloudId, notes: &[SignedNote]) {
         self.answered = true;
         self.vouches |= notes.iter().any(|note| note.body.origin.cloud == *cloud);
@@ -128,11 +129,11 @@ pub(super) struct PeerStatus {
     changed: watch::Sender<u64>,
     /// Wakes when a peer answers a ping or a dial.
     pub answered: watch::Sender<()>,
-    /// Forks being looked for now.
+    /// The clouds that are being investigated for a fork.
     pub hunts: Mutex<BTreeSet<CloudId>>,
     /// Whether this process has waited for the others before its first signature.
     pub guarded: AtomicBool,
-    /// Whether one peer's answer is too little, because this cloud was stopped for long (`long_stop.rs`).
+    /// Whether both peers must answer, because this cloud was stopped for a long time (`long_stop.rs`).
     pub may_be_copy: AtomicBool,
     /// Whether both peers have confirmed that the backup which this cloud started from may be used (`restore.rs`).
     pub backup_checked: AtomicBool,
@@ -202,7 +203,7 @@ impl PeerStatus {
         }
     }
 
-    /// Wakes when a connection or what is shown of our log changes.
+    /// Wakes when a connection changes, or a peer shows a note of this cloud's log.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -219,7 +220,7 @@ impl PeerStatus {
         self.lock().get_mut(cloud).map(f)
     }
 
-    /// As `with`, and wakes whoever watches.
+    /// Like `with`, but also wakes the watchers.
     pub fn update<R>(&self, cloud: &CloudId, f: impl FnOnce(&mut Peer) -> R) -> Option<R> {
         let result = self.with(cloud, f);
         self.changed.send_modify(|version| *version += 1);
@@ -241,8 +242,8 @@ impl PeerStatus {
         self.with(cloud, |peer| peer.link.clone()).flatten()
     }
 
-    /// A node of another cloud greeted us, so it leads that cloud now. If we still listen to another
-    /// node, that one may hang with its sockets open: the connection is given up.
+    /// Records a greeting from `node`, which therefore leads `cloud` now. A connection to another node of that cloud is
+    /// restarted, because that node may hang with its sockets open.
     pub fn greeted(&self, cloud: &CloudId, node: &NodeId) {
         let elsewhere = self.update(cloud, |peer| {
             peer.greeted_by = Some(node.clone());
@@ -253,14 +254,14 @@ impl PeerStatus {
         }
     }
 
-    /// Waits until a node of that cloud has greeted us since we last dialled.
+    /// Waits until a node of `cloud` has greeted this node since the last dial.
     pub async fn greeting(&self, cloud: &CloudId) {
         let greeted = |_: &u64| self.with(cloud, |peer| peer.greeted_by.is_some()).unwrap_or(false);
         // The sender outlives the wait, so there is no error.
         let _ = self.watch().wait_for(greeted).await;
     }
 
-    /// Whether a newer epoch of this cloud is in use elsewhere: the others take nothing any more of the one that is configured here.
+    /// Whether a newer epoch of this cloud is in use elsewhere, so that the others no longer accept the configured one.
     pub fn is_replaced(&self) -> bool {
         self.lock().values().any(|peer| peer.rival.as_ref().is_some_and(|rival| rival.replaced))
     }
@@ -273,19 +274,20 @@ impl PeerStatus {
         self.lock().values().all(|peer| peer.answered)
     }
 
-    /// Whether enough was shown of our log, since this process started, to tell an old state by it.
+    /// Whether enough peers have shown what they hold of this cloud's log, since this process started, to detect an old
+    /// state.
     pub fn is_vouched_for(&self) -> bool {
         let is_one_enough = !self.may_be_copy.load(Ordering::SeqCst);
         self.all_answered() || (is_one_enough && self.lock().values().any(|peer| peer.vouches))
     }
 
-    /// Whether another cloud showed something that this one signed and does not hold.
+    /// Whether another cloud has shown a note that this cloud signed and that the local state lacks.
     pub fn is_outdated(&self, shared: &Shared) -> Result<bool, Broken> {
         Ok(self.judged(shared)?.iter().any(|(_, _, refusal)| refusal.is_some()))
     }
 
-    /// This node no longer leads: it has no connections, and whether the cloud may sign is for its
-    /// leader to say.
+    /// Resets the connections and refusals when this node stops leading. Only the leader decides whether the cloud may
+    /// sign.
     pub fn disconnect(&self) {
         for peer in self.lock().values_mut() {
             (peer.link, peer.via, peer.progress, peer.misfit) = (None, None, None, false);
@@ -310,8 +312,9 @@ impl PeerStatus {
         self.lock().iter().map(row).collect()
     }
 
-    /// Another cloud showed notes. One of our own log counts only if our own nodes signed it: a
-    /// cloud cannot stop us with an invented one. Returns false if its signer set is unknown here.
+    /// Records the note of this cloud's log among those that cloud `by` showed. The note counts only if this cloud's
+    /// nodes signed it (PROTOCOL.md, "Notes"); otherwise a peer could stop this cloud with an invented one. Returns
+    /// false if the note's signer set is unknown here.
     pub fn shown(&self, shared: &Shared, by: &CloudId, notes: &[SignedNote]) -> bool {
         let Some(note) = notes.iter().find(|note| note.body.origin.cloud == shared.me) else { return true };
         let known = self.with(by, |peer| peer.shown.as_ref() == Some(note)).unwrap_or(true);
@@ -330,7 +333,8 @@ impl PeerStatus {
         true
     }
 
-    /// Remembers a valid signer set of this cloud. It proves nothing until a note is shown under it: it may never have been committed.
+    /// Remembers a valid signer set of this cloud. The set may never have been committed, so it proves nothing until a
+    /// peer shows a note signed by it.
     pub fn remember_own_set(&self, set: Opening) {
         let mut sets = lock(&self.own_sets);
         if sets.len() < MAX_SIGNER_SETS as usize && !sets.contains(&set) {
@@ -338,15 +342,16 @@ impl PeerStatus {
         }
     }
 
-    /// Whether signing must wait, because a peer holds more of our log than we do, or another one.
-    /// Notes that our log turns out to contain are forgotten.
+    /// Whether signing must wait, because a peer holds a longer or different version of this cloud's log. Signing would
+    /// then fork the log and convict this cloud (PROTOCOL.md, "Evidence"). Shown notes that match the local log are
+    /// forgotten.
     pub async fn refuses(&self, shared: &Shared) -> Result<bool, Broken> {
-        // A leader that was deposed while it was cut off has less than its cloud signed since. That is no
-        // reason for an alarm: it is no leader, and learns so by asking its members.
+        // A leader that was deposed during a partition lacks the notes that its cloud has signed since. That needs no
+        // alarm, so a linearizable read first checks that this node still leads.
         if self.is_outdated(shared)? && shared.replica.linearize().await.is_err() {
             return Ok(true);
         }
-        // Nobody would ever count what is signed or taken now.
+        // If this epoch was replaced, no other cloud would count its votes.
         let mut refuses = self.is_replaced();
         for (by, note, refusal) in self.judged(shared)? {
             refuses |= refusal.is_some() && !mutant!(LongerHeadIgnored);
@@ -364,7 +369,7 @@ impl PeerStatus {
         Ok(refuses)
     }
 
-    /// What each other cloud showed of our log, and what speaks against signing in that.
+    /// Returns the note of this cloud's log that each peer showed, with the reason to refuse signing, if there is one.
     fn judged(&self, shared: &Shared) -> Result<Vec<(CloudId, SignedNote, Option<String>)>, Broken> {
         let shown: Vec<_> =
             self.lock().iter().filter_map(|(by, peer)| Some((by.clone(), peer.shown.clone()?))).collect();
@@ -376,14 +381,14 @@ impl PeerStatus {
     }
 }
 
-/// What an operator can do about a state that is older than what was signed.
+/// Advice to the operator of a cloud whose state is older than its signed notes.
 const RENEW: &str = "stop its nodes and run `tercetd renew` to open a new epoch with new keys";
 
-/// Compares a valid note of our own log with our log.
+/// Compares a valid note of this cloud's log with the local log. Returns the reason to refuse signing, if there is one.
 fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<String>, Broken> {
     let (size, epoch) = (note.body.size, note.body.origin.epoch);
     shared.replica.read(|view| {
-        // A note of an epoch that is given up is the business of recovery.
+        // Recovery deals with notes of epochs other than the configured one.
         let configured = shared.configured_epoch().map(|opening| opening.id(&shared.fed));
         if configured.is_some_and(|configured| configured != epoch) {
             return Ok(None);
@@ -409,7 +414,8 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         }
         let root = view.state.root_at(view.records, &shared.me, size)?;
         let fits = root == Some(note.body.root);
-        // What was audited and is forgotten would be contradicted by the next note with a new leaf.
+        // PROTOCOL.md, "Evidence": of two notes of one log, one must extend the other. If this cloud has forgotten
+        // audits, its next note with a new leaf would diverge from the shown one and convict it.
         if fits && !view.state.note_body().is_some_and(|body| body.grew_from(&note.body)) {
             return Ok(Some(format!(
                 "cloud {by} holds a checkpoint of ours that audits more of the other logs than we hold: this cloud lost or restored old state; {RENEW}"
@@ -419,7 +425,7 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
     })
 }
 
-/// A lock whose holder never panics halfway through a change.
+/// Locks a mutex and ignores poisoning. Use it only where no holder can panic halfway through a change.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -18,13 +18,13 @@ use tokio::time::Instant;
 /// How long a dial and a greeting may take.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between attempts: doubled after each round of nodes, up to the longest, with jitter.
+/// Delay between dials, before jitter. It doubles after all nodes were tried, up to `MAX_BACKOFF`.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// Redirects followed at once; after that the next node is tried as if it had not answered.
+/// Maximum redirects followed in one attempt. After that, the attempt counts as failed.
 const MAX_REDIRECTS: usize = 2;
 
-/// What a server says about itself.
+/// The server's greeting: its latest notes, and the ids of its epochs and evidence.
 pub(super) struct Welcome {
     pub notes: Vec<SignedNote>,
     pub openings: Vec<EpochId>,
@@ -40,7 +40,8 @@ enum Greeted {
 pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
     let alerts = shared.replica.local_alerts().while_leading().after(UNREACHABLE_AFTER);
     let (mut at, mut backoff, mut failures) = (0, BACKOFF, 0);
-    // Old machines of a renewed cloud go by the names of the new ones, and would take their places.
+    // A replaced node stops dialling. It has the same name as a node of the renewed cloud, and would displace that
+    // node's connections.
     while !shared.peer_status.is_replaced() {
         let (changed, nodes) = (shared.members.changed(), shared.members.nodes_of(&cloud));
         if nodes.is_empty() {
@@ -66,7 +67,8 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
                     Ok(()) => tracing::info!(%cloud, via = %node, "the stream ended"),
                     Err(error) => tracing::warn!(%cloud, via = %node, "the stream broke: {error}"),
                 }
-                // One that greets and hangs up at once, again and again, is not asked ever faster.
+                // Back off after a short connection, so that a peer that greets and then hangs up is not dialled in a
+                // tight loop.
                 backoff = if begun.elapsed() >= MAX_BACKOFF { BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
                 tokio::time::sleep(shared.jitter(backoff)).await;
             }
@@ -78,7 +80,7 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
                 );
                 alerts.raise(cloud.as_str(), UNREACHABLE, Severity::High, message);
                 let pause = backoff / 2 + shared.jitter(backoff / 2);
-                // Who greets leads that cloud, and is there to be asked.
+                // A greeting from that cloud ends the pause early, because it names a live leader.
                 let _ = tokio::time::timeout(pause, shared.peer_status.greeting(&cloud)).await;
                 if failures % nodes.len() == 0 {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -88,7 +90,7 @@ pub(super) async fn run(shared: Arc<Shared>, cloud: CloudId) {
     }
 }
 
-/// Tries one node, and whom it names as its leader. Leaves `at` at the node to try next.
+/// Dials one node, and follows its redirects to the leader. Leaves `at` at the node to try next.
 async fn find_leader(
     shared: &Shared,
     nodes: &[NodeId],

@@ -11,9 +11,10 @@ use tercet_core::records::Broken;
 use tercet_core::register;
 use tokio::time::sleep;
 
-/// The rules that validate changes. They do not wait for other clouds, so a faulty one cannot keep them off by claiming to be older.
+/// The first rules that validate changes. They are adopted without waiting for other clouds, so that a faulty cloud
+/// cannot block them by claiming to be older.
 const VALIDATED_SINCE: u32 = 5;
-/// The pause after each command: whatever could not follow from one rarely follows from the next at once.
+/// The pause after each `Go` command. It avoids a busy loop if the register could not make progress.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The retry interval while a link names rules that some node of this cloud does not know.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -39,7 +40,8 @@ pub(super) async fn lead(shared: Arc<Shared>) {
                 () = wait => {}
             }
         }
-        // A half-upgraded cloud goes on writing links of the rules that it knows: the newer link may never get a quorum.
+        // A half-upgraded cloud keeps writing links under the rules that it knows, because the newer link may never get
+        // a quorum.
         is_behind = !learn_awaited(&shared).await;
         let go = Command::Register(register::Command::Go { at: shared.env.wall.now() });
         // If this node is no longer the leader, the new one takes over.
@@ -58,8 +60,8 @@ async fn learn_awaited(shared: &Shared) -> bool {
     true
 }
 
-/// Whether this cloud can accept a change. It first learns the newest rules that stop nobody, so that their checks apply to the change,
-/// and then any later ones that the change needs.
+/// Whether this cloud can accept a change. It first learns the newest rules that would stop no node or cloud, so that
+/// their checks apply to the change, and then any later rules that the change needs.
 pub(super) async fn knows_rules_of(shared: &Shared, change: &Content) -> Result<bool, Broken> {
     let learnt = shared.replica.read(|view| view.state.register().learnt_rules(view.records))?;
     if learnt == register::RULES {
@@ -77,8 +79,8 @@ pub(super) async fn knows_rules_of(shared: &Shared, change: &Content) -> Result<
     })
 }
 
-/// Learns the rules that a motion needs, and returns whether this cloud has them. Nobody asked for a motion, so it never stops an
-/// older cloud.
+/// Learns the rules that a motion needs, and returns whether this cloud has them. No person asked for a motion, so it
+/// must not stop an older cloud; only rules up to `VALIDATED_SINCE` are learned regardless.
 pub(super) async fn knows_rules_of_motion(shared: &Shared, motion: &Content) -> Result<bool, Broken> {
     Ok(match shared.replica.read(|view| view.state.unlearnt_rules(view.records, motion))? {
         Some(rules) => (rules <= VALIDATED_SINCE || may_switch(shared).await) && learn(shared, rules).await,

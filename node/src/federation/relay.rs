@@ -18,21 +18,21 @@ use tercet_core::transparency::Audit;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// How often to look.
+/// Minimum interval between two checks.
 const LOOK: Duration = Duration::from_millis(200);
-/// How long a cloud's own connection may be down or behind before a detour is taken.
+/// How long the direct connection to a cloud may be down or behind before its log is fetched from the third cloud.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A connection that brings nothing for so long, though there is news, is dialled again.
+/// A connection is dialled again if it delivers nothing for this long although its log has grown.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
-/// Pause between two looks at the same dispute: doubled each time, up to the longest, since an audit
-/// that nobody can prove wrong stays in dispute for ever.
+/// Delay between two investigations of the same dispute. It doubles up to `MAX_DISPUTE_PAUSE`, because an audit that
+/// cannot be disproven stays disputed forever.
 const DISPUTE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_DISPUTE_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Watch {
     behind_since: Option<Instant>,
-    /// Since when, and through whom.
+    /// While this log is relayed: when relaying began, and through which cloud.
     detour: Option<(Instant, CloudId)>,
     restarted: Option<Instant>,
     /// Whether leaves of a closed epoch are being taken from the third cloud.
@@ -43,14 +43,14 @@ struct Watch {
 struct Relay {
     watches: BTreeMap<CloudId, Watch>,
     missing: MissingBodies,
-    /// Proposes commands until the backlog is done.
+    /// The running proposal that works off the state machine's backlog.
     going_on: Option<JoinHandle<()>>,
     tenants: usize,
     epochs: usize,
-    /// The own epoch that is being taken back.
+    /// The lost epoch of this cloud that is being fetched from the others.
     lost: Option<EpochId>,
     disputed: BTreeMap<CloudId, (Instant, Duration)>,
-    /// Whether the last look found anything that time alone may make due.
+    /// Whether the last check found work that may become due by time alone, so that the task must keep polling.
     pending: bool,
 }
 
@@ -74,11 +74,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// What one command could not do with very many events at once, the next ones do.
+/// Proposes an empty `Ingest`, so that the state machine continues a backlog of events that was too large for one
+/// command.
 async fn go_on(shared: Arc<Shared>) {
     let ingest = Command::Mirrors(mirrors::Command::Ingest { chunks: Vec::new(), bodies: Vec::new() });
     tokio::select! {
-        // It is tried again while it is due.
+        // An error is ignored: the next check proposes again if there is still a backlog.
         _ = shared.replica.propose(None, ingest) => {}
         () = shared.stop.cancelled() => {}
     }
@@ -96,14 +97,15 @@ impl Relay {
         self.look_at_disputes(shared)
     }
 
-    /// Decides whether a cloud's log needs a detour.
+    /// Starts or stops relaying a cloud's log through the third cloud, and restarts a stalled direct connection.
     fn look_at(&mut self, shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
         let now = Instant::now();
         let thirds: Vec<CloudId> = shared.peer_status.clouds().into_iter().filter(|other| other != cloud).collect();
         let behind = shared.replica.read(|view| {
             let head = view.state.head(cloud);
             let have = head.as_ref().map_or(0, |head| head.size);
-            // Notes go on to name the logs of closed epochs, which are longer than a renewed cloud's at first.
+            // Only audits of the current epoch count. Notes also name closed epochs, whose logs are at first longer
+            // than a renewed cloud's.
             let current = |audit: &&Audit| head.as_ref().is_none_or(|head| head.epoch == audit.epoch);
             let told = |third: &CloudId| {
                 let note = view.state.note(third)?;
@@ -129,7 +131,7 @@ impl Relay {
                 }
                 watch.detour = None;
             } else if let Some(link) = via_link {
-                // The connection may be a new one; asking again changes nothing on the same one.
+                // The connection may be new, so request relaying again. On the same connection, this has no effect.
                 link.wish(Wish::Relay(cloud.clone()));
             }
         } else if waited >= PATIENCE
@@ -149,8 +151,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Connections follow when an epoch begins. A recovering cloud takes its own lost log from
-    /// everybody who holds it.
+    /// Makes all connections resubscribe when an epoch begins. A recovering cloud also subscribes to its own lost log
+    /// at every peer.
     fn look_at_epochs(&mut self, shared: &Shared) -> Result<(), Broken> {
         let (epochs, lost) =
             shared.replica.read(|view| Ok((view.state.openings().len(), view.state.lost_epoch(view.records)?)))?;
@@ -165,7 +167,8 @@ impl Relay {
         Ok(())
     }
 
-    /// What a cloud's new epoch adopted of its closed one, and is missing here, is with the third cloud.
+    /// Fetches from the third cloud the missing leaves of a closed epoch, up to the head that the next epoch continues
+    /// from.
     fn look_at_the_past(&mut self, shared: &Shared) -> Result<(), Broken> {
         for cloud in shared.peer_status.clouds() {
             let past = shared.replica.read(|view| view.state.unfinished_past(view.records, &cloud))?.is_some();
@@ -180,7 +183,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Asks for bodies that are missing for a while, each time another cloud.
+    /// Requests bodies that have been missing for a while, from the connected clouds in turn.
     fn look_for_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let (missing, has_backlog) =
@@ -205,7 +208,8 @@ impl Relay {
             let links = view.state.register().head().results.height;
             Ok(view.state.tenants().len() + links as usize)
         })?;
-        // A body may have been dropped because its tenant or its account was unknown: a new one is a new chance.
+        // A body may have been dropped because its tenant or account was unknown, so retry after each new tenant or
+        // link.
         if std::mem::replace(&mut self.tenants, tenants) != tenants {
             self.missing.retry(now);
         }
@@ -218,7 +222,8 @@ impl Relay {
         Ok(())
     }
 
-    /// An audit of another cloud that contradicts a mirror here: one of two clouds lied.
+    /// Investigates each audit by another cloud that contradicts a local mirror. Either the auditor or the audited
+    /// cloud has lied.
     fn look_at_disputes(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let disputes = shared.replica.read(|view| Ok(view.state.disputes()))?;

@@ -31,7 +31,7 @@ pub(crate) trait CloudRequest: Serialize + DeserializeOwned + Send + 'static {
     /// Runs on the other cloud's leader, concurrently with other requests. TLS has authenticated `from`, which may be convicted.
     fn answer(self, shared: &Shared, from: &CloudId) -> impl Future<Output = Self::Answer> + Send;
 
-    /// The same request for a node of version 0.2.0 or earlier, if those have it.
+    /// Returns the equivalent request for a node of version 0.2.0 or earlier, if those versions have one.
     fn for_older(self) -> Option<Question> {
         None
     }
@@ -85,7 +85,7 @@ impl Link {
     }
 }
 
-/// What a domain may know of the other clouds. Only a leader is connected to them.
+/// The domains' view of the other clouds. Only a leader is connected to them.
 impl Shared {
     /// Sends a request once. `None` if that cloud is not connected, does not know the request, or does not answer within `limit`.
     pub(crate) async fn request<R: CloudRequest>(

@@ -1,9 +1,9 @@
-//! What a restore from a backup needs between clouds, beyond an ordinary renewal:
+//! The steps between clouds that a restore from a backup needs, beyond an ordinary renewal:
 //!
-//! - The restored cloud first checks with both others that no later renewal discarded votes in its backup. Until then it takes no
-//!   leaves, serves none and signs nothing.
-//! - A cloud's closed epoch is fetched from that cloud itself if the third cloud does not supply it. After a total loss, only the
-//!   restored cloud has its own old log.
+//! - The restored cloud first checks with both others that no later renewal discarded votes in its backup. Until then
+//!   it takes no leaves, serves none and signs nothing.
+//! - A cloud's closed epoch is fetched from that cloud itself if the third cloud does not supply it. After a total
+//!   loss, only the restored cloud has its own old log.
 
 use super::Shared;
 use super::requests::CloudRequest;
@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(200);
-/// How long the third cloud has to supply a closed epoch; doubled while nobody does, up to the longest.
+/// How long the third cloud has to supply a closed epoch. The delay doubles without progress, up to `MAX_PATIENCE`.
 const PATIENCE: Duration = Duration::from_millis(500);
 const MAX_PATIENCE: Duration = Duration::from_secs(8);
 
@@ -60,7 +60,8 @@ async fn check_backup(shared: &Shared, clouds: &[CloudId]) -> Result<(), Broken>
     Ok(())
 }
 
-/// Returns once this cloud has answered and nothing speaks against the backup.
+/// Returns once `cloud` has answered, and knows of no later epoch that discarded votes in the backup. Such votes are
+/// void (PROTOCOL.md, "Leaves"), and using them could convict an honest cloud.
 async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
     loop {
         let Some(Some(theirs)) = shared.request(cloud, Continuations, TIMEOUT).await else {
@@ -89,7 +90,7 @@ async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
     }
 }
 
-/// Asks where each epoch that a cloud knows continues.
+/// Asks a cloud for the closed head from which each of its known epochs continues.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Continuations;
 
@@ -151,7 +152,7 @@ async fn fetch_closed_epochs(shared: &Shared, cloud: &CloudId) -> Result<(), Bro
     }
 }
 
-/// Returns whether the mirror grew.
+/// Fetches, verifies and proposes one chunk of a closed epoch. Returns whether the mirror grew.
 async fn fetch_chunk(
     shared: &Shared,
     cloud: &CloudId,

@@ -28,9 +28,10 @@ use tokio::time::{sleep, timeout};
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// How long a node may take to answer, which includes a write to its disk.
 const KEY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The shortest interval at which a busy node looks for a new set. It also looks before each signature.
+/// Minimum interval between two checks for a new signer set. A node also checks before each signature.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
-/// How long a node may lack its key without an alert: while it replays its log, it passes older sets.
+/// How long a node may lack its key before that raises an alert. While it replays its log, it passes through older
+/// signer sets whose keys it has destroyed.
 const REPLAY: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -53,7 +54,8 @@ pub enum SignersError {
 }
 
 impl Federation {
-    /// The next signer set for these nodes, with a fresh key from each, for the root key to sign. Asking again gives the same set.
+    /// Returns the next signer set for these nodes, with a fresh key from each, for the root key to sign. Repeated
+    /// calls return the same set.
     pub async fn prepare_signers(&self, nodes: Vec<NodeId>) -> Result<SignerSet, SignersError> {
         prepare(&self.shared, nodes).await
     }
@@ -68,7 +70,7 @@ impl Federation {
 #[derive(Serialize, Deserialize)]
 struct NextKey {
     current: SignerSet,
-    /// Sorted.
+    /// The nodes of the next set, sorted.
     nodes: Vec<NodeId>,
 }
 
@@ -93,6 +95,8 @@ pub(crate) async fn prepare(shared: &Shared, mut nodes: Vec<NodeId>) -> Result<S
 
 pub(crate) async fn commit(shared: &Shared, set: SignerSet) -> Result<(), SignersError> {
     let refuse = |why: String| Err(Rejection::BadEpoch(why).into());
+    // PROTOCOL.md, "Epoch openings": a signer set needs its cloud's root signature, or no verifier would accept its
+    // notes.
     if let Err(error) = set.check(&shared.directory.genesis) {
         return refuse(error.to_string());
     }
@@ -102,7 +106,7 @@ pub(crate) async fn commit(shared: &Shared, set: SignerSet) -> Result<(), Signer
     if shared.replica.read(|view| Ok(view.state.signer_sets().contains(&set)))? {
         return Ok(());
     }
-    // A set whose keys the nodes do not hold would silence the cloud.
+    // If the nodes did not hold the set's private keys, the cloud could no longer sign.
     let prepared = prepare(shared, set.nodes().cloned().collect()).await?;
     if prepared.bytes(&shared.fed) != set.bytes(&shared.fed) {
         return refuse(format!(
@@ -153,7 +157,7 @@ async fn next_key(shared: &Shared, NextKey { current, nodes }: &NextKey) -> Resu
     key.map_err(|error| error.to_string())
 }
 
-/// The key to sign with, under the set that this node has applied.
+/// Returns this node's signing key in the signer set that it has applied.
 pub(super) fn own_key(shared: &Shared) -> Arc<SigningKey> {
     // `follow` reports a failure, and retries.
     let _ = switch(shared);
@@ -179,7 +183,8 @@ pub(super) async fn follow(shared: &Shared) {
     }
 }
 
-/// What to do if the current set has another key for this node, as after its directory was restored from an old copy.
+/// Returns advice for the operator if this node lacks its key of the current signer set, as after its directory was
+/// restored from an old copy.
 pub(crate) fn missing_key(shared: &Shared) -> Option<String> {
     let wanted = shared.replica.read(|view| {
         Ok(view.state.signing_keys().filter(|set| !set.is_epoch()).and_then(|set| set.key(&shared.node).copied()))
@@ -188,7 +193,7 @@ pub(crate) fn missing_key(shared: &Shared) -> Option<String> {
     is_missing.then(|| format!("{NO_SIGNING_KEY}; run `tercet rotate node-keys --cloud {}`", shared.me))
 }
 
-/// Brings this node's keys in line with the set that it has applied.
+/// Switches this node's key to the signer set that it has applied.
 fn switch(shared: &Shared) -> Result<(), KeyError> {
     let news = shared.replica.read(|view| {
         let is_news = |set: &&Opening| !set.is_epoch() && set.number != shared.switched_to.load(SeqCst);
@@ -207,14 +212,14 @@ fn switch(shared: &Shared) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// Commits the sets that another cloud showed and that are new here. Sets of this cloud's current epoch are only remembered, to
-/// recognise its own notes by.
+/// Commits the new signer sets that another cloud showed. Sets of this cloud's current epoch are only kept in memory,
+/// to verify the notes that peers show of this cloud's log.
 pub(super) async fn learn(shared: &Shared, sets: Vec<Opening>) {
     let known = shared.replica.read(|view| Ok(view.state.trusted_keys())).unwrap_or_default();
     for keys in sets.into_iter().filter(|keys| !known.contains(keys)) {
         let set = SignerSet::from(&keys);
         if let Err(error) = keys.check(&shared.directory.genesis) {
-            // An honest cloud sends none, so the rest of the answer is not worth checking.
+            // An honest cloud sends no invalid set, so the rest of the answer is not worth checking.
             return tracing::warn!(cloud = %set.cloud, "a signer set was not learned: {error}");
         }
         if !shared.replica.read(|view| Ok(view.state.may_learn(&set))).unwrap_or(false) {

@@ -30,9 +30,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long a fresh connection may take to say who it is.
+/// How long a new connection may take to send its greeting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// A subscriber that acknowledges nothing for so long is gone.
+/// A connection is closed if its subscriber acknowledges no outstanding chunk for this long.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Takes over a connection that a node of another cloud opened.
@@ -42,7 +42,7 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         tracing::warn!(%peer, "a federation connection from a node of no other cloud was closed");
         return;
     };
-    // A node needs one connection: a new one means that the one before is dead, noticed or not.
+    // Each node needs only one connection, so a new one means that the previous one is dead.
     let replaced = CancellationToken::new();
     if let Some(before) = lock(&shared.peer_status.streams).insert(peer.clone(), replaced.clone()) {
         before.cancel();
@@ -69,8 +69,8 @@ pub(super) struct Subscription {
     next: u64,
     serial: u64,
     unacknowledged: usize,
-    /// The note that the stream is on its way to. A later one waits until this one is reached: a receiver audits where a
-    /// chunk ends at its note, which a log that grows faster than it is read would never let happen.
+    /// The note that the stream is catching up to. Later notes wait until it is reached, because the receiver audits
+    /// only when a chunk ends at its note. Otherwise a log that grows faster than it is read would never be audited.
     towards: Option<SignedNote>,
     /// The note last sent, once the stream reached its size.
     sent: Option<SignedNote>,
@@ -95,7 +95,7 @@ struct Stream<'a> {
     cloud: CloudId,
     sender: Sender,
     subscriptions: BTreeMap<CloudId, Subscription>,
-    /// Since when chunks wait and none was acknowledged.
+    /// The start of the current wait for an acknowledgement; `None` while no chunk is outstanding.
     unanswered: Option<Instant>,
     /// Requests that domains are answering.
     answers: JoinSet<Result<Frame<Reply>, Broken>>,
@@ -104,7 +104,7 @@ struct Stream<'a> {
 impl Stream<'_> {
     async fn run(&mut self, peer: &NodeId, mut requests: Receiver<Request>) -> io::Result<()> {
         let shared = self.shared;
-        // Subscribed before anything is read, so that no change falls between.
+        // Subscribe before reading any state, so that no change is missed.
         let mut facts = shared.replica.facts();
         let mut signed = shared.signed.subscribe();
         let mut leadership = shared.replica.leadership();
@@ -243,13 +243,14 @@ impl Stream<'_> {
     }
 
     fn answer_later(&mut self, answer: impl Future<Output = Result<Frame<Reply>, Broken>> + Send + 'static) {
-        // Twice what a cloud asks at once, since it may have given up on some. Beyond that it waits in vain.
+        // The limit is twice what a cloud may have in flight, because it may have abandoned some requests. Further
+        // requests get no answer.
         if self.answers.len() < 2 * MAX_REQUESTS {
             self.answers.spawn(answer);
         }
     }
 
-    /// Sends what is news to each subscription, as far as its window allows.
+    /// Sends new chunks to each subscription, as far as its window allows.
     async fn pump(&mut self, signed: &mut tokio::sync::watch::Receiver<Option<Arc<SignedNote>>>) -> io::Result<()> {
         let own = signed.borrow_and_update().clone();
         let clouds: Vec<CloudId> = self.subscriptions.keys().cloned().collect();
@@ -270,7 +271,7 @@ impl Stream<'_> {
     }
 }
 
-/// The next chunk of a subscription; `None` if there is no news.
+/// Returns the next chunk of a subscription, or `None` if there is nothing new.
 pub(super) fn next_chunk(
     shared: &Shared,
     cloud: &CloudId,
@@ -291,7 +292,7 @@ pub(super) fn next_chunk(
             return Ok(None);
         }
         let chunk = view.state.log_chunk(view.records, cloud, subscription.next, note)?;
-        // A chunk that brings the stream no further would be sent for ever.
+        // A chunk that does not advance the stream would be sent again forever.
         let moves = |chunk: &LogChunk| !chunk.leaves.is_empty() || note.body.size == subscription.next;
         Ok(chunk.filter(moves))
     })
@@ -328,7 +329,7 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
             Ok(proof.map(|proof| (leaf, proof)))
         })?),
         Question::Testimony(ref tags) => replica.read(|view| {
-            // Whoever asks about one event may need every proof of it, for a certificate.
+            // A request for a single event may be for a certificate, which can need all of its proofs.
             let held = |tag| match tags.len() {
                 1 => view.state.full_testimony(view.records, tag),
                 _ => view.state.testimony(view.records, std::slice::from_ref(tag)),
@@ -341,7 +342,7 @@ async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Result<A
     })
 }
 
-/// What there is for these tags, as much as fits an answer; the rest is asked for again.
+/// Collects the items for these tags until the answer is full. The peer asks again for the rest.
 fn fitting<'t, T>(
     tags: &'t [Tag],
     held: impl Fn(&'t Tag) -> Result<Vec<T>, Broken>,

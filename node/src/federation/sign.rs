@@ -23,19 +23,20 @@ use tercet_core::state::State;
 use tercet_core::transparency::{NodeSignature, NoteBody, SignedNote};
 use tokio::time::Instant;
 
-/// Pause after a round that found too few signatures: doubled each time, up to the longest.
+/// Delay after a round that got too few signatures. It doubles each time, up to `MAX_RETRY`.
 const RETRY: Duration = Duration::from_millis(50);
 const MAX_RETRY: Duration = Duration::from_secs(1);
-/// Rounds begin so far apart for each leaf that was new in the last one, within these bounds: a lone event waits for
-/// little company, and a busy cloud gathers more into each note.
+/// The interval between rounds, per new leaf of the previous round, clamped to `MIN_GAP` and `MAX_GAP`. A single event
+/// thus waits only briefly, and a busy cloud batches more leaves into each note.
 const GAP_PER_LEAF: Duration = Duration::from_micros(200);
 const MIN_GAP: Duration = Duration::from_micros(800);
 const MAX_GAP: Duration = Duration::from_millis(4);
-/// How long a note waits that tells of other logs alone: no event becomes FINAL here by it, and often more comes.
+/// Batching delay for a note without new leaves. Such a note makes no event FINAL in this cloud, and more changes often
+/// follow.
 const AUDIT_DELAY: Duration = Duration::from_millis(1);
 /// How long the first signature of a process waits for the other clouds to show what they hold.
 const GUARD_WAIT: Duration = Duration::from_millis(1_000);
-/// How often a refused signature is thought over without any news.
+/// Interval at which a refusal to sign is checked again if nothing has changed.
 const REFUSED_RETRY: Duration = Duration::from_secs(1);
 /// How long signing rounds may fail before that raises an alert.
 const ALERT_AFTER: Duration = Duration::from_secs(10);
@@ -76,8 +77,8 @@ pub(super) async fn lead(shared: Arc<Shared>) {
     }
 }
 
-/// The first signature of a process waits until each other cloud showed what it holds of our log,
-/// or could not be reached for a while.
+/// Before a process's first signature, waits up to `GUARD_WAIT` for both other clouds to show what they hold of this
+/// cloud's log.
 async fn wait_for_peers(shared: &Shared) {
     if shared.peer_status.guarded.load(Ordering::Relaxed) {
         return;
@@ -97,7 +98,7 @@ async fn wait_for_peers(shared: &Shared) {
 async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     let (mut applied, mut peer_status) = (shared.replica.applied(), shared.peer_status.watch());
     let (mut last, mut opened, mut retry) = (None::<NoteBody>, false, RETRY);
-    // Whether the note that is due has waited for company.
+    // Whether the next note has already waited for `AUDIT_DELAY`.
     let mut gathered = false;
     // The signer set of the last note. A new set signs the same note again, so that the mirrors see it in use.
     let mut signed_by = None;
@@ -105,7 +106,8 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     loop {
         applied.mark_unchanged();
         peer_status.mark_unchanged();
-        // Before what was shown is judged: an answer that comes in between must not count unseen.
+        // Read this before `refuses` checks the shown notes. Otherwise an answer that arrives in between would allow
+        // signing without having been checked.
         let heard = shared.peer_status.is_vouched_for();
         if shared.peer_status.refuses(shared).await? {
             tokio::select! {
@@ -163,14 +165,14 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// A cloud signs its votes, and before its epoch is open what it holds of the others' closed epochs: one of them may have
-/// lost its state as well, and waits for just that. It waits until it has a log of another cloud or knows that one has,
-/// so that three empty clouds never start over.
+/// Whether a note is worth signing. PROTOCOL.md, "Notes": a note of size 0 is signed only to report closings, which
+/// another cloud that lost its state may be waiting for. It also needs an audit by this or another cloud; otherwise
+/// three empty clouds could start the history over.
 fn says_something(state: &State, body: &NoteBody) -> bool {
     body.size > 0 || (!body.closings.is_empty() && (!body.audits.is_empty() || state.has_heard_of_history()))
 }
 
-/// What is to be signed now: the note as it stands after the latest applied index.
+/// Returns the applied index, its note and the signer set, if that note still needs to be signed.
 fn due(
     shared: &Shared,
     last: Option<&NoteBody>,
@@ -194,7 +196,8 @@ fn due(
     })
 }
 
-/// Collects exactly `threshold` signatures over `body`, the own one among them.
+/// Collects exactly `threshold` signatures over `body`, including this node's. A note with more or fewer is invalid
+/// (PROTOCOL.md, "Notes").
 pub(super) async fn round(
     shared: &Shared,
     index: u64,

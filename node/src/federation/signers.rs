@@ -17,14 +17,14 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::NodeId;
 use tercet_core::signature::SigningKey;
 
-/// How long a follower waits until it has applied the asked index.
+/// How long a follower waits to apply the requested index before it refuses to sign.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the leader waits for one follower.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without an answer another follower is asked as well.
 const HEDGE: Duration = Duration::from_millis(50);
 
-/// Which followers did not answer last time: they are asked last. And which were complained about.
+/// Tracks the followers that failed to sign. They are asked last, and their failure is logged only once.
 #[derive(Default)]
 pub(super) struct Signers {
     known: Mutex<Known>,
@@ -62,8 +62,8 @@ impl Signers {
     }
 }
 
-/// Asks followers one after the other until there are enough valid signatures. `method` and `request` are what they
-/// are asked; `check` says what is wrong with a signature.
+/// Asks followers until exactly the threshold of valid signatures is reached. `method` and `request` are the RPC that
+/// they get; `check` returns whether a signature is valid.
 pub(super) async fn gather<S: DeserializeOwned>(
     shared: &Shared,
     opening: &Opening,
@@ -127,7 +127,7 @@ async fn ask<S: DeserializeOwned>(
     (node, answer)
 }
 
-/// A follower that is asked waits until it has applied that log index.
+/// Waits until this follower has applied the log index that it was asked to sign at.
 pub(super) async fn follow(shared: &Shared, index: u64) -> Result<(), String> {
     let mut applied = shared.replica.applied();
     let waited = tokio::time::timeout(FOLLOW_TIMEOUT, applied.wait_for(|applied| *applied >= index)).await;

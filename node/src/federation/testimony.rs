@@ -14,14 +14,14 @@ use tercet_core::state::MAX_TESTIMONY;
 use tercet_core::transparency::SignedNote;
 use tokio::time::Instant;
 
-/// How often to look whether there is something to ask; nothing is sent while nobody is convicted.
+/// Interval between checks for needed testimony. Nothing is sent while no cloud is convicted.
 const LOOK: Duration = Duration::from_millis(500);
-/// Pause between two questions of the same kind: doubled each time, up to the longest.
+/// Delay before asking for the same testimony again. It doubles each time, up to `MAX_PAUSE`.
 const PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// A convicted cloud can go on sending its audits to one honest cloud alone. The other asks for those notes this often.
 const NOTES_PAUSE: Duration = Duration::from_secs(5);
-/// The most statements and notes taken from one answer.
+/// Maximum statements and notes accepted from one answer.
 const MAX_STATEMENTS: usize = 2 * MAX_ASKED_TAGS;
 const MAX_STRAYS: usize = 64;
 
@@ -57,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             continue;
         }
         for link in shared.peer_status.links() {
-            // Notes are asked for also when no event is.
+            // Ask at least once, even without tags, because the answer also carries notes.
             let (first, more) = wanted.split_at(wanted.len().min(MAX_ASKED_TAGS));
             for tags in std::iter::once(first).chain(more.chunks(MAX_ASKED_TAGS)) {
                 ask(&shared, &link, tags.to_vec()).await;
@@ -78,7 +78,8 @@ async fn ask(shared: &Shared, link: &Link, tags: Vec<Tag>) {
     }
 }
 
-/// Keeps the notes that are not among those `seen` last time, so that a quiet cluster proposes nothing. Returns all of them.
+/// Fetches the peers' notes that match no mirror, and returns them. Only those not in `seen` are proposed, so that a
+/// quiet cluster proposes nothing.
 async fn ask_for_notes(shared: &Shared, seen: &[SignedNote]) -> Vec<SignedNote> {
     let mut notes = Vec::new();
     for link in shared.peer_status.links() {
@@ -90,7 +91,7 @@ async fn ask_for_notes(shared: &Shared, seen: &[SignedNote]) -> Vec<SignedNote> 
     notes
 }
 
-/// A convicted cloud is not asked.
+/// Asks a peer for testimony on these tags, unless that peer is convicted.
 async fn answer(shared: &Shared, link: &Link, tags: Vec<Tag>) -> (Vec<Statement>, Vec<SignedNote>) {
     let flagged = shared.replica.read(|view| Ok(view.state.is_flagged(&link.cloud))).unwrap_or(true);
     match if flagged { None } else { link.ask(Question::Testimony(tags)).await } {
@@ -107,8 +108,8 @@ async fn testify(shared: &Shared, statement: Statement) {
     propose(shared, Command::Evidence(evidence::Command::Testify(Box::new(statement)))).await;
 }
 
-/// Keeps a signed note that fits no mirror here: once its cloud is convicted, what it says of the
-/// other logs counts.
+/// Stores a signed note that matches no local mirror. Once its cloud is convicted, the note's audits of the other logs
+/// count.
 pub(super) async fn keep(shared: &Shared, note: SignedNote) {
     let (cloud, epoch) = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let known = shared.replica.read(|view| {
@@ -132,7 +133,7 @@ pub(super) async fn keep(shared: &Shared, note: SignedNote) {
     propose(shared, Command::Mirrors(ingest)).await;
 }
 
-/// What is not proposed now is asked for again.
+/// Proposes a command once. If that fails, a later round fetches the testimony again.
 async fn propose(shared: &Shared, command: Command) {
     if let Err(error) = shared.replica.propose(None, command).await {
         tracing::debug!("testimony waits: {error}");

@@ -19,34 +19,35 @@ use tercet_core::tenants::Tenant;
 use tercet_core::transparency::{Paths, SignedNote};
 use tercet_core::wire::{Writer, sha256};
 
-/// Work between two yields, in bodies read and hashed; verifying a signature is as much as several of them.
+/// Work between two yields, counted in bodies. Verifying one signature costs as much as reading and hashing several
+/// bodies.
 const SLICE: usize = 4 * BODIES_PER_SIGNATURE;
 const BODIES_PER_SIGNATURE: usize = 8;
-/// Tenant signatures remembered as valid: a batch signature stands beside each of its events.
+/// Size of the cache of valid tenant signatures. Every event of a batch carries the same signature.
 const MAX_SEEN: usize = 1024;
 /// How far the time of a link may lie ahead of this node's clock.
 const MAX_AHEAD_MS: u64 = 300_000;
 /// The longest consistency proof: a log has fewer than 2^63 leaves.
 const MAX_PROOF: usize = 64;
-/// The most audits and closings of one note: clouds change epochs rarely.
+/// Maximum audits and closings in one note. Clouds rarely change epochs.
 const MAX_NOTE_LINES: usize = 256;
 
-/// What verification made of a chunk.
+/// The result of verifying a chunk.
 pub(super) enum Checked {
-    /// Worth proposing; bodies that are not admitted are gone from it.
+    /// The chunk should be proposed. Bodies that were not admitted have been removed from it.
     Good(Box<LogChunk>),
-    /// Nothing in it is news.
+    /// The chunk contains nothing new.
     Known,
     UnknownEpoch,
-    /// Its note has the key ids of no known signer set.
+    /// The key ids of the chunk's note belong to no known signer set.
     UnknownSigners(String),
-    /// Signed by its cloud, and not the history that is held here.
+    /// The chunk's note is validly signed, but contradicts the mirror.
     Contradiction(Box<SignedNote>),
     Bad(String),
 }
 
 pub(super) struct Verifier {
-    /// The note verified last, by cloud: many chunks of a catch-up come under one.
+    /// The last verified note of each cloud. During a catch-up, many chunks carry the same note.
     notes: BTreeMap<CloudId, SignedNote>,
     seen: BTreeSet<Hash>,
     seen_order: VecDeque<Hash>,
@@ -91,6 +92,8 @@ impl Verifier {
             return Ok(Checked::Known);
         }
         if self.notes.get(&chunk.cloud) != Some(&chunk.note) {
+            // PROTOCOL.md, "Notes": a note needs the threshold of one signer set. Without this check, a peer could
+            // forge another cloud's votes.
             let signed = chunk.note.verify(&shared.fed, signers.as_ref().unwrap_or(&opening));
             if let Err(error) = signed
                 && !mutant!(SignatureCheckSkipped)
@@ -107,7 +110,8 @@ impl Verifier {
         Ok(Checked::Good(Box::new(chunk)))
     }
 
-    /// Keeps the bodies that their tenants admit.
+    /// Returns the bodies that may be proposed. Each needs a valid signature of its tenant (PROTOCOL.md, "Tenant
+    /// signatures"); otherwise a Byzantine cloud could get votes for events that no tenant submitted.
     pub async fn bodies(&mut self, shared: &Shared, bodies: Vec<PackedBody>) -> Result<Vec<PackedBody>, Broken> {
         if bodies.is_empty() {
             return Ok(bodies);
@@ -121,7 +125,7 @@ impl Verifier {
                 Stats::add(&shared.peer_status.stats.bodies_dropped);
                 continue;
             };
-            // A cloud that has not erased it yet may send it. It must not reach the Raft log again.
+            // A cloud that has not erased this body yet may still send it. It must not reach the Raft log again.
             if has_erased && is_erased(shared, &body)? {
                 continue;
             }
@@ -201,8 +205,12 @@ fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     shared.replica.read(|view| view.state.quorum_voted_on(view.records, &body.content))
 }
 
-/// What belongs to the register has its own rules: whose key may sign, and that no link comes from the future, unless the list is there
-/// already, or this cloud's clock is wrong: then others agree on it. Whatever is refused now is asked for again later.
+/// Whether a body of the register's reserved tenants is admitted; other bodies pass. A refused body is requested again
+/// later. The rules are in PROTOCOL.md, "The register".
+///
+/// A change needs the key of an account, or a Byzantine cloud could submit its own. A link must not be more than five
+/// minutes ahead of this node's clock, or one cloud could move the register's time forward for good. That limit does
+/// not apply if the link has its parent's time, or if a quorum has voted for it: this node's clock may be wrong.
 async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
@@ -216,10 +224,12 @@ async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
             })?);
     }
     let Some(signature) = &body.signature else {
-        // A node of this cloud with an older program would not put it into its links, and so part from the others.
+        // A node of this cloud with an older program would not list the motion in its links, and so diverge from the
+        // other nodes.
         let is_admitted = Motion::read(&body.content).is_some() && all_know(shared, register::motion::SINCE).await;
         if is_admitted {
-            // Otherwise this cloud may put it into a link of older rules, to be refused there.
+            // Learn the motion's rules first. Otherwise this cloud may list it in a link of older rules, which would
+            // refuse it.
             knows_rules_of_motion(shared, &body.content).await?;
         }
         return Ok(is_admitted);
@@ -229,7 +239,8 @@ async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
         .read(|view| register::admits(view.records, view.state.genesis(), &body.content, signature.key()))?;
     let is_admitted = match admitted {
         Ok(()) => true,
-        // The key is no account's here. Whether it may make that change is decided when the change is executed.
+        // No account here has this key, so the change needs a quorum's votes. Its rights are checked when it is
+        // executed.
         Err(Rejection::Refused { code: Code::Forbidden, .. }) => has_quorum(shared, body)?,
         Err(_) => false,
     };

@@ -32,15 +32,15 @@ const RETRY: Duration = Duration::from_secs(2);
 /// A node is asked again after this time, because it may have been downgraded.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
-/// The other nodes of this cloud.
+/// The known versions of this cloud's other nodes.
 #[derive(Default)]
 pub(super) struct Versions(pub Mutex<BTreeMap<NodeId, Version>>);
 
 #[derive(Clone, Copy)]
 pub(super) struct Version {
-    /// Its last answer.
+    /// The version in the node's last answer.
     rules: Option<u32>,
-    /// The first failed request since then.
+    /// The time of the first failed request since that answer.
     silent_since: Option<Instant>,
     asked: Instant,
 }
@@ -79,7 +79,8 @@ pub(super) fn method(shared: Arc<Shared>) -> (Method, Handler) {
     (Method::Rules, handler)
 }
 
-/// Asks the other nodes from the start, so that a node's version is known before it fails. Ends when nothing is left to wait for.
+/// Asks the other nodes at startup, so that a node's version is known before it fails. Ends once all nodes have the
+/// newest rules, or this cloud has learned them.
 pub(super) async fn exchange(shared: &Shared) {
     while !has_learnt(shared, RULES) {
         let older = shared.versions.failing(shared, |version| version.rules >= Some(RULES));
@@ -93,7 +94,7 @@ pub(super) async fn exchange(shared: &Shared) {
 
 /// Whether this cloud may log entries that came with these rules.
 pub(crate) async fn all_know(shared: &Shared, wanted: u32) -> bool {
-    // An older node cannot apply this Raft log in any case.
+    // Once the rules are learned, an older node cannot apply this Raft log anyway.
     if has_learnt(shared, wanted) {
         return true;
     }
@@ -139,7 +140,7 @@ async fn ask(shared: &Shared, nodes: Vec<NodeId>) {
     let asked = nodes.into_iter().map(|node| async move {
         let rules = match timeout(TIMEOUT, shared.peers.call(&node, Method::Rules, own_version())).await {
             Ok(Ok(answer)) => Some(decode(&answer).unwrap_or(UNANNOUNCED)),
-            // It is running, and either predates this request or is overloaded.
+            // The node is running, and either predates this request or is overloaded.
             Ok(Err(error)) if is_refusal(&error) => Some(UNANNOUNCED),
             Ok(Err(_)) | Err(_) => None,
         };

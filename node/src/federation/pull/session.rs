@@ -28,17 +28,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Wishes that wait for this connection.
+/// Maximum queued requests to this connection's task.
 const MAX_WISHES: usize = 16;
-/// How long a subscription rests whose chunks do not fit: doubled each time, up to the longest.
+/// How long a subscription pauses after a rejected chunk. The pause doubles each time, up to `MAX_REST`.
 const REST: Duration = Duration::from_millis(500);
 const MAX_REST: Duration = Duration::from_secs(30);
 
-/// A log taken from this connection.
+/// A subscription to one log on this connection.
 struct Subscription {
     serial: u64,
     epoch: Option<EpochId>,
-    /// Set while it rests: when to subscribe again.
+    /// While the subscription is paused, the time at which it resumes.
     resting: Option<Instant>,
     rest: Duration,
 }
@@ -56,9 +56,10 @@ struct Session<'a> {
     wanted_evidence: VecDeque<Hash>,
     verifier: Verifier,
     complained: bool,
-    /// How many signer sets were known when resting subscriptions were last woken for that.
+    /// The number of known signer sets when paused subscriptions were last resumed because of a new set.
     signer_sets: usize,
-    /// The notes of the greeting, while one of this cloud waits for its signer set. Until then the greeting is no answer.
+    /// The greeting's notes, if the one of this cloud's log names an unknown signer set. The greeting does not count as
+    /// an answer until the peer's sets have arrived.
     unverified: Option<Vec<SignedNote>>,
 }
 
@@ -114,7 +115,7 @@ impl Session<'_> {
     async fn serve(&mut self, mut receiver: Receiver<Reply>, mut wished: mpsc::Receiver<Wish>) -> io::Result<()> {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         let (results, mut outcomes) = mpsc::channel(MAX_RESULTS);
-        // Aborted together with the session.
+        // Dropping the set aborts the ingest task when the session ends.
         let mut ingesting = JoinSet::new();
         ingesting.spawn(ingest::run(self.shared.clone(), queued, results));
         let mut room = None;
@@ -132,7 +133,7 @@ impl Session<'_> {
                     Some(wish) => self.grant(wish).await?,
                     None => return Ok(()),
                 },
-                // Read only while there is room for what a message may bring.
+                // Backpressure: read a message only after reserving room for it in the ingest queue.
                 permit = queue.clone().reserve_owned(), if room.is_none() => {
                     room = Some(permit.map_err(|_| io::Error::other("proposing ended"))?);
                 }
@@ -172,7 +173,7 @@ impl Session<'_> {
         match extension {
             Extension::Version { rules } => self.note_version(rules),
             Extension::Response { id, body } => match self.asked.remove(id) {
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 Some(Waiter::Request(_, waiting)) => drop(waiting.send(body)),
                 Some(_) => return Err(io::Error::other("an answer to another question")),
                 None => {}
@@ -182,14 +183,14 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The first version counts for the whole connection.
+    /// Records the server's version. The first one counts for the whole connection.
     fn note_version(&self, rules: u32) {
         self.version.send_modify(|known| *known = known.or(Some(rules)));
     }
 
     // ---- subscriptions ----
 
-    /// Asks for a log from where the mirror ends.
+    /// Subscribes to a log from the end of its mirror.
     async fn subscribe(&mut self, cloud: CloudId) -> io::Result<()> {
         let epoch = self.epoch_to_pull(&cloud)?;
         let size = |epoch| self.shared.replica.read(|view| Ok(view.state.log_size(&cloud, &epoch).unwrap_or(0)));
@@ -197,7 +198,7 @@ impl Session<'_> {
         self.serials += 1;
         let serial = self.serials;
         let rest = self.subscriptions.get(&cloud).map_or(REST, |subscription| subscription.rest);
-        // Without an epoch there is nothing to ask for: openings are asked for, and then again.
+        // If no epoch is known, ask for the openings, and subscribe again after a pause.
         let resting = epoch.is_none().then(|| Instant::now() + rest);
         self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, resting, rest });
         match epoch {
@@ -206,8 +207,8 @@ impl Session<'_> {
         }
     }
 
-    /// The current epoch of another cloud, or this cloud's lost one while it recovers. A third cloud is
-    /// asked first for what is missing of a closed epoch: its own cloud may have lost it.
+    /// Returns the epoch to subscribe to: another cloud's current one, or this cloud's lost one while it recovers. For
+    /// a relayed log, an incomplete closed epoch comes first, because the log's own cloud may have lost it.
     fn epoch_to_pull(&self, cloud: &CloudId) -> io::Result<Option<EpochId>> {
         if self.shared.replica.read(|view| Ok(self.shared.is_unchecked_backup(view.state))).map_err(io::Error::other)? {
             return Ok(None);
@@ -223,7 +224,7 @@ impl Session<'_> {
         epoch.map_err(io::Error::other)
     }
 
-    /// Stops a subscription whose chunks do not fit, for a while.
+    /// Pauses a subscription whose chunk was rejected, with exponential backoff.
     async fn rest(&mut self, cloud: &CloudId) -> io::Result<()> {
         let Some(subscription) = self.subscriptions.get_mut(cloud) else { return Ok(()) };
         subscription.resting = Some(Instant::now() + subscription.rest);
@@ -320,7 +321,7 @@ impl Session<'_> {
         }
     }
 
-    /// A chunk is applied, or was nothing new.
+    /// Acknowledges a chunk that was applied or already known, and resets the subscription's backoff.
     async fn fits(&mut self, cloud: &CloudId, serial: u64) -> io::Result<()> {
         if let Some(subscription) = self.subscriptions.get_mut(cloud) {
             subscription.rest = REST;
@@ -368,10 +369,10 @@ impl Session<'_> {
     async fn answered(&mut self, id: u64, answer: Answer) -> io::Result<Option<Piece>> {
         match (self.asked.remove(id), answer) {
             (None, _) if !self.asked.was_asked(id) => return Err(io::Error::other("an answer to no question")),
-            // Whoever asked has stopped waiting.
+            // The question was dropped, because its caller stopped waiting.
             (None, _) => {}
             (Some(Waiter::Link(waiting) | Waiter::Older(_, waiting)), answer) => {
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = waiting.send(answer);
             }
             (Some(Waiter::Version), _) => self.note_version(UNANNOUNCED),
@@ -429,7 +430,7 @@ impl Session<'_> {
         if ids.is_empty() { Ok(()) } else { self.ask(Question::Evidence(ids), Waiter::Evidence).await }
     }
 
-    /// After new epochs: subscriptions of an older one begin again in the current one.
+    /// Resubscribes to each log whose epoch has changed.
     async fn follow_epochs(&mut self) -> io::Result<()> {
         let clouds: Vec<CloudId> = self.subscriptions.keys().cloned().collect();
         for cloud in clouds {
@@ -441,7 +442,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// After new signer sets: subscriptions that rest may have waited for one.
+    /// Resumes paused subscriptions after a new signer set has arrived, because they may have been waiting for it.
     async fn follow_signers(&mut self) -> io::Result<()> {
         let known = self.shared.replica.read(|view| Ok(view.state.signer_sets().len())).map_err(io::Error::other)?;
         if std::mem::replace(&mut self.signer_sets, known) != known {
@@ -451,7 +452,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// A note that the server showed when greeting: if it contradicts a mirror, somebody lied.
+    /// Checks a note of the server's greeting against the mirror. A contradiction starts a fork investigation.
     fn examine(&self, note: &SignedNote) -> Result<(), tercet_core::records::Broken> {
         let origin = &note.body.origin;
         if origin.cloud == self.shared.me {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::mem::Discriminant;
 use tokio::sync::oneshot;
 
-/// Questions of the federation itself that are unanswered; whoever asks more asks again later.
+/// Maximum unanswered questions of the federation itself. Further ones are dropped, and their callers retry.
 const MAX_ASKED: usize = 32;
 
 #[derive(Default)]
@@ -17,11 +17,11 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    /// The id for a new question; `None` if too many of its type are unanswered.
+    /// Registers a new question and returns its id, or `None` if too many of its type are unanswered.
     pub fn admit(&mut self, waiter: Waiter) -> Option<u64> {
         self.asked.retain(|_, waiter| !waiter.is_abandoned());
         let most = match waiter {
-            // The answer on its way is made after whatever this question is about.
+            // One is enough: the answer in flight is produced after the announcement that caused this question.
             Waiter::Openings => 1,
             Waiter::Request(..) | Waiter::Older(..) => MAX_REQUESTS,
             Waiter::Link(_) | Waiter::Bodies | Waiter::Evidence | Waiter::Version => MAX_ASKED,
@@ -43,14 +43,17 @@ impl Waiters {
     }
 }
 
-/// Who waits for an answer.
+/// The recipient of an answer.
 pub(super) enum Waiter {
     Link(oneshot::Sender<Answer>),
-    /// A domain's request, by its topic. These are many, and must leave room for the others.
+    /// A domain's request, with its topic. Each topic has its own limit, so that these many requests do not crowd out
+    /// others.
     Request(&'static str, oneshot::Sender<Option<Bytes>>),
-    /// The same to a node that has no topics, by the type of its question.
+    /// A domain's request to a node of version 0.2.0 or earlier. Such nodes have no topics, so the question's type
+    /// stands in.
     Older(Discriminant<Question>, oneshot::Sender<Answer>),
-    /// A ping behind the request for the server's version. A server answers in order, so it has no version to announce if this comes first.
+    /// A ping sent after the request for the server's version. A server answers in order, so if the ping is answered
+    /// first, the server is too old to announce a version.
     Version,
     Bodies,
     Evidence,
