@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 const BLOCK: u64 = 512;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
-/// The newest first. An archive that cannot be read here, such as a compressed one, may hold any image.
+/// Lists the archives in `folder` that may hold the image, newest first. An archive that cannot be parsed, such as a
+/// compressed one, is always listed.
 pub fn candidates(folder: &Path, image: &str) -> std::io::Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(folder)?.flatten().map(|file| file.path());
     let mut files: Vec<_> = files.filter(|path| path.is_file() && holds(path, image) != Some(false)).collect();
@@ -16,7 +17,7 @@ pub fn candidates(folder: &Path, image: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// `image` has a tag or a digest, or is an id.
+/// Whether the archive holds the image; `None` if it cannot be parsed. `image` has a tag or a digest, or is an id.
 fn holds(archive: &Path, image: &str) -> Option<bool> {
     // The files of an archive are named by their hashes.
     let hash = image.rsplit_once("sha256:").map(|(_, hash)| hash).or((!image.contains(':')).then_some(image));
@@ -42,7 +43,7 @@ fn holds(archive: &Path, image: &str) -> Option<bool> {
     }
 }
 
-/// Without the prefixes that engines add to a short name.
+/// Strips the prefixes that engines add to a short image name.
 fn short(image: &str) -> &str {
     ["docker.io/", "localhost/", "library/"]
         .iter()

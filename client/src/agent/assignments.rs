@@ -25,13 +25,13 @@ use tokio::time::{Instant, timeout};
 
 /// How long a cloud may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);
-/// After this long without agreement, the device says so in its log and its reports.
+/// After this long without agreement among the clouds, the device logs and reports the stall.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The least time between two looks at the clouds' epochs.
+/// The minimum interval between two reads of the clouds' epochs.
 const EPOCHS_EVERY: Duration = Duration::from_secs(5);
-/// The most services that a message names.
+/// The maximum number of services named in one log message.
 const MAX_NAMED: usize = 3;
-/// In the device's folder, where no tenant has a name with a dot.
+/// The file of accepted heights in the device's folder. The dot keeps its name apart from tenants' folders.
 const FILE: &str = ".heights";
 
 pub struct Assignments {
@@ -42,7 +42,7 @@ pub struct Assignments {
     /// `memory` as it is on disk.
     stored: Memory,
     trust: TrustBundle,
-    /// When to look at the epochs next. They matter only when the heights change or hold the device back.
+    /// When to read the clouds' epochs next. They matter only when the heights change or an assignment is disputed.
     epochs_due: Option<Instant>,
     stalled_since: Option<Instant>,
 }
@@ -71,7 +71,8 @@ impl Assignments {
         self.orders.get(service).cloned().unwrap_or(Order::Keep)
     }
 
-    /// Asks all clouds once. `held` are the services that have a replica here. The error is for the log.
+    /// Asks all clouds once and updates the orders. `held` are the services that have a replica on this device. The
+    /// error is a message for the log.
     pub async fn read(&mut self, mut held: BTreeSet<String>) -> Result<(), String> {
         self.orders.retain(|service, order| *order != Order::Stop || held.contains(service));
         held.extend(self.memory.heights.assigned().chain(self.orders.keys()).cloned());
@@ -127,7 +128,8 @@ impl Assignments {
         Err(format!("{text}; containers keep running as they are; see `tercet status`"))
     }
 
-    /// A full disk must not keep the device from stopping or updating its services, so a failure is only reported.
+    /// Writes the accepted heights to disk if they changed. A failure is only reported, because a full disk must not
+    /// keep the device from stopping or updating its services.
     fn store(&mut self) -> Result<(), String> {
         if self.memory != self.stored {
             let (path, text) = (self.host.shared.state_dir.join(FILE), serde_json::json!(self.memory).to_string());
@@ -148,7 +150,8 @@ impl Assignments {
         }));
         let mut answered = Vec::new();
         for (cloud, served) in shown.await.into_iter().flatten() {
-            // It takes only openings that their cloud's root key has signed.
+            // `merge` accepts only openings signed by their cloud's root key (PROTOCOL.md, "Epoch openings"), so one
+            // cloud cannot fake a renewal of all clouds and make the device forget its heights.
             self.trust.merge(served.openings);
             answered.push(cloud);
         }
@@ -162,7 +165,7 @@ impl Assignments {
 }
 
 impl Memory {
-    /// The heights of another cluster mean nothing in this one.
+    /// Loads the stored heights, or starts with none if the file is unreadable or belongs to another cluster.
     fn read(path: &Path, fed: FedId) -> Self {
         let read = std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
         if let Some(error) = read.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
@@ -194,7 +197,8 @@ fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
     trust.genesis.clouds().map(|cloud| (cloud.clone(), latest(cloud).unwrap_or(0))).collect()
 }
 
-/// One cloud's answer. If it lacks a service that is held here, the cloud is also asked for the height of that removal.
+/// Reads this device's assignments from one cloud. If they lack a service that is held here, the cloud is also asked
+/// for the register height at which that service was removed.
 async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Offer, Error> {
     let (client, route) = (&host.shared.client, Route::Only(cloud.clone()));
     let call = Call::get(&["v1", "devices", host.device.as_str()]);

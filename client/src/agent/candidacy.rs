@@ -18,7 +18,7 @@ pub struct Candidacy {
 }
 
 impl Candidacy {
-    /// The role's folder is inside `folder`.
+    /// Starts the candidacy, which waits until the replica is marked healthy. The role's folder is inside `folder`.
     pub fn start(host: Arc<Host>, tenant: TenantId, role: LeaseId, folder: PathBuf) -> Self {
         let (fails, failing) = watch::channel(true);
         Self { fails, task: tokio::spawn(stand(host, tenant, role, folder, failing)) }
@@ -58,7 +58,8 @@ async fn stand(
     Some(())
 }
 
-/// The name under which a device's replicas hold roles. A device name that leaves no room ends in its hash, so that no two are alike.
+/// The name under which a device's replicas hold roles. A device name that is too long is cut and ends in its hash, so
+/// that two devices never share a holder name.
 fn holder(device: &DeviceId) -> Option<HolderId> {
     let hashed = || HolderId::new(format!("on-{device:.44}-{:.16}", sha256(device.as_str().as_bytes()).to_string()));
     HolderId::new(format!("on-{device}")).or_else(|_| hashed()).ok()

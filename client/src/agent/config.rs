@@ -13,47 +13,47 @@ use tercet_core::text;
 
 /// The shortest time between two reports.
 pub const MOST_OFTEN: Duration = Duration::from_millis(100);
-/// The longest name of an image, in bytes.
+/// The maximum length of an image name.
 const MAX_IMAGE_BYTES: usize = 255;
 
-/// One agent.
+/// The configuration of one agent.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub id: HolderId,
-    /// How often it reports when nothing changes.
+    /// The interval between reports when nothing changes.
     #[serde(default = "five_seconds", deserialize_with = "duration::deserialize")]
     pub report_every: Duration,
-    /// Where grants are written for containers and hooks.
+    /// The folder in which grants are written for containers and hooks.
     #[serde(default = "default_state_dir")]
     pub state_dir: PathBuf,
     /// The container engine's socket; without one only hooks run.
     pub engine: Option<PathBuf>,
-    /// Where leader-only requests are answered.
+    /// The loopback address of the agent's HTTP API, which serves leader-only requests.
     pub listen: Option<SocketAddr>,
     #[serde(rename = "role")]
     pub roles: Vec<RoleConfig>,
 }
 
-/// What follows a role.
+/// The hooks and the container that an agent runs for one role.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoleConfig {
     pub name: LeaseId,
-    /// Run when the role is won, before anything else is told; a failure gives the role back.
+    /// The hook that runs after the election, before the agent announces that it leads. A failure releases the role.
     #[serde(default)]
     pub on_promote: Vec<String>,
-    /// Run when the role is over, until it succeeds: it may run more than once. Nobody else leads before, unless the lease is
-    /// over or a container drains after a handover.
+    /// The hook that runs when the role ends. It is retried until it succeeds, so it may run more than once. No other
+    /// agent leads before it succeeds, unless the lease expires or a container drains after a handover.
     #[serde(default)]
     pub on_demote: Vec<String>,
-    /// Run while standing by: exit code 0 says that this agent could take over now.
+    /// The hook that a standby runs repeatedly. Exit code 0 means that this agent could take over now.
     #[serde(default)]
     pub ready: Vec<String>,
-    /// A file that says how far the service is, as a whole number or as a position in PostgreSQL's log; who is behind does
-    /// not lead, and without a number nobody does.
+    /// A file with the service's replication position: an integer or a PostgreSQL LSN. A higher position ranks first in
+    /// elections. An agent that cannot read a position from the file is not a candidate.
     pub epoch_file: Option<PathBuf>,
-    /// After a handover the old holder's container goes on for so long, to finish what it has begun.
+    /// How long the former holder's container keeps running after a handover, to finish its requests.
     #[serde(default = "two_seconds", deserialize_with = "duration::deserialize")]
     pub drain: Duration,
     pub container: Option<ContainerConfig>,
@@ -63,10 +63,10 @@ pub struct RoleConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Standby {
-    /// It starts when the role is won, and stops when it is lost.
+    /// The container starts when the role is won, and stops when the role is lost.
     #[default]
     Cold,
-    /// It always runs, and is told by its grant file whether it leads.
+    /// The container always runs. Its grant file exists only while the agent leads.
     Warm,
 }
 
@@ -74,7 +74,7 @@ pub enum Standby {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerConfig {
-    /// Its name on this engine.
+    /// The container's name on this engine.
     pub name: String,
     pub image: String,
     #[serde(default)]
@@ -156,8 +156,8 @@ impl Config {
     }
 }
 
-/// Whether this is the name of an image, as `[registry/]path[:tag][@digest]`: nothing that a shell or an engine could
-/// read as more.
+/// Checks that an image name has the form `[registry/]path[:tag][@digest]`, with no character that a shell or an engine
+/// could interpret.
 pub fn check_image(image: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | ':' | '@');
     let well_formed = !image.is_empty()

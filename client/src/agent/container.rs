@@ -17,12 +17,12 @@ use tercet_core::ids::LeaseId;
 use tercet_core::services::{FileAccess, HealthCheck, Port, Protocol, Revision, ServiceDefinition, ServiceSpec};
 
 const REVISION: &str = "tercet.revision";
-/// The device's declared address when the container was created.
+/// The label with the device's declared address at the time the container was created.
 const ADDRESS: &str = "tercet.address";
-/// The address that its ports are published on; empty for all addresses.
+/// The label with the address that the container's ports are published on; empty for all addresses.
 const PUBLISHED_ON: &str = "tercet.published-on";
 const CPU_PERIOD_MICROS: u64 = 100_000;
-/// The kernel's lower limit.
+/// The smallest CPU quota that the kernel accepts.
 const MIN_CPU_QUOTA_MICROS: u64 = 1_000;
 const LOG_FILE_SIZE: &str = "10m";
 const LOG_FILES: &str = "3";
@@ -36,7 +36,7 @@ pub struct Template {
 }
 
 impl Template {
-    /// `None` if that is not the name of a service.
+    /// Returns `None` unless `service` is a valid `TENANT/NAME`.
     pub fn of(host: &Host, service: &str) -> Option<Self> {
         let (tenant, name) = service.split_once('/')?;
         let (tenant, role, agent) = (tenant.parse().ok()?, name.parse().ok()?, host.shared.id.clone());
@@ -56,7 +56,7 @@ impl Template {
         let mut mounts =
             self.write_secret_files(revision, &secrets.files, definition.secret_file_access()?).map_err(trouble)?;
         mounts.extend(definition.volumes.iter().map(|volume| {
-            // No part of the name can contain a dot, so no two tenants or services share one.
+            // No part of a volume's name can contain a dot, so two tenants or services never share a volume.
             let source = format!("tercet.{}.{}", self.name, volume.name);
             json!({ "Type": "volume", "Source": source, "Target": volume.path, "ReadOnly": volume.is_read_only })
         }));
@@ -89,7 +89,7 @@ impl Template {
         host["LogConfig"] =
             json!({ "Type": "json-file", "Config": { "max-size": LOG_FILE_SIZE, "max-file": LOG_FILES } });
         if let Some(bytes) = definition.memory_bytes {
-            // The second limit includes swap.
+            // `MemorySwap` limits memory plus swap, so equal limits disable swap.
             host["Memory"] = json!(bytes);
             host["MemorySwap"] = json!(bytes);
         }
@@ -117,7 +117,7 @@ impl Template {
                 crate::tell!("cannot remove the secret files in {}: {error}", folder.display());
             }
         }
-        // It fails while a revision is kept.
+        // Removing the parent folder fails, as intended, while it still holds the kept revision.
         let _ = fs::remove_dir(self.secret_folders());
     }
 
@@ -125,12 +125,12 @@ impl Template {
         definition.spec().lease(self.belongs.tenant.as_str()).ok()?
     }
 
-    /// It holds a folder for the service's role.
+    /// The service's state folder, which holds the folder of its role.
     pub fn folder(&self) -> PathBuf {
         self.state_dir.join(&self.name)
     }
 
-    /// Mounted at `/run/tercet`.
+    /// The folder that the container mounts at `/run/tercet`.
     fn grant_folder(&self, definition: &ServiceDefinition) -> PathBuf {
         let mut folder = self.folder();
         folder.extend(self.role(definition).as_ref().map(LeaseId::as_str));
@@ -148,7 +148,8 @@ impl Template {
         }
     }
 
-    /// Returns their mounts. On the device, only this user may enter its folder.
+    /// Writes a revision's secret files and returns their mounts. On the device, only the agent's user may enter their
+    /// folder.
     fn write_secret_files(
         &self,
         revision: &Revision,
@@ -184,12 +185,12 @@ impl Template {
 }
 
 impl Container {
-    /// `None` for a container of an older agent.
+    /// The revision in the container's label; `None` for a container of an older agent.
     pub fn revision(&self) -> Option<Revision> {
         serde_json::from_str(self.label(REVISION)?).ok()
     }
 
-    /// Whether it was created while the device had this address.
+    /// Whether the container was created while the device had this address.
     pub fn has_address(&self, address: Option<&str>) -> bool {
         self.label(ADDRESS).unwrap_or_default() == address.unwrap_or_default()
     }
@@ -200,7 +201,8 @@ impl Container {
         declared.map_or(STOP_GRACE, |ms| Duration::from_secs(ms.div_ceil(1_000)))
     }
 
-    /// The checks that it must pass: its probe, and a connection to its first published TCP port unless the probe goes through one.
+    /// The readiness checks of the container: its probe, and a connection to its first published TCP port unless the
+    /// probe already uses a published port.
     pub fn targets(&self, definition: &ServiceDefinition) -> Result<Vec<Target>, String> {
         let is_covered = definition.probe.as_ref().is_some_and(|probe| published(definition, probe).is_some());
         let first = definition.ports.iter().find(|port| port.protocol == Protocol::Tcp);
@@ -224,12 +226,12 @@ fn published<'a>(definition: &'a ServiceDefinition, check: &HealthCheck) -> Opti
     definition.ports.iter().find(|port| port.protocol == Protocol::Tcp && port.container == check.port())
 }
 
-/// A service as an older node describes it, without its version.
+/// Builds a revision from a service's spec, for older nodes that send no revisions. Its version is 0 (unknown).
 pub fn revision_of_spec(spec: &ServiceSpec) -> Option<Revision> {
     Some(Revision::new(0, serde_json::from_value(json!(spec)).ok()?, BTreeMap::new()))
 }
 
-/// The address, if this machine has it. Behind a cloud's NAT it does not.
+/// Parses the address if it belongs to this machine. A public address behind a cloud's NAT does not.
 fn local(address: &str) -> Option<IpAddr> {
     address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified() && UdpSocket::bind((*ip, 0)).is_ok())
 }

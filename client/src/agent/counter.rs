@@ -16,7 +16,7 @@ use tercet_core::services::DeviceId;
 use tercet_core::services::measured::{MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS, Minute, SLOT_MS};
 use tercet_core::time::WallMillis;
 
-/// Each minute of each service, with the number of its latest change.
+/// The probe counts by minute and service. Each entry carries the sequence number of its latest change.
 #[derive(Default)]
 pub struct Counter {
     minutes: BTreeMap<(u64, String), (u64, Minute)>,
@@ -24,11 +24,12 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The minute in which this time lies, to count in.
+    /// Returns the service's counts for the minute that contains `time`, and marks them as changed.
     pub fn at(&mut self, time: WallMillis, service: &str) -> &mut Minute {
         let minute = time.0 / MINUTE_MS;
         self.minutes = self.minutes.split_off(&(minute.saturating_sub(MAX_LATE_MINUTES), String::new()));
-        // After a clock was put right, these would be refused for ever, and all others with them.
+        // Drop future minutes, which are left over when the clock is set back. The clouds would keep rejecting them,
+        // and with them the rest of each request.
         self.minutes.split_off(&(minute + 2, String::new()));
         let new = || (0, Minute { service: service.into(), minute, ..Minute::default() });
         let (changed, counted) = self.minutes.entry((minute, service.into())).or_insert_with(new);
@@ -37,7 +38,8 @@ impl Counter {
         counted
     }
 
-    /// The next of what changed after that change, and up to which one that goes.
+    /// Returns the next batch of minutes that changed after the given sequence number, and the last sequence number in
+    /// that batch.
     fn after(&self, told: u64) -> (Vec<Minute>, u64) {
         let mut news: Vec<_> = self.minutes.values().filter(|(changed, _)| *changed > told).collect();
         news.sort_unstable_by_key(|(changed, _)| *changed);

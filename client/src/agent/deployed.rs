@@ -1,7 +1,9 @@
-//! Makes `POST /deploy` last. The leader records the image at the clouds, and each agent of the role reads it from there: every few
-//! seconds, and again before it starts to lead. Each agent also keeps it in a file, for a restart while the clouds are away.
+//! Makes the image of a `POST /deploy` survive failovers and restarts. The leader records the image at the clouds, and
+//! each agent of the role reads it from there: every few seconds, and again before it starts to lead. Each agent also
+//! keeps it in a file, for a restart while the clouds are unreachable.
 //!
-//! An agent takes a deployment only if a quorum of clouds gives it, or if it is signed with a key that a quorum names.
+//! An agent accepts a deployment only if a quorum of clouds returns it, or if it is signed with a key that a quorum
+//! names.
 
 use super::config::check_image;
 use super::{Shared, grant};
@@ -23,7 +25,7 @@ use tokio::time::timeout;
 const EVERY: Duration = Duration::from_secs(5);
 /// How long a cloud may take to answer.
 const CALL: Duration = Duration::from_secs(2);
-/// Any two majorities of the three clouds share one.
+/// A majority of the three clouds. Any two majorities overlap, so every next leader finds a recorded deployment.
 const MAJORITY: usize = 2;
 
 pub struct Deployed {
@@ -37,9 +39,9 @@ pub struct Deployed {
 #[derive(Default)]
 struct Known {
     latest: Option<Deployment>,
-    /// The latest one whose image was on this engine.
+    /// The deployment in use. It lags behind the latest one while this engine lacks the newer image.
     applied: Option<Deployment>,
-    /// The last warning, which is not repeated.
+    /// The last warning logged, kept to avoid repeating it.
     warning: String,
 }
 
@@ -57,7 +59,7 @@ impl Deployed {
         applied.map_or_else(|| self.configured.clone(), |applied| applied.image)
     }
 
-    /// Reads all clouds for ever, and sends the latest deployment to those that lack it.
+    /// Polls all clouds forever, and sends the latest deployment to those that lack it.
     pub async fn follow(self: Arc<Self>) {
         loop {
             let answers = self.read(&self.clouds(), CALL).await;
@@ -70,14 +72,15 @@ impl Deployed {
         }
     }
 
-    /// Reads the clouds that have just granted the role, of which one has every recorded deployment.
+    /// Reads the deployment from the clouds that have just granted the role. Quorums overlap, so at least one of them
+    /// has the latest recorded deployment.
     pub async fn catch_up(&self, grant: &Grant, limit: Duration) {
         let voters: Vec<&CloudId> = grant.votes.iter().map(|vote| &vote.vote.cloud).collect();
-        // Each read may also have to ask for a key.
+        // Each read gets half of the time, because it may need a second request for the signer's key.
         let limit = (limit / 2).min(CALL);
         let answers = self.read(&voters, limit).await;
         if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_news(it))) {
-            // It has no signature, so a second cloud must confirm it.
+            // A cloud returned a newer deployment without a valid signature, so a second cloud must confirm it.
             self.read(&self.clouds(), limit).await;
         }
     }
@@ -93,7 +96,8 @@ impl Deployed {
         recorded.count() >= grant.votes.len().min(MAJORITY)
     }
 
-    /// Applies the latest deployment if it can, and returns what each cloud that answered has.
+    /// Reads the deployment from these clouds and returns their answers. Applies the latest authentic deployment,
+    /// unless the engine lacks its image.
     async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, DeploymentAnswer)> {
         let call = self.call(Method::GET);
         let answers = join_all(clouds.iter().map(|cloud| self.ask(cloud, &call, limit))).await;
@@ -113,7 +117,7 @@ impl Deployed {
         if let (Some(pending), Some(engine)) = (pending, &self.shared.engine) {
             let is_for_this_agent = pending.replaces == self.configured;
             match engine.has_image(&pending.image).await {
-                // An older image that leads is better than no leader.
+                // Keep the older image: a leader with an old image is better than no leader.
                 Err(why) if is_for_this_agent => {
                     self.warn(format!(
                         "a leader deployed {}, but this agent keeps {}: {why}",
@@ -127,7 +131,8 @@ impl Deployed {
         answers
     }
 
-    /// The deployment in one cloud's answer, if it is new and that cloud cannot have made it up.
+    /// Returns the deployment in one cloud's answer if it is new, and a quorum returned it or an agent that is no
+    /// witness signed it (PROTOCOL.md, "Agents' reports"). Otherwise one Byzantine cloud could choose the image.
     async fn authentic(&self, answer: &DeploymentAnswer, all: &[(CloudId, DeploymentAnswer)]) -> Option<Deployment> {
         let Shared { client, fed, tenant, .. } = &*self.shared;
         let deployment = answer.deployment.clone().filter(|it| self.is_news(it) && check_image(&it.image).is_ok())?;
@@ -195,7 +200,7 @@ impl Deployed {
     }
 }
 
-/// In the agent's folder, where no role has a name with a dot.
+/// The name of the role's deployment file in the agent's folder. The dot keeps it apart from roles' folders.
 fn file(role: &LeaseId) -> String {
     format!("{role}.deployed")
 }

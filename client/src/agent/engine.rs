@@ -19,11 +19,11 @@ const TENANT: &str = "tercet.tenant";
 const ROLE: &str = "tercet.role";
 pub(super) const SERVICE: &str = "tercet.service";
 const AGENT: &str = "tercet.agent";
-/// A hash of all that a container was made from but its image.
+/// The label with a hash of the container's settings, except its image.
 const MADE_FROM: &str = "tercet.made-from";
-/// Its image as the configuration names it. Engines may name it in full: `docker.io/library/nginx:1`.
+/// The label with the image name as configured. Engines may report an expanded name: `docker.io/library/nginx:1`.
 const IMAGE: &str = "tercet.image";
-/// The folder that a role's container mounts. Only a container with this label can pass to another agent.
+/// The label with the folder that a role's container mounts. Another agent can adopt only a container that has it.
 const FOLDER: &str = "tercet.folder";
 /// The default time between SIGTERM and SIGKILL.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -33,11 +33,11 @@ pub struct Engine {
     pub(super) socket: Socket,
 }
 
-/// Whom a container belongs to.
+/// The owner of a container: its tenant, its role or service, and its agent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Belongs {
     pub tenant: TenantId,
-    /// The role, or the service if it is one.
+    /// The name of the role, or of the service if `is_service` is set.
     pub role: LeaseId,
     #[serde(default)]
     pub is_service: bool,
@@ -52,7 +52,7 @@ pub(super) type Labels = HashMap<String, String>;
 pub(super) struct Container {
     pub id: String,
     name: Option<String>,
-    /// The id of its image.
+    /// The id of the container's image.
     pub image: Option<String>,
     pub state: State,
     config: Spec,
@@ -89,7 +89,7 @@ pub(super) struct State {
     pub exit_code: Option<i64>,
     #[serde(rename = "OOMKilled", default)]
     pub oom_killed: bool,
-    /// Such as `created`, `running` or `exited`.
+    /// The engine's name for the state, such as `created`, `running` or `exited`.
     #[serde(default)]
     pub status: String,
     /// The result of the image's HEALTHCHECK.
@@ -112,7 +112,7 @@ struct Spec {
     labels: Option<Labels>,
 }
 
-/// A container in a list.
+/// One entry of the engine's list of containers.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listed {
@@ -121,7 +121,7 @@ struct Listed {
     labels: Labels,
 }
 
-/// The answer to a call that makes or finds one thing.
+/// The engine's answer to a call that creates or inspects one container or image.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Named {
@@ -141,7 +141,8 @@ impl Belongs {
         [(TENANT, self.tenant.to_string()), (if self.is_service { SERVICE } else { ROLE }, self.role.to_string())]
     }
 
-    /// Whether this agent made the container and still has it, or has adopted it.
+    /// Whether this agent owns the container with these labels: it adopted the container last, or created it and no
+    /// other agent has adopted it.
     fn is_owner(&self, labels: &Labels) -> bool {
         let adopter = shared_folder(labels).and_then(grant::owner);
         adopter.as_ref().or(labels.get(AGENT)).is_some_and(|owner| owner == self.agent.as_str())
@@ -153,7 +154,7 @@ impl Container {
         self.config.labels.as_ref()?.get(name).map(String::as_str)
     }
 
-    /// Whether it was created from this configuration, with `folder` at `/run/tercet`.
+    /// Whether the container was created from this configuration, with `folder` mounted at `/run/tercet`.
     pub fn is_made_from(&self, config: &ContainerConfig, folder: &Path) -> bool {
         // Older agents wrote no image label.
         self.label(IMAGE).unwrap_or(&self.config.image) == config.image
@@ -164,7 +165,7 @@ impl Container {
         self.host_config.network_mode == "host"
     }
 
-    /// Its address, as its own machine reaches it.
+    /// The container's IP address, as seen from its host.
     pub fn ip(&self) -> Result<IpAddr, String> {
         if self.is_on_host_network() {
             return Ok(Ipv4Addr::LOCALHOST.into());
@@ -188,7 +189,7 @@ impl Engine {
         Ok(Self { socket: Socket::connect(socket).await? })
     }
 
-    /// Why the container could not be started now, if so.
+    /// Checks that the container could be started now: its name is available and the engine has its image.
     pub async fn could_run(&self, belongs: &Belongs, config: &ContainerConfig) -> Result<(), String> {
         self.find(belongs, &config.name).await?;
         self.has_image(&config.image).await
@@ -200,8 +201,8 @@ impl Engine {
         self.image_id(image).await?.map(drop).ok_or_else(missing)
     }
 
-    /// The container of this name, if there is one. It is left alone unless this agent made it for this role or service, or another
-    /// agent of the same role made it and this one could adopt it.
+    /// Finds the container with this name. Fails if it exists but this agent may not manage it. An agent may manage a
+    /// container that it owns for this role or service, or that it could adopt from another agent of the same role.
     pub(super) async fn find(&self, belongs: &Belongs, name: &str) -> Result<Option<Container>, String> {
         let found = self.inspect::<Container>(name).await.map_err(|error| error.to_string())?;
         let Some(found) = found.filter(|found| is_named(found.name.as_deref(), name)) else { return Ok(None) };
@@ -212,7 +213,7 @@ impl Engine {
         Err("a container with this name belongs to another role or agent; remove it, or choose another name".into())
     }
 
-    /// The engine takes an id, a name, or the beginning of an id.
+    /// Inspects a container; `None` if there is none. The engine matches `id` against ids, names and id prefixes.
     pub(super) async fn inspect<T: serde::de::DeserializeOwned>(&self, id: &str) -> Result<Option<T>, Error> {
         match self.socket.call(Call::new(Method::GET, &["containers", id, "json"])).await {
             Ok(found) => read(found).map(Some),
@@ -221,7 +222,7 @@ impl Engine {
         }
     }
 
-    /// The address of a container, as its own machine reaches it.
+    /// A container's IP address, as seen from its host.
     pub async fn address(&self, id: &str) -> Result<IpAddr, String> {
         let found = self.socket.call(Call::new(Method::GET, &["containers", id, "json"])).await;
         found.and_then(read::<Container>).map_err(|error| error.to_string())?.ip()
@@ -237,8 +238,8 @@ impl Engine {
         Ok(self.find(belongs, name).await?.and_then(|found| found.shared_folder().map(Path::to_owned)))
     }
 
-    /// Makes a role's container run: one that is there already is kept if it is what the role asks for, and replaced otherwise. One
-    /// that belongs to another agent of the role is left to that agent. `folder` is the role's. Returns the container's id.
+    /// Ensures that a role's container runs, and returns its id. An existing container is kept if it matches `config`,
+    /// and replaced otherwise. A container that another agent of the role owns is left alone. `folder` is the role's.
     pub async fn ensure(&self, belongs: &Belongs, config: &ContainerConfig, folder: &Path) -> Result<String, String> {
         let found = self.find(belongs, &config.name).await?;
         if let Some(found) = &found {
@@ -252,7 +253,7 @@ impl Engine {
                 return Ok(found.id.clone());
             }
         }
-        // Before the old one goes.
+        // Check the image first, so that a missing image does not cost the old container.
         self.has_image(&config.image).await?;
         let mounted = grant::for_containers(folder);
         std::fs::create_dir_all(&mounted).map_err(|error| format!("cannot write to {}: {error}", mounted.display()))?;
@@ -268,7 +269,7 @@ impl Engine {
         replace.await.map_err(|error| error.to_string())
     }
 
-    /// Returns the id of the new container, which does not run yet.
+    /// Creates a container without starting it, and returns its id.
     pub(super) async fn create(&self, name: &str, body: Value) -> Result<String, Error> {
         let create = Call::new(Method::POST, &["containers", "create"]).query("name", name).json(body);
         Ok(read::<Named>(self.socket.call(create).await?)?.id)
@@ -278,11 +279,11 @@ impl Engine {
         done_or(&[304], self.socket.call(Call::new(Method::POST, &["containers", id, "start"])).await)
     }
 
-    /// SIGTERM, and SIGKILL when `within` is over.
+    /// Stops a container: sends SIGTERM, and SIGKILL after `within`.
     pub async fn stop(&self, name: &str, within: Duration) -> Result<(), Error> {
         let within = Duration::from_secs(within.min(MAX_STOP_GRACE).as_secs());
         let stop = Call::new(Method::POST, &["containers", name, "stop"]).query("t", within.as_secs()).within(within);
-        // It stands already, or is gone.
+        // 304 means that the container is already stopped, and 404 that it is gone.
         done_or(&[304, 404], self.socket.call(stop).await)
     }
 
@@ -292,7 +293,8 @@ impl Engine {
         done_or(&[404], self.socket.call(remove).await)
     }
 
-    /// All lines, or the last `tail`, that a container wrote from `since_ns` (Unix time) on, in the engine's frames, each with its time.
+    /// Streams a container's log in the engine's frames, with timestamps. `tail` limits the number of lines, and
+    /// `since_ns` (Unix time) skips earlier lines.
     pub(super) async fn logs(&self, id: &str, tail: Option<usize>, since_ns: Option<u64>) -> Result<Response, Error> {
         let mut call =
             Call::new(Method::GET, &["containers", id, "logs"]).query("tail", tail.map_or(-1, |tail| tail as i64));
@@ -303,7 +305,7 @@ impl Engine {
         self.socket.open(call).await
     }
 
-    /// The containers of services that this agent made, by their ids: which service each is of, as `TENANT/NAME`.
+    /// Lists the service containers that this agent created, as a map from container id to `TENANT/NAME`.
     pub async fn services(&self, agent: &HolderId) -> Result<HashMap<String, String>, Error> {
         let filters = json!({ "label": [SERVICE.to_owned(), format!("{AGENT}={agent}")] });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", true).query("filters", filters);
@@ -327,7 +329,7 @@ impl Engine {
         self.remove(id).await
     }
 
-    /// Containers of this role and agent: those that run, or `all`.
+    /// Lists the ids of this agent's containers for this role. Stopped containers are included only with `all`.
     pub async fn of_role(&self, belongs: &Belongs, all: bool) -> Result<Vec<String>, Error> {
         let filters = json!({ "label": belongs.purpose().map(|(name, value)| format!("{name}={value}")) });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", all).query("filters", filters);
@@ -348,24 +350,26 @@ pub(super) fn create_body(config: &ContainerConfig, labels: &Labels, folder: &Pa
         "Image": reference(image), "Env": env, "Labels": labels,
         "HostConfig": { "NetworkMode": network, "Binds": [format!("{}:/run/tercet:ro", folder.display())] },
     });
-    // Otherwise the image's own.
+    // Without `Cmd`, the container runs the image's default command.
     if !command.is_empty() {
         body["Cmd"] = json!(command);
     }
     body
 }
 
-/// A container inherits its image's labels, so this label means nothing on a service's container.
+/// The mounted folder that a role's container names in its label. The label is ignored on a service's container, which
+/// could only have inherited it from its image.
 fn shared_folder(labels: &Labels) -> Option<&Path> {
     labels.get(FOLDER).filter(|_| !labels.contains_key(SERVICE)).map(Path::new)
 }
 
-/// Asked for a name such as `db`, an engine also finds the container whose id begins with it.
+/// Whether an inspected container really has this name. Asked for a name such as `db`, an engine also finds a container
+/// whose id begins with it.
 fn is_named(found: Option<&str>, name: &str) -> bool {
     found.is_none_or(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
 }
 
-/// It is done, also where one of these answers says that there was nothing to do.
+/// Treats the given HTTP statuses as success: they mean that the engine had nothing to do.
 fn done_or(nothing: &[u16], answer: Result<Value, Error>) -> Result<(), Error> {
     match answer {
         Err(error) if !error.is_status(nothing) => Err(error),

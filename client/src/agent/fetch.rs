@@ -15,7 +15,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The result of the latest attempt; `None` during the first one.
 pub type Outcome = Option<Result<Arc<Resolved>, String>>;
 
-/// Dropping it cancels the fetch.
+/// A background fetch of one revision's secrets and image. Dropping it cancels the fetch.
 pub struct Fetch {
     outcome: watch::Receiver<Outcome>,
     task: JoinHandle<()>,

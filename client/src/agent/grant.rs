@@ -9,9 +9,9 @@ use tercet_core::ids::HolderId;
 use tercet_core::leases::Grant;
 
 const NAMES: [&str; 2] = ["grant", "token"];
-/// In a mounted folder: the agent that last led with it.
+/// The file in a mounted folder that names its owner: the agent that last led with it.
 const OWNER: &str = ".owner";
-/// In a role's folder: the path of another agent's mounted folder, which this agent has adopted.
+/// The file in a role's folder with the path of another agent's mounted folder that this agent has adopted.
 const ADOPTED: &str = "adopted";
 
 pub fn write(folder: &Path, grant: &Grant) -> std::io::Result<()> {
@@ -26,7 +26,7 @@ pub fn write(folder: &Path, grant: &Grant) -> std::io::Result<()> {
 pub fn forget(folder: &Path, agent: &HolderId) {
     for folder in owned(folder, agent) {
         for name in NAMES {
-            // It may not be there.
+            // The file may not exist, so errors are ignored.
             let _ = std::fs::remove_file(folder.join(name));
         }
     }
@@ -46,12 +46,12 @@ pub fn claim(folder: &Path, mounted: Option<&Path>, leader: &HolderId) -> std::i
     if adopted(folder).is_some_and(|earlier| earlier != mounted) {
         forget(folder, leader);
     }
-    // First, so that the watchdog finds whatever is written there.
+    // Record the adoption before taking ownership, so that the watchdog can find and remove any grant written there.
     replace(folder, ADOPTED, &mounted.to_string_lossy())?;
     replace(mounted, OWNER, leader.as_str())
 }
 
-/// The agent that last led with a mounted folder.
+/// The name of the agent that owns a mounted folder: the one that last led with it.
 pub fn owner(mounted: &Path) -> Option<String> {
     std::fs::read_to_string(mounted.join(OWNER)).ok()
 }
@@ -71,7 +71,7 @@ fn adopted(folder: &Path) -> Option<PathBuf> {
     std::fs::read_to_string(folder.join(ADOPTED)).ok().map(PathBuf::from)
 }
 
-/// Each file is replaced as a whole, so that nobody reads half of one.
+/// Replaces a file atomically, so that a reader never sees a partial file.
 pub fn replace(folder: &Path, name: &str, text: &str) -> std::io::Result<()> {
     let fresh = folder.join(format!(".{name}.new"));
     std::fs::write(&fresh, text)?;

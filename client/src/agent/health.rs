@@ -24,13 +24,13 @@ pub struct Health {
     status: ReplicaStatus,
     /// When the container started; `None` while it does not run.
     started: Option<Instant>,
-    /// When it first passed its probe since then.
+    /// When the container first passed its probe after its latest start.
     passed: Option<Instant>,
     failed_probes: u32,
-    /// Attempts to start it since it was last stable.
+    /// The number of start attempts since the replica was last stable. It sets the backoff.
     attempts: u32,
     retry_at: Option<Instant>,
-    /// Why it was last restarted.
+    /// The reason for the latest restart.
     last_failure: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Health {
         self.started.is_some()
     }
 
-    /// Whether it has failed, and its backoff is not over.
+    /// Whether the replica has failed and must still wait before its restart.
     pub fn is_backing_off(&self) -> bool {
         self.retry_at.is_some_and(|at| Instant::now() < at)
     }
@@ -52,7 +52,7 @@ impl Health {
         self.retry_at.is_some() && !self.is_backing_off()
     }
 
-    /// A restarted replica stays unhealthy until it passes its probe.
+    /// Records a start of the container. A restarted replica stays unhealthy until it passes its probe.
     pub fn started(&mut self) {
         if self.status.phase == Phase::Unhealthy {
             self.status.restarts = self.status.restarts.saturating_add(1);
@@ -90,14 +90,14 @@ impl Health {
         }
     }
 
-    /// The image's health check has no result yet.
+    /// Records that a starting replica waits for the first result of its image's health check.
     pub fn waits(&mut self, why: &str) {
         if self.status.phase == Phase::Starting {
             self.status.error = Some(why.into());
         }
     }
 
-    /// The container does not run. Without a code, it was removed.
+    /// Records that the container is not running, and schedules its restart. Without an exit code, it was removed.
     pub fn exited(&mut self, code: Option<i64>, oom_killed: bool) {
         if !self.is_running() && self.retry_at.is_some() {
             return;

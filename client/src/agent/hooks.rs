@@ -6,27 +6,27 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// How long a hook may take, unless its role is over sooner.
+/// How long a hook may run, unless the role's lease ends sooner.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a hook's keeper is told for how much longer it may run.
+/// How often the supervisor process of a running hook gets a new deadline.
 const LOOK: Duration = Duration::from_millis(100);
-/// What tells a hook where `grant` and `token` are.
+/// The environment variable that gives a hook the folder with the files `grant` and `token`.
 const STATE: &str = "TERCET_STATE";
 
-/// Runs a program that only looks; none is fine. An error says what it found, or what went wrong.
+/// Runs a readiness hook. An empty hook succeeds. The error says how the hook failed.
 pub async fn check(hook: &[String], folder: &Path) -> Result<(), String> {
     Hooks::default().run(hook, &[], folder, || TIMEOUT).await
 }
 
-/// The hooks that promote and demote for one role. One runs at a time, and none outlives this process.
+/// Runs the promotion and demotion hooks of one role. One hook runs at a time, and none outlives this process.
 #[derive(Default)]
 pub struct Hooks {
     running: Mutex<Option<Kept>>,
 }
 
 impl Hooks {
-    /// Runs a hook with these variables; none is fine. `left` is asked again and again for how much longer it may run.
-    /// An error says what went wrong.
+    /// Runs a hook with these environment variables. An empty hook succeeds. `left` is polled for the time that the
+    /// hook may still run, and the hook is killed when that reaches zero.
     pub async fn run(
         &self,
         hook: &[String],
@@ -35,7 +35,7 @@ impl Hooks {
         left: impl Fn() -> Duration,
     ) -> Result<(), String> {
         let mut running = self.running.lock().await;
-        // The role was lost while it ran, so nobody waits for it any more.
+        // Kill the hook of an earlier call that was cancelled because the role was lost.
         if let Some(given_up) = running.take() {
             given_up.end(Duration::ZERO).await;
         }
@@ -61,7 +61,7 @@ impl Hooks {
             Some(code) if !left().is_zero() => return Err(format!("{program} failed with exit code {code}")),
             _ => {}
         }
-        // Not even one that cannot be killed holds this up.
+        // Kill the hook that timed out. `end` returns even if the process cannot be killed.
         if let Some(late) = kept {
             late.end(Duration::ZERO).await;
         }

@@ -50,7 +50,7 @@ impl Host {
         self.shared.engine.as_ref().expect("a device's agent does not start without an engine")
     }
 
-    /// The containers of this device, by id, each with its service.
+    /// The containers of this device, as a map from container id to service.
     pub async fn own_containers(&self) -> Result<BTreeMap<String, String>, EngineError> {
         let mut own = BTreeMap::new();
         for (id, service) in self.engine().services(&self.shared.id).await? {
@@ -76,7 +76,8 @@ impl Host {
         });
     }
 
-    /// Older nodes read only the heartbeat, which says of each replica whether it runs, and briefly why not.
+    /// Copies the replicas' states into the heartbeat, which is all that older nodes read: whether each replica is
+    /// healthy, and if it has failed, why.
     fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
         let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
         let services: Vec<&str> =
@@ -93,7 +94,7 @@ impl Host {
 }
 
 impl Containers {
-    /// `TENANT.NAME`, followed by `.DEVICE` on a shared engine. No part can contain a dot.
+    /// The name of a service's container: `TENANT.NAME`, plus `.DEVICE` on a shared engine. No part can contain a dot.
     pub(super) fn name(&self, device: &DeviceId, service: &str) -> String {
         let name = service.replace('/', ".");
         if self.shares_engine { format!("{name}.{device}") } else { name }
@@ -111,7 +112,7 @@ impl Containers {
         if !self.shares_engine {
             return Ok(true);
         }
-        // The second name is from before the engine was declared shared.
+        // A container created before the engine was declared shared has no device in its name.
         for name in [self.name(device, service), service.replace('/', ".")] {
             if engine.id_of(&name).await?.as_deref() == Some(id) {
                 return Ok(true);

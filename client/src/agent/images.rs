@@ -17,19 +17,21 @@ use tercet_core::ids::TenantId;
 use tercet_core::wire::sha256;
 use tokio::sync::Mutex;
 
-/// How long an image may take to come.
+/// The timeout for pulling or loading one image.
 const FETCH: Duration = Duration::from_secs(1_800);
 /// The number of digits that engines show of an image's id.
 const SHORT_ID: usize = 12;
 
 pub struct Images {
-    /// Images are loaded from the archives here, and never pulled.
+    /// A folder of image archives. If it is set, images are loaded from there and never pulled.
     archives: Option<PathBuf>,
-    /// A file for each pull with credentials whose result is not recorded yet. It holds the image's name.
+    /// The folder with one file for each pull with credentials whose result is not recorded yet. The file holds the
+    /// image's name.
     pulls: PathBuf,
-    /// A folder for each image that was pulled with credentials, by id, with a file for each tenant that may run it.
+    /// The folder that records private images. Each image that was pulled with credentials has a subfolder named by its
+    /// id, with a file for each tenant that may run it.
     private: PathBuf,
-    /// Each load restores the tags that it moved, so two must not overlap.
+    /// Serializes archive loads. Each load restores the tags that it moved, so two must not overlap.
     loading: Mutex<()>,
 }
 
@@ -66,7 +68,8 @@ impl Images {
     }
 
     async fn is_allowed(&self, engine: &Engine, tenant: &TenantId, id: &str) -> Result<bool, String> {
-        // Read before the records, because a pull writes its record before it removes its file.
+        // Read the pending pulls before the records. A pull writes its record before it removes its pending file, so
+        // this order cannot miss a private image.
         let mut is_private = false;
         for pull in files(&self.pulls)? {
             if let Ok(image) = fs::read_to_string(pull) {
@@ -91,7 +94,7 @@ impl Images {
                 true
             }
             Ok(_) => false,
-            // An interrupted pull may have brought the image.
+            // Keep the pending file of an earlier, interrupted pull if the image exists: that pull may have fetched it.
             Err(_) => !was_pending || engine.image_id(image).await == Ok(None),
         };
         if is_recorded {
@@ -117,7 +120,7 @@ impl Images {
 }
 
 impl Engine {
-    /// `None` if the engine does not have the image.
+    /// Looks up an image's id; `None` if the engine does not have the image.
     pub(super) async fn image_id(&self, image: &str) -> Result<Option<String>, String> {
         let image = reference(image);
         let path: Vec<&str> = ["images"].into_iter().chain(image.split('/')).chain(["json"]).collect();
@@ -128,9 +131,9 @@ impl Engine {
         }
     }
 
-    /// Returns the image's id.
+    /// Pulls an image and returns its id.
     pub(super) async fn pull(&self, image: &str, auth: Option<&str>) -> Result<String, String> {
-        // Without a tag all of them would be pulled.
+        // Without a tag, the engine would pull every tag of the image.
         let pull = Call::new(Method::POST, &["images", "create"]).query("fromImage", with_tag(image));
         let pulled = self.socket.progress(pull.registry_auth(auth).within(FETCH)).await;
         pulled.map_err(|why| format!("cannot pull {image}: {why}"))?;
@@ -161,7 +164,7 @@ impl Engine {
         Err(why + &failure)
     }
 
-    /// The id of each tag's image.
+    /// Lists the engine's tags, each with the id of its image.
     async fn tags(&self) -> Result<BTreeMap<String, String>, String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -189,7 +192,8 @@ impl Engine {
     }
 }
 
-/// The name to give to an engine, which would take a short name such as `db` for the beginning of an image's id.
+/// The image name to send to an engine. A short hexadecimal name such as `db` gets a tag, because the engine would
+/// otherwise treat it as the prefix of an image id.
 pub fn reference(image: &str) -> String {
     if is_hex(image) { with_tag(image) } else { image.to_owned() }
 }

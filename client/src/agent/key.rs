@@ -38,7 +38,7 @@ impl AgentKey {
         key_file.with_extension("key")
     }
 
-    /// The key file of an existing agent. The file may be missing.
+    /// The path of an existing agent's key file. The file may be missing.
     pub fn find(context: &Context, tenant: &TenantId, agent: &HolderId) -> PathBuf {
         let first = Self::path(context, agent);
         let is_foreign = first.exists() && owner(&first).is_some_and(|owner| owner != tenant.as_str());
@@ -46,7 +46,7 @@ impl AgentKey {
         if own.exists() || is_foreign { own } else { first }
     }
 
-    /// The key file of a new agent: never one that may belong to another tenant.
+    /// The path for a new agent's key file. It never names a file that may belong to another tenant.
     pub fn path_for_new(context: &Context, tenant: &TenantId, agent: &HolderId) -> PathBuf {
         let found = Self::find(context, tenant, agent);
         if found.exists() && owner(&found).is_none() { path_in(context, tenant, agent) } else { found }
@@ -135,7 +135,7 @@ pub(super) struct Secret {
 impl Secret {
     pub fn new(key: AgentKey, file: Option<PathBuf>) -> Result<Self, ContextError> {
         let path = file.as_deref().map(AgentKey::signing_path);
-        // The secret's own file may have that extension.
+        // The secret's own file may end in `.key`, and must not be read as the signing key.
         let path = path.filter(|path| path.exists() && Some(path) != file.as_ref());
         Ok(Self { key, signing: path.as_deref().map(read_signing_key).transpose()?, file })
     }

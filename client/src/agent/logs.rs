@@ -27,16 +27,17 @@ const KEPT_LINES: usize = 200;
 /// The most removed containers whose lines are kept, for one service and for all. The oldest one is forgotten first.
 const MAX_KEPT_PER_SERVICE: usize = 8;
 const MAX_KEPT: usize = 64;
-/// The most requests of one cloud that are answered at once. Others are taken from a later poll.
+/// The maximum number of one cloud's requests that are served at once. A later poll picks up the rest.
 const MAX_SERVING: usize = 32;
-/// A request may appear in several polls, so the ids of this many are remembered for each cloud.
+/// How many request ids are remembered for each cloud, because one request may appear in several polls.
 const MAX_SEEN: usize = 1_024;
 const MAX_ID_BYTES: usize = 256;
-/// The most lines that are searched for those before a time. Docker applies its own `until` after `tail`, which would find none.
+/// The maximum number of lines searched for a request with `before`. Docker's own `until` is of no use, because Docker
+/// applies it after `tail`.
 const MAX_SEARCHED_LINES: usize = 100_000;
-/// The pieces of one line are expected within this time.
+/// The maximum expected time between the first and the last fragment of one log line.
 const PIECES_NS: u64 = 60 * NANOS_PER_SECOND;
-/// The kept lines, in the device's folder.
+/// The file in the device's folder that stores the last lines of removed containers.
 const FILE: &str = ".logs";
 
 /// The logs of one device.
@@ -46,7 +47,7 @@ pub(super) struct Logs {
     live: Mutex<BTreeMap<String, Live>>,
     kept: Mutex<VecDeque<Kept>>,
     file: PathBuf,
-    /// Each cloud has its own, so that one cannot keep the readers at the others waiting.
+    /// The log requests by cloud. Each cloud has its own limits, so that one cannot delay readers at the others.
     requests: Mutex<BTreeMap<CloudId, Requests>>,
 }
 
@@ -160,7 +161,7 @@ impl Logs {
         let kept = lock(&self.kept);
         for (read, container) in reads {
             match read {
-                // It was removed while it was read.
+                // The container was removed during the read, and its saved lines are added below.
                 _ if kept.iter().any(|kept| kept.container == container) => {}
                 Ok(lines) => page.lines.extend(lines),
                 Err(why) => page.error = Some(format!("cannot read the container's log: {why}")),
@@ -172,7 +173,8 @@ impl Logs {
         page
     }
 
-    /// Reads at least one line more than `tail`, which shows whether lines are left out, and may read some from before `after`.
+    /// Reads and redacts a container's log. It reads one line more than `tail`, so that the caller can detect
+    /// truncation, and may include lines from before `after`.
     async fn read(&self, key: &str, live: &Live, tail: usize, after: Option<LogTime>) -> Result<Vec<LogLine>, String> {
         let redactor = self.secrets.redactor(key, &live.revision);
         let read = async {
@@ -192,8 +194,10 @@ impl Logs {
             let Some(start) = lines.first().map(|first| first.time).filter(|first| first.0 == second(*first)) else {
                 return Ok(lines);
             };
-            // This is Podman before 5.8. The decoder must see each second from its start to number its lines. And with `tail`, Podman 4.3
-            // drops the first piece of a line that was written in pieces, so the rest of a secret's value would not be recognised.
+            // A timestamp in whole seconds means Podman before 5.8, so read again from earlier and without `tail`. The
+            // decoder must see each second from its start to number its lines. And with `tail`, Podman 4.3 drops the
+            // first fragment of a line that was written in pieces, so the rest of a secret's value would not be
+            // recognised.
             let mut lines = decode(None, Some(start.0.saturating_sub(PIECES_NS))).await?;
             lines.drain(..lines.len().saturating_sub(tail + 1));
             Ok(lines)

@@ -61,14 +61,14 @@ use tokio::task::JoinSet;
 
 /// How long one call to a cloud may take.
 const CALL: Duration = Duration::from_secs(5);
-/// The file in an agent's folder that it keeps locked. No role has a name with a dot.
+/// The lock file in an agent's folder. The dot keeps its name apart from roles' folders.
 const LOCK: &str = ".lock";
-/// Deployments that wait for a role.
+/// The maximum number of queued `POST /deploy` requests for one role.
 const MAX_DEPLOYMENTS: usize = 4;
 /// The entry of a device's report that says why it gets no agreed assignments. No service has this key, which lacks a hyphen.
 const STALL: &str = "assignments";
 
-/// What all parts of an agent share.
+/// The state that all tasks of an agent share.
 struct Shared {
     client: Arc<Client>,
     trust: TrustBundle,
@@ -81,19 +81,19 @@ struct Shared {
     engine: Option<Engine>,
     engine_socket: Option<PathBuf>,
     standing: Mutex<BTreeMap<LeaseId, Standing>>,
-    /// Why this agent could not lead, where it could not.
+    /// For each role in which this agent is not ready to lead, the reason.
     unready: Mutex<BTreeMap<LeaseId, String>>,
-    /// Why this device has long had no agreed assignments.
+    /// The reason, if the clouds have not agreed on this device's assignments for over a minute.
     stall: Mutex<Option<String>>,
-    /// Something changed that the clouds should hear of at once.
+    /// Signals a change that must be reported to the clouds at once.
     news: watch::Sender<()>,
     deployments: BTreeMap<LeaseId, mpsc::Sender<Deployment>>,
 }
 
-/// Another image for a role's container, from `POST /deploy`.
+/// A `POST /deploy` request to run another image in a role's container.
 struct Deployment {
     image: String,
-    /// The id of the new container, and whether the clouds have recorded the deployment.
+    /// Receives the id of the new container, and whether the clouds have recorded the deployment.
     done: oneshot::Sender<Result<(String, bool), String>>,
 }
 
@@ -136,7 +136,7 @@ impl Shared {
         lock(&self.standing)
     }
 
-    /// Changes what is reported of a role, and tells the clouds if that is news.
+    /// Updates the reported state of a role, and triggers a report if it changed.
     fn stand(&self, role: &LeaseId, change: impl FnOnce(&mut Standing)) {
         let mut standing = self.standing();
         let Some(known) = standing.get_mut(role) else { return };
@@ -147,7 +147,8 @@ impl Shared {
         }
     }
 
-    /// Tells the clouds why this agent could not lead, or that it could. Whether that is news.
+    /// Sets why this agent is not ready to lead a role, or with `None` that it is ready. Returns whether the reason
+    /// changed, in which case a report is triggered.
     fn explain(&self, role: &LeaseId, unready: Option<String>) -> bool {
         self.stand(role, |standing| standing.ready = unready.is_none());
         let mut reasons = lock(&self.unready);
@@ -162,9 +163,9 @@ impl Shared {
         true
     }
 
-    /// Reports all this in place of what was reported.
+    /// Replaces all reported states and reasons, and triggers a report if they changed.
     fn stands(&self, standing: BTreeMap<LeaseId, Standing>, unready: BTreeMap<LeaseId, String>) {
-        // In the order in which `report` takes them.
+        // Take the locks in the same order as `report`, to avoid a deadlock.
         let (mut stood, mut reasons) = (self.standing(), lock(&self.unready));
         for (lease, why) in unready.iter().filter(|(lease, why)| reasons.get(*lease) != Some(*why)) {
             tracing::warn!("{lease} does not run: {why}");
@@ -175,7 +176,8 @@ impl Shared {
         }
     }
 
-    /// Tells the clouds why this device gets no agreed assignments, or that it does. Returns whether that is news.
+    /// Sets or clears the reason why this device gets no agreed assignments. Returns whether the reason changed, in
+    /// which case a report is triggered.
     fn report_stall(&self, why: Option<String>) -> bool {
         let is_news = std::mem::replace(&mut *lock(&self.stall), why.clone()) != why;
         if is_news {
@@ -184,7 +186,7 @@ impl Shared {
         is_news
     }
 
-    /// What is reported, with the reason where a role could not be taken over.
+    /// Builds the entries of a report: the state of each role, with the reason where this agent is not ready.
     fn report(&self) -> Vec<Standing> {
         let (mut standing, unready) = (self.standing().clone(), lock(&self.unready));
         if let (Some(why), Ok(lease)) = (lock(&self.stall).as_deref(), LeaseId::new(STALL)) {
@@ -201,7 +203,7 @@ impl Shared {
     }
 }
 
-/// Runs until `stop` says so; then every role is given back.
+/// Runs the agent until `stop` becomes true, and then releases every role.
 pub async fn run(
     client: Arc<Client>,
     trust: TrustBundle,
@@ -214,7 +216,8 @@ pub async fn run(
     run_with(client, trust, tenant, Secret::new(key, None)?, config, token, stop).await
 }
 
-/// Like [`run`], but reads the key from a file, and again whenever a cloud refuses it. Only then does the agent find its signing key.
+/// Like [`run`], but reads the key from a file, and again whenever a cloud refuses it. The agent's signing key is used
+/// only with this function, which finds it next to that file.
 pub async fn run_with_key_file(
     client: Arc<Client>,
     trust: TrustBundle,
@@ -267,7 +270,7 @@ async fn run_with(
     Ok(())
 }
 
-/// Makes the agent's folder, and those of all roles. The file that is returned keeps other agents out of them.
+/// Creates the folders of the agent and its roles. Returns a locked file that keeps other agents out of them.
 fn prepare(config: &Config) -> Result<File, Error> {
     let folder = &config.state_dir;
     let trouble = |error: std::io::Error| Error::Invalid(format!("cannot write to {}: {error}", folder.display()));
@@ -286,7 +289,7 @@ fn prepare(config: &Config) -> Result<File, Error> {
     }
 }
 
-/// For calls that the next tick repeats.
+/// The retry policy for periodic calls: a single attempt, because the next tick repeats the call.
 fn patience() -> Patience {
     Patience::once(CALL)
 }

@@ -22,19 +22,19 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How often a device looks at what is placed on it.
+/// The interval at which a device reconciles its containers with its assignments.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long the engine may take to list the containers.
 const LIST: Duration = Duration::from_secs(5);
-/// After this many failures of that in a row, the device reports that it cannot run containers.
+/// After this many consecutive failures to list containers, the device reports that its engine is down.
 const ENGINE_TRIES: u32 = 3;
 /// How long the first report waits for the state of the containers that already run.
 const ADOPTION: Duration = Duration::from_secs(3);
 
-/// One device, and who runs its containers.
+/// The configuration of a device's agent.
 pub struct Placed {
     pub device: DeviceId,
-    /// The tenant of its agent.
+    /// The tenant of the device's agent.
     pub tenant: TenantId,
     pub key: AgentKey,
     /// The container engine's socket.
@@ -43,26 +43,27 @@ pub struct Placed {
     pub report_every: Duration,
 }
 
-/// How a device comes by its containers.
+/// A device's options for images and container names.
 #[derive(Debug, Clone, Default)]
 pub struct Containers {
     /// A folder with archives of `docker save`. An image that the engine lacks is loaded from there, and never pulled.
     pub images: Option<PathBuf>,
-    /// Other devices use the same engine, so the names of containers end with the device's.
+    /// Whether other devices use the same engine. If so, container names end with the device's name.
     pub shares_engine: bool,
 }
 
 /// The device's replicas, each with its own task.
 struct Replicas {
     host: Arc<Host>,
-    /// A task ends when its sender is dropped, or when it has removed its container.
+    /// Each service's order channel and task. A task ends when its sender is dropped or it has removed its container.
     tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
     assignments: Assignments,
     engine_failures: u32,
 }
 
 impl Placed {
-    /// Runs until `stop` says so. What runs then goes on, as when a device's agent is upgraded.
+    /// Runs the agent until `stop` becomes true. Containers keep running afterwards, so that the agent can be upgraded
+    /// without an outage.
     pub async fn run(self, client: Arc<Client>, trust: TrustBundle, stop: watch::Receiver<bool>) -> Result<(), Error> {
         self.run_with(Containers::default(), client, trust, stop).await
     }
@@ -77,8 +78,8 @@ impl Placed {
         self.run_with_key_file(None, containers, client, trust, stop).await
     }
 
-    /// Like `run_with`, but reads the key again from `key_file` whenever a cloud refuses it. A device that has a signing key needs
-    /// `key_file`, next to which that key is.
+    /// Like `run_with`, but reads the key again from `key_file` whenever a cloud refuses it. A device with a signing
+    /// key needs `key_file`, because the signing key is read from the file next to it.
     pub async fn run_with_key_file(
         self,
         key_file: Option<PathBuf>,
@@ -120,7 +121,8 @@ impl Placed {
     }
 }
 
-/// Waits until each replica has been observed, so that a restart of the agent does not report a serving replica as down.
+/// Runs the device's reporter. It first waits until each replica has been observed, so that a restart of the agent does
+/// not report a serving replica as down.
 async fn report(host: Arc<Host>) {
     let mut status = host.status.subscribe();
     let is_observed = |status: &DeviceStatus| status.replicas.values().all(|it| *it != ReplicaStatus::default());
@@ -129,7 +131,8 @@ async fn report(host: Arc<Host>) {
 }
 
 impl Replicas {
-    /// Gives each service that is assigned here, or has a container here, its order.
+    /// Reads the assignments, and sends an order to the task of each service that is assigned here or has a container
+    /// here.
     async fn reconcile(&mut self) -> Result<(), String> {
         let read = self.assignments.read(self.tasks.keys().cloned().collect()).await;
         self.give_orders(BTreeSet::new());
@@ -138,7 +141,7 @@ impl Replicas {
         read.and(listed.map(drop))
     }
 
-    /// The services that have a container here. It also finds out whether the engine works.
+    /// Lists the services that have a container here but no task yet, and reports whether the engine answers.
     async fn list_containers(&mut self) -> Result<BTreeSet<String>, String> {
         let listed = timeout(LIST, self.host.engine().services(&self.host.shared.id)).await;
         let listed = listed.map_err(|_| "timed out".to_owned()).and_then(|it| it.map_err(|error| error.to_string()));

@@ -15,11 +15,12 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// An answer that takes longer is none. It is more than Bronze allows, and less than a slot of uptime.
+/// The probe timeout. It is longer than the Bronze tier's latency limit, and shorter than one slot of uptime.
 const LIMIT: Duration = Duration::from_secs(4);
 /// How long the engine's proxy may take to find that nothing listens behind it, and a container to accept a connection.
 const BEHIND_PROXY: Duration = Duration::from_millis(300);
-/// A certificate is reported for the last sixth of its life, and for at most this long. ACME clients renew when a third is left.
+/// A certificate's expiry is reported during the last sixth of its life, but for at most this long. ACME clients renew
+/// when a third is left.
 const MAX_WARNING_S: u64 = 14 * 86_400;
 
 pub struct Prober(reqwest::Client);
@@ -28,7 +29,8 @@ pub struct Prober(reqwest::Client);
 #[derive(Debug, PartialEq)]
 pub struct Failure {
     pub why: String,
-    /// Whether a restart could help. An error status comes from a process that works, and often means that its database is away.
+    /// Whether a restart could help. An HTTP error status comes from a live process, and often means that its database
+    /// is down.
     pub is_fatal: bool,
 }
 
@@ -42,7 +44,7 @@ impl Failure {
     }
 }
 
-/// One check, and where it goes.
+/// A health check and the address that it probes.
 #[derive(Debug, PartialEq)]
 pub struct Target {
     pub check: HealthCheck,
@@ -57,7 +59,8 @@ impl Prober {
         Ok(Self(builder().build().map_err(|error| Error::Invalid(error.to_string()))?))
     }
 
-    /// Returns when the target's certificate expires, if that is soon. `host` is the name that an HTTP or HTTPS check asks for.
+    /// Runs one check. On success, returns the expiry time of the target's certificate if that is near. `host` is the
+    /// host name that an HTTP or HTTPS check asks for.
     pub async fn check(
         &self,
         Target { check, at, direct }: &Target,
@@ -93,14 +96,15 @@ impl Prober {
 }
 
 fn builder() -> reqwest::ClientBuilder {
-    // What a container answers leads nowhere else.
+    // Redirects are not followed, so that a container cannot send the agent to another address.
     let client = reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(Policy::none()).timeout(LIMIT);
     // A probe sends nothing secret, and a service's certificate does not name the address that is probed. Each probe opens its own
     // connection, because an open one can outlive the listener.
     client.tls_danger_accept_invalid_certs(true).tls_info(true).http1_only().pool_max_idle_per_host(0)
 }
 
-/// webpki checks the time first, and its errors for the earliest and the latest time give the two ends of the validity.
+/// Returns a certificate's expiry time if it is near. webpki checks the time first, so its errors for the earliest and
+/// the latest possible time reveal both ends of the validity period.
 fn expires_soon(certificate: &[u8], now: WallMillis) -> Option<WallMillis> {
     let certificate = CertificateDer::from(certificate);
     let parsed = webpki::EndEntityCert::try_from(&certificate).ok()?;
@@ -116,7 +120,8 @@ fn expires_soon(certificate: &[u8], now: WallMillis) -> Option<WallMillis> {
     (now.0 / 1_000 + warning >= end).then(|| WallMillis(end * 1_000))
 }
 
-/// The engine's proxy accepts a connection even if nothing listens in the container, so the container has to accept one too.
+/// Runs a TCP check. The engine's proxy accepts a connection even if nothing listens in the container, so the container
+/// has to accept one too.
 async fn connect(at: SocketAddr, direct: Option<SocketAddr>) -> Result<(), String> {
     let connected = timeout(LIMIT, TcpStream::connect(at)).await.map_err(|_| "timed out")?;
     let mut stream = connected.map_err(|error| error.to_string())?;
@@ -130,13 +135,13 @@ async fn connect(at: SocketAddr, direct: Option<SocketAddr>) -> Result<(), Strin
     let listens = match inside {
         Some(Ok(_)) => true,
         Some(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => false,
-        // The containers of a rootless engine cannot be reached from its machine.
+        // The containers of a rootless engine cannot be reached directly, so watch the proxied connection instead.
         _ => stays_open(&mut stream).await,
     };
     if listens { Ok(()) } else { Err("nothing listens on that port in the container".into()) }
 }
 
-/// Whether the other side sends something or waits, where a proxy without a backend would close the connection.
+/// Whether the peer sends data or keeps the connection open. A proxy without a backend closes it.
 async fn stays_open(stream: &mut TcpStream) -> bool {
     !matches!(timeout(BEHIND_PROXY, stream.read(&mut [0])).await, Ok(Ok(0) | Err(_)))
 }

@@ -7,13 +7,13 @@ use std::path::Path;
 use tercet_core::quote::shown;
 use tercet_core::text;
 
-/// The longest text that is read, in bytes.
+/// The maximum number of bytes read from the file.
 const MAX_BYTES: u64 = 4 << 10;
-/// The greatest number that a report can carry: JSON has doubles.
+/// The largest position that a report can carry, because JSON numbers are doubles.
 const MAX: u64 = (1 << 53) - 1;
 
-/// A whole number, or a position in PostgreSQL's log as the number that it is. An error says what is there, and what to
-/// write in its place.
+/// Reads the position from the file: an integer, or a PostgreSQL LSN converted to one. An error describes the file's
+/// content and how to correct it.
 pub fn read(file: &Path) -> Result<u64, String> {
     let mut bytes = Vec::new();
     let read = File::open(file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
@@ -51,7 +51,7 @@ fn parse(text: &str) -> Result<u64, String> {
     if number > MAX { Err(format!("holds {number}; the greatest number is {MAX}")) } else { Ok(number) }
 }
 
-/// PostgreSQL writes the 64 bits of a log sequence number as two halves in hexadecimal.
+/// Parses a PostgreSQL log sequence number, which is written as two 32-bit halves in hexadecimal.
 fn position(text: &str) -> Option<u64> {
     let half = |digits: &str| {
         let is_half = (1..=8).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -61,14 +61,14 @@ fn position(text: &str) -> Option<u64> {
     Some((half(high)? << 32) | half(low)?)
 }
 
-/// `UUID:1-77`, with further intervals and, after commas, further sources.
+/// Whether the text is a MySQL GTID set: `UUID:1-77`, with further intervals and, after commas, further sources.
 fn is_mysql(text: &str) -> bool {
     const UUID: usize = 36;
     let source = text.split(':').next().unwrap_or_default();
     source.len() == UUID && source.bytes().all(|c| c.is_ascii_hexdigit() || c == b'-') && text.len() > UUID
 }
 
-/// `DOMAIN-SERVER-NUMBER`, with further domains after commas.
+/// Whether the text is a MariaDB GTID: `DOMAIN-SERVER-NUMBER`, with further domains after commas.
 fn is_mariadb(text: &str) -> bool {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|digit| digit.is_ascii_digit());
     text.split(',').all(|of_domain| of_domain.split('-').count() == 3 && of_domain.split('-').all(is_number))

@@ -19,32 +19,32 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const EVERY: Duration = Duration::from_millis(500);
-/// In the device's folder, with a file for each service.
+/// The subfolder of the device's folder that holds one release record for each service.
 const FOLDER: &str = ".releases";
 const UNKNOWN: &str = "its outcome is unknown, because its container was lost";
 
 pub struct Release {
     host: Arc<Host>,
-    /// The name of its assignment and of its report.
+    /// The name under which the release command is assigned and reported.
     key: String,
     template: Template,
 }
 
-/// The latest run for one service.
+/// The stored record of a service's latest release command.
 #[derive(Serialize, Deserialize)]
 struct Record {
     key: String,
     version: u64,
     revision: RevisionId,
-    /// `None` until its container has ended.
+    /// The command's result; `None` until its container has ended.
     outcome: Option<Result<(), String>>,
 }
 
 impl Release {
-    /// `None` if that is not the name of a release command.
+    /// Returns `None` unless `key` names a release command.
     pub fn new(host: Arc<Host>, key: String) -> Option<Self> {
         let mut template = Template::of(&host, released_service(&key)?)?;
-        // No service or device has an underscore in its name.
+        // No service or device has an underscore in its name, so this container name cannot collide with a replica's.
         template.name += "_release";
         Some(Self { host, key, template })
     }
@@ -56,7 +56,8 @@ impl Release {
         records.filter(|record| record.outcome.is_none()).map(|record| record.key).collect()
     }
 
-    /// Until it has obeyed `Stop`, or the sender is dropped. In that case its container keeps running.
+    /// Follows orders until it has carried out `Stop` or the sender is dropped. A dropped sender leaves the container
+    /// running.
     pub async fn run(self, mut orders: watch::Receiver<Order>) {
         let mut said = None;
         while orders.has_changed().is_ok() {
@@ -77,7 +78,8 @@ impl Release {
         }
     }
 
-    /// An error means that nothing is known yet, and the call is repeated.
+    /// Starts or observes the revision's release command, and reports its state. An error means that the outcome is not
+    /// known yet, and the caller retries.
     async fn advance(&self, revision: &Revision, orders: &mut watch::Receiver<Order>) -> Result<(), String> {
         let is_same = |record: &Record| (record.version, record.revision) == (revision.version, revision.id());
         let outcome = match Record::read(&self.path())?.filter(is_same) {
@@ -113,7 +115,8 @@ impl Release {
             (self.host.engine(), |why| self.host.secrets.redact(&self.key, &format!("it could not start: {why}")));
         let created = async {
             let mut body = body?;
-            // With this label, the agent would take it for the service's replica. An empty one also hides the image's own.
+            // Blank the service label, or the agent would take this container for the service's replica. An empty value
+            // also overrides a label inherited from the image.
             body["Labels"][SERVICE] = "".into();
             engine.create(&self.template.name, body).await.map_err(|error| error.to_string())
         };
@@ -123,7 +126,7 @@ impl Release {
         };
         self.host.logs.attach(&self.key, &id, revision);
         match engine.start(&id).await {
-            // It may have started although the answer was lost.
+            // The container may have started although the call failed, so check its state before recording a failure.
             Err(error) if self.inspect().await?.is_none_or(|it| it.state.status == "created") => {
                 self.finish(revision, Err(cannot_start(error.to_string()))).await
             }
@@ -155,7 +158,7 @@ impl Release {
         Ok(Some(outcome))
     }
 
-    /// Ends a run that the clouds no longer wait for.
+    /// Removes the command's container, and records an unfinished run as stopped.
     async fn stop(&self) -> Result<(), String> {
         self.remove().await?;
         match Record::read(&self.path())?.filter(|record| record.outcome.is_none()) {
@@ -195,7 +198,8 @@ impl Release {
             .write(&self.path())
     }
 
-    /// A device's folder can outlive a cluster, and the next one counts versions from 1 again.
+    /// The path of the service's record. It includes the cluster's id, because a device's folder can outlive a cluster,
+    /// and the next cluster counts versions from 1 again.
     fn path(&self) -> PathBuf {
         self.template.state_dir.join(FOLDER).join(format!(
             "{}.{:.16}",
@@ -206,7 +210,7 @@ impl Release {
 }
 
 impl Record {
-    /// A record that cannot be read is an error, because the command may have run.
+    /// Reads a record; `None` if there is no file. An unreadable record is an error, because the command may have run.
     fn read(path: &Path) -> Result<Option<Self>, String> {
         match std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

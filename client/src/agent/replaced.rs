@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use tercet_core::services::{Revision, RevisionId};
 
-/// A revert may follow several abandoned versions.
+/// How many replaced revisions are remembered. A revert may go back past several abandoned versions.
 const MAX_REMEMBERED: usize = 16;
 
 /// Each revision with its version and its image's id, oldest first.
@@ -20,9 +20,10 @@ impl Replaced {
         self.0.push_back((revision.id(), revision.version, image_id));
     }
 
-    /// `None` for a later version with the same fields: whoever applied it means the tag as it is now.
+    /// The id of the image that this revision last ran with. Returns `None` for a later version with the same fields,
+    /// because applying a service again asks for the tag's current image.
     pub fn image_of(&self, revision: &Revision) -> Option<&str> {
-        // An older node does not tell the version.
+        // An older node sends version 0 (unknown), which never matches.
         let is_it = |id: RevisionId, version: u64| id == revision.id() && (1..=version).contains(&revision.version);
         self.0.iter().find(|(id, version, _)| is_it(*id, *version)).map(|(.., image)| image.as_str())
     }

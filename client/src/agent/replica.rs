@@ -1,6 +1,7 @@
-//! One replica of a service on a device. It keeps the assigned revision's container running, probes it every second, and restarts it
-//! when it exits or, in its turn, when it is no longer alive. A container is replaced only once its successor's image and secrets are here. Each replica has its own task, so a
-//! slow image or container delays no other.
+//! One replica of a service on a device. It keeps the assigned revision's container running and probes it every second.
+//! It restarts a container that has exited, and one that fails its liveness check when it is this replica's turn. A
+//! container is replaced only once its successor's image and secrets have been fetched. Each replica has its own task,
+//! so a slow image or container delays no other.
 
 use super::EngineError;
 use super::candidacy::Candidacy;
@@ -36,28 +37,29 @@ const FINISH: Duration = Duration::from_secs(15);
 #[derive(Clone, PartialEq)]
 pub enum Order {
     Run(Arc<Wanted>),
-    /// No quorum has agreed on this service yet: look after the container that is there.
+    /// No quorum has agreed on this service yet, so keep the existing container running.
     Keep,
     Stop,
 }
 
 pub struct Replica {
     host: Arc<Host>,
-    /// `TENANT/NAME`.
+    /// The service, as `TENANT/NAME`.
     service: String,
     template: Template,
-    /// As last inspected.
+    /// The replica's container, as last inspected.
     container: Option<Container>,
     /// The container's revision, or without a container the one to start. `None` for an unknown container of an older agent.
     revision: Option<Revision>,
     health: Health,
     /// When this agent last started the container.
     started: Option<Instant>,
-    /// Probes count towards the SLA from a revision's first success on.
+    /// Whether this revision has ever passed a probe. Probes count towards the SLA only from then on.
     has_answered: bool,
-    /// When the certificate that the probe saw last expires, if that is soon.
+    /// The expiry time of the TLS certificate that the latest probe saw, if that time is near.
     certificate_expires: Option<WallMillis>,
-    /// The latest turn that two clouds gave. One cloud can withhold it by posing as an older node, so it is never forgotten.
+    /// This replica's time slot for restarts, as two clouds last gave it. It is never cleared, because one cloud could
+    /// withhold it by posing as an older node.
     turn: Option<RestartTurn>,
     fetches: BTreeMap<RevisionId, Fetch>,
     replaced: Replaced,
@@ -68,7 +70,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// `None` if that is not the name of a service.
+    /// Returns `None` unless `service` is a valid `TENANT/NAME`.
     pub fn new(host: Arc<Host>, service: String) -> Option<Self> {
         let template = Template::of(&host, &service)?;
         Some(Self {
@@ -90,7 +92,8 @@ impl Replica {
         })
     }
 
-    /// Until it has obeyed `Stop`, or the sender is dropped. In that case its role is released, and its container keeps running.
+    /// Follows orders until it has carried out `Stop` or the sender is dropped. A dropped sender releases the replica's
+    /// role, but leaves its container running.
     pub async fn run(mut self, orders: watch::Receiver<Order>) {
         let mut closing = orders.clone();
         let overdue = async {
@@ -150,8 +153,8 @@ impl Replica {
         self.publish(wanted);
     }
 
-    /// Whether it is this replica's turn to have its running container restarted. Nobody knows the probe of an unknown container, so
-    /// only its exit is a reason to restart it.
+    /// Whether it is this replica's turn to have its running container restarted. Always false for a container of
+    /// unknown revision: its probe is unknown too, so only an exit restarts it.
     fn may_kill(&self) -> bool {
         let Some((revision, container)) = self.revision.as_ref().zip(self.container.as_ref()) else { return false };
         let start = revision.definition.start_grace_ms.map_or(START_GRACE, Duration::from_millis);
@@ -159,7 +162,7 @@ impl Replica {
         self.turn.is_none_or(|turn| turn.is_at(clock::now(), restart_ms))
     }
 
-    /// Takes over the container that is there, and works out which revision this replica is.
+    /// Adopts the existing container, if any, and determines which revision this replica runs.
     async fn adopt(&mut self, wanted: Option<&Wanted>) -> Result<(), String> {
         let run = wanted.map(|wanted| &wanted.assignment.run);
         let is_new = self.container.is_none();
@@ -173,7 +176,8 @@ impl Replica {
                 found.revision().or_else(|| run.filter(|run| self.template.is_earlier_form(found, run)).cloned())
             }
         };
-        // A new version may change nothing in the container. An older node does not tell the version.
+        // Take the assigned version number if the revision is otherwise the same: a new version may change nothing in
+        // the container. An older node sends version 0 (unknown).
         let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
         let revision = run.filter(is_newer).cloned().or(revision);
         if self.become_revision(revision) || is_new {
@@ -182,7 +186,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns whether it is another revision than before.
+    /// Sets the replica's revision and returns whether its id changed. A change resets the replica's health.
     fn become_revision(&mut self, revision: Option<Revision>) -> bool {
         let has_changed = revision.as_ref().map(Revision::id) != self.revision.as_ref().map(Revision::id);
         if has_changed {
@@ -192,12 +196,14 @@ impl Replica {
         has_changed
     }
 
-    /// An answer counts only if the container still runs afterwards. Otherwise it came from another process on its port.
+    /// Probes the container, and updates the replica's health and probe counts. A successful probe counts only if the
+    /// container still runs afterwards; otherwise another process on its port answered.
     async fn observe(&mut self, wanted: Option<&Wanted>) {
         let at = clock::now();
         let Some(container) = &self.container else { return self.count(at, None) };
         let definition = self.revision.as_ref().map(|revision| revision.definition.clone()).or_else(|| {
-            // An older agent published no ports.
+            // An older agent created this container. Probe it by the assigned definition, without published ports,
+            // which older agents did not support.
             let mut guessed = wanted?.assignment.run.definition.clone();
             guessed.ports.clear();
             Some(guessed)
@@ -222,7 +228,7 @@ impl Replica {
             Some("unhealthy") => Err(Failure::not_ready("the image's HEALTHCHECK fails")),
             _ => probed,
         };
-        // While the engine is away, a container is judged by its probe alone.
+        // While the engine is unreachable, a container is judged by its probe alone.
         let outcome = match (probed, inspected) {
             (Ok(Some(took)), _) => Ok(took),
             (Err(failure), _) => Err(failure),
@@ -239,14 +245,14 @@ impl Replica {
         }
     }
 
-    /// How long its first readiness check took, if it has one, and when a certificate expires, if that is soon. Without a `liveness`
-    /// check, a container counts as alive while it answers at all.
+    /// Runs the container's checks. Returns the latency of its first readiness check, if it has one, and the expiry
+    /// time of its certificate, if that is near. Without a `liveness` check, any answer counts as a sign of life.
     async fn probe(
         &self,
         container: &Container,
         definition: Option<&ServiceDefinition>,
     ) -> Result<(Option<Duration>, Option<WallMillis>), Failure> {
-        // The kernel still accepts connections for it.
+        // The kernel still accepts connections for a paused container, so a TCP check would pass.
         if container.state.paused {
             return Err(Failure::fatal("its container is paused"));
         }
@@ -281,7 +287,7 @@ impl Replica {
         }
     }
 
-    /// Fetches what the assignment needs, and cancels what it no longer needs.
+    /// Starts fetching the images and secrets that the assignment needs, and cancels fetches that it no longer needs.
     fn fetch(&mut self, wanted: Option<&Wanted>) {
         let Some(wanted) = wanted else { return };
         let Assignment { run, prepare, .. } = &wanted.assignment;
@@ -316,7 +322,7 @@ impl Replica {
         let image = run.definition.image.as_deref().unwrap_or_default();
         let former = self.former_image(run, image).await;
         if host.engine().has_image(former.as_deref().unwrap_or(image)).await.is_err() {
-            // It was removed after it was fetched, or the engine is away.
+            // The image was removed after it was fetched, or the engine is unreachable. Fetch it again.
             self.fetches.remove(&run.id());
             return;
         }
@@ -332,7 +338,8 @@ impl Replica {
             self.replaced.record(old, id);
         }
         if let Some(id) = self.container.as_ref().map(|old| old.id.clone()) {
-            // A container that could not start is replaced at each attempt, and its error stays visible.
+            // Announce the stop only for a running container. One that could not start is replaced at each attempt, and
+            // its error must stay visible.
             if self.health.is_running() {
                 crate::tell!("{}: replacing its container with {image}", self.service);
                 self.announce_stop("the container is stopping for an update");
@@ -374,7 +381,7 @@ impl Replica {
             Err(error) => self.cannot_start(&error),
         }
         self.started = Some(Instant::now());
-        // Its address may have changed. If this fails, the next round adopts it.
+        // Inspect the container again, because its address may have changed. If that fails, the next round adopts it.
         self.container = self.inspect().await.ok().flatten();
     }
 
@@ -385,7 +392,7 @@ impl Replica {
         self.health.cannot_start(why.split(' ').filter(|word| !is_id(word)).collect::<Vec<_>>().join(" "));
     }
 
-    /// Stops and removes its containers and secret files. Its volumes stay.
+    /// Stops the replica, and removes its containers and secret files. Named volumes stay.
     async fn remove(&mut self) -> Result<(), EngineError> {
         self.fetches.clear();
         self.announce_stop("the container is stopping");
@@ -425,11 +432,11 @@ impl Replica {
         }
     }
 
-    /// Tells the clouds and the service's role how this replica is.
+    /// Reports the replica's status to the clouds, and its health to its candidacy for the service's role.
     fn publish(&mut self, wanted: Option<&Wanted>) {
         let status = self.status(wanted);
         if self.container.is_none() {
-            // Dropping it releases the role. The next container may have another one.
+            // Dropping the candidacy releases the role. The next container may have a different role.
             self.candidacy = None;
         } else if self.candidacy.is_none() {
             let role = self.revision.as_ref().and_then(|revision| self.template.role(&revision.definition));
@@ -442,7 +449,7 @@ impl Replica {
         self.host.publish(&self.service, Some(status));
     }
 
-    /// A planned stop is no failure, and the replica must not count as healthy during it.
+    /// Reports the replica as starting during a planned stop, so that it counts as neither failed nor healthy.
     fn announce_stop(&self, why: &str) {
         let mut status = self.status(None);
         (status.phase, status.error) = (Phase::Starting, Some(why.into()));

@@ -19,7 +19,7 @@ use tercet_core::services::status::{DeviceStatus, MAX_REPORTED_REPLICAS};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-/// So many reports come at least in the time after which an agent counts as stale.
+/// The minimum number of reports within the time after which a cloud considers the agent stale.
 const REPORTS: u32 = 4;
 /// How often an unchanged status is sent again, for a cloud that has lost its state or was upgraded.
 const RESEND: Duration = Duration::from_secs(10);
@@ -37,7 +37,8 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
     join_all(shared.client.clouds().iter().map(|cloud| async move {
         let (boot, sent) = (boot(), Notify::new());
         let heartbeats = async {
-            // A cloud takes a heartbeat without a status from the same run for that of an older agent.
+            // Send the status first: a cloud that gets a heartbeat without a status of the same boot assumes an older
+            // agent.
             let _ = timeout(RETRY, sent.notified()).await;
             tell(shared, &cloud.name, &boot).await;
         };
@@ -46,7 +47,8 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
     .await;
 }
 
-/// A later start has a greater number: if this machine's clock was put back meanwhile, the cloud says what is greater.
+/// The initial boot number: the current time. A cloud rejects reports whose (boot, sequence) does not increase
+/// (PROTOCOL.md, "Agents' reports"). If the clock was set back, the number is later raised above the cloud's.
 fn boot() -> watch::Sender<u64> {
     watch::Sender::new(clock::now().0)
 }
@@ -75,7 +77,8 @@ async fn send_status(
             Ok(answer) => {
                 if answer.boot > request.boot {
                     boot.send_modify(|boot| *boot = answer.boot.saturating_add(1).max(*boot));
-                    // Two processes that report for one device must not outbid each other without a pause.
+                    // Pause, or two processes that report for one device would raise each other's boot number in a busy
+                    // loop.
                     tokio::time::sleep(RETRY).await;
                 }
                 complained = false;
@@ -103,10 +106,11 @@ async fn send_status(
 async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
     let mut news = shared.news.subscribe();
     let (mut complained, mut is_known) = (false, false);
-    // Whether another process reports as well, and whether it did since the latest tick.
+    // `contested`: another process reports under this agent's name. `overtaken`: it has done so since this agent's last
+    // accepted report.
     let (mut contested, mut overtaken) = (false, false);
     let mut pause = shared.report_every;
-    // Each cloud has its own copy, because clouds learn of a new secret at different times.
+    // The loop of each cloud has its own copy of the secret, because clouds learn of a new one at different times.
     let mut secret = shared.secret.clone();
     for sequence in 1.. {
         news.mark_unchanged();
@@ -125,7 +129,7 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
         let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
         match shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await {
             Ok(answer) => {
-                // Whoever reports less often is stale in between.
+                // Report several times within the cloud's staleness limit, or the agent would be stale between reports.
                 let stale = answer.json::<AgentAnswer>().map(|taken| Duration::from_millis(taken.agent.stale_ms));
                 pause =
                     stale.map_or(shared.report_every, |stale| shared.report_every.min(stale / REPORTS).max(MOST_OFTEN));
@@ -136,15 +140,17 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
                 contested &= std::mem::take(&mut overtaken);
             }
             Err(error) if error.code() == Some("replayed_report") => {
-                // One that arrived twice is no news.
+                // Raise the boot number only if the cloud knows a higher one. Otherwise this report merely arrived
+                // twice.
                 if let Some(later) = latest_boot(shared, cloud).await.filter(|latest| *latest > boot) {
                     boots.send_modify(|boot| *boot = later.saturating_add(1).max(*boot));
-                    // Before its first report there was only an earlier start.
+                    // Until the cloud has accepted a report, the higher number may come from an earlier run of this
+                    // agent.
                     if is_known && !std::mem::replace(&mut contested, true) {
                         crate::tell!("another process reports to {cloud} as {}; only one may run", shared.id);
                     }
                     overtaken = true;
-                    // A cloud that always answers so must not keep this agent busy.
+                    // Pause, so that a cloud that always answers `replayed_report` cannot cause a busy loop.
                     tokio::time::sleep(MOST_OFTEN).await;
                     continue;
                 }
@@ -163,7 +169,7 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
     }
 }
 
-/// The greatest number of a start that the cloud has heard of.
+/// The highest boot number that the cloud has seen from this agent.
 async fn latest_boot(shared: &Shared, cloud: &CloudId) -> Option<u64> {
     let agents = shared.client.agents(&Route::Only(cloud.clone()), &shared.tenant).await.ok()?;
     agents.into_iter().find(|agent| agent.agent == shared.id)?.boot

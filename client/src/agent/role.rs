@@ -24,29 +24,31 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// How often the container is looked after, and the wish for a handover.
+/// The interval at which the agent checks its readiness, its container and the role's preferred holder.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long a cloud may take to say who is preferred.
+/// How long a cloud may take to return the role's state, such as its preferred holder.
 const ASK: Duration = Duration::from_secs(2);
-/// For how long a standby that is newly preferred reports at each look.
+/// How long a standby keeps reporting at every check after it has become the preferred holder.
 const ANSWERING: Duration = Duration::from_secs(5);
-/// Pause after a tenure that failed, so that somebody else gets the role; twice as long after each further one, four times.
+/// The pause after a failed tenure, so that another agent gets the role. It doubles with each further failure in a row,
+/// up to three times.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 const LONGER: u32 = 3;
-/// A container that is down again and again for so long does not run here, and one that runs for so long does.
+/// A leader gives up the role if its container keeps exiting for this long. Running for this long resets the timer.
 const UNSETTLED: Duration = Duration::from_secs(10);
-/// How long a container may take to stop when nothing presses.
+/// How long a container may take to stop when the lease is not about to expire.
 const STOP: Duration = Duration::from_secs(10);
-/// How long containers and `on_demote` may take together when nothing presses.
+/// How long stopping containers and `on_demote` may take together when the lease is not about to expire.
 const DEMOTION: Duration = STOP.saturating_add(hooks::TIMEOUT);
 
 struct Role {
     shared: Arc<Shared>,
     config: RoleConfig,
-    /// What must not go on without the role. Containers and hooks see `grant` and `token` in its folder while it is held.
+    /// The containers and the hook with which a tenure ends. Containers and hooks see `grant` and `token` in the
+    /// tenure's folder while the role is held.
     tenure: Tenure,
     hooks: Hooks,
-    /// The image of its container, if it has one.
+    /// The deployed image of the role's container, if the role has a container.
     deployed: Option<Arc<Deployed>>,
     wish: Wish,
 }
@@ -90,19 +92,23 @@ pub async fn run(
             () = refuse(&mut deployments) => return,
         };
         let Some(held) = held else { break };
-        // Before anything else of the tenure. It outlives what does not end with this round.
+        // Start the watchdog before any container or hook, so that they are stopped even if this process is killed. It
+        // keeps running after this iteration if the cleanup fails.
         let mut watchdog = role.watchdog(&held).await;
         let lead = async {
             match role.promote(&held).await {
                 Ok(()) => {
-                    // Whoever was handed the role and did not take it has to report again.
+                    // Require a new report from the preferred agent: it may have been handed the role and died without
+                    // taking it.
                     role.wish.ask_again();
                     role.lead(&held, &mut deployments).await
                 }
                 Err(why) => Ended::Failed(why),
             }
         };
-        // Whatever the work waits for, an engine or a silent cloud, the time is watched beside it.
+        // A holder may act only until its lease expires (PROTOCOL.md, "Leases", Time). The deadline is watched
+        // concurrently with the work, so that a hung engine or cloud cannot leave two leaders running. The agent stops
+        // with a quarter of the lease left; the last eighth is reserved for the watchdog.
         let reserve = held.duration() / 8;
         let ended = tokio::select! {
             biased;
@@ -124,7 +130,7 @@ pub async fn run(
         match &ended {
             Ended::Wanted(to) if role.config.container.is_some() => role.hand_over(held, to, watchdog).await,
             Ended::Wanted(to) => role.give_up(held, Some(to), watchdog, reserve).await,
-            // All that is left is for this process.
+            // The lease is about to expire, so this process uses all remaining time and reserves none for the watchdog.
             Ended::Lost => role.give_up(held, None, watchdog, Duration::ZERO).await,
             Ended::Stopped | Ended::Failed(_) => role.give_up(held, None, watchdog, reserve).await,
         }
@@ -132,7 +138,8 @@ pub async fn run(
             Ended::Stopped => break,
             Ended::Lost | Ended::Wanted(_) => failures = 0,
             Ended::Failed(why) => {
-                // Whoever is preferred would be handed the role at once.
+                // Report not ready during the pause. Otherwise a preferred agent would be handed the role again at
+                // once.
                 role.shared.explain(&role.config.name, Some(format!("gave the role up: {why}")));
                 tokio::select! {
                     () = sleep(AFTER_FAILURE * 2u32.pow(failures)) => failures = (failures + 1).min(LONGER),
@@ -145,11 +152,11 @@ pub async fn run(
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // Whoever could say it being gone says it too.
+    // A dropped sender also counts as a request to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Tells the watchdog for how long the tenure may last from now. False if there is none any more.
+/// Sets the watchdog's deadline to `left` from now. Returns false if there is no watchdog, or it has exited.
 async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     match watchdog {
         Some(watchdog) => watchdog.allow(left).await,
@@ -157,7 +164,7 @@ async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     }
 }
 
-/// Who is no leader deploys nothing.
+/// Rejects every deployment request with `not-leader`. It runs while the agent does not lead.
 async fn refuse(deployments: &mut mpsc::Receiver<Deployment>) {
     while let Some(deployment) = deployments.recv().await {
         let _ = deployment.done.send(Err("not-leader".into()));
@@ -169,7 +176,8 @@ impl Role {
         crate::tell!("{}: {text}", self.config.name);
     }
 
-    /// Keeps ready, and waits until the role is won; `None` if the agent stops before.
+    /// Campaigns for the role whenever this agent is ready, until it is elected. Returns `None` if the agent stops
+    /// first.
     async fn stand_by(&self, stop: &mut watch::Receiver<bool>) -> Option<Held> {
         loop {
             let candidate = tokio::select! {
@@ -184,12 +192,12 @@ impl Role {
                 () = self.keep_ready() => {}
                 () = stopped(stop) => {}
             }
-            // Clouds that voted for this one would refuse everybody else for as long as a lease lasts.
+            // Withdraw the claim. Otherwise clouds that voted for it would refuse other candidates for a whole lease.
             candidate.withdraw().await;
         }
     }
 
-    /// Waits until this agent could lead.
+    /// Waits until this agent is ready to lead, and creates its candidate.
     async fn candidate(&self) -> Candidate {
         let shared = &self.shared;
         loop {
@@ -206,7 +214,7 @@ impl Role {
         }
     }
 
-    /// For as long as this agent could lead.
+    /// Repeats the readiness check, and returns when this agent is no longer ready to lead.
     async fn keep_ready(&self) {
         loop {
             sleep(LOOK).await;
@@ -217,8 +225,8 @@ impl Role {
         }
     }
 
-    /// What a standby does again and again: a warm container runs, a cold one does not, and what is reported is true.
-    /// Whether it could lead.
+    /// One readiness check of a standby: ensures that a warm container runs and a cold one does not, and updates the
+    /// reported readiness and epoch. Returns whether the agent is ready to lead.
     async fn prepare(&self) -> bool {
         let able = self.could_lead().await;
         let epoch = self.config.epoch_file.as_deref().map_or(Ok(0), progress::read);
@@ -247,11 +255,12 @@ impl Role {
         hooks::check(&self.config.ready, &self.tenure.folder).await
     }
 
-    /// Ends what is left of a tenure that did not end: of this process, or of one that was killed with its watchdog.
+    /// Finishes the cleanup of an earlier tenure: one of this process, or of an agent that was killed with its
+    /// watchdog.
     async fn end_earlier(&self) -> Result<(), String> {
         let folder = &self.tenure.folder;
         let left = Promoted::lock(folder).and_then(|_| Promoted::left(folder)).map_err(|error| error.to_string())?;
-        // Somebody else may have the role by now.
+        // Containers get no grace period, because another agent may hold the role by now.
         if left.is_empty() { Ok(()) } else { self.demote(true, Duration::ZERO, || DEMOTION).await }
     }
 
@@ -277,7 +286,8 @@ impl Role {
             let started = self.take_container(held, engine, config).await;
             container = Some(started.map_err(|error| format!("container {}: {error}", config.name))?);
         }
-        // Not even a process that hangs lets it go on beside `on_demote`.
+        // `on_promote` is killed when a quarter of the lease is left, even if this process hangs, so that it never runs
+        // at the same time as `on_demote`.
         let left = || held.left().saturating_sub(held.duration() / 4);
         self.hooks.run(&self.config.on_promote, &variables(&grant), folder, left).await?;
         let grant = held.check().map_err(|lost| lost.to_string())?;
@@ -287,13 +297,13 @@ impl Role {
         Ok(())
     }
 
-    /// Stops what belongs to the role, and gives it back: to whoever comes, or to `to` alone. Beside what did not stop nobody
-    /// else may act, so then the role's time has to run out.
+    /// Stops the role's containers and hooks, and releases the role: to `to` if given, otherwise to any candidate. If
+    /// the cleanup fails, the lease is left to expire, so that no successor starts early beside a running container.
     async fn give_up(&self, held: Held, to: Option<&HolderId>, mut watchdog: Option<Watchdog>, reserve: Duration) {
         let left = || held.left().saturating_sub(reserve);
-        // What it was told last may be over at this moment.
+        // Renew the watchdog's deadline first, because the previous one may be about to pass.
         allow(&mut watchdog, left()).await;
-        // SIGTERM only if there is a second for it: less is none to the engine.
+        // The engine counts the grace period in whole seconds. Keep one second of the lease for the kill that follows.
         let grace = left().saturating_sub(Duration::from_secs(1)).min(STOP);
         let ended = tokio::select! {
             ended = self.demote(left().is_zero(), grace, left) => ended,
@@ -303,20 +313,22 @@ impl Role {
             Ok(()) => held.release(to.cloned()).await,
             Err(why) => {
                 self.say(&format!("{why}; no other candidate gets the role until the lease expires"));
-                // It goes on trying, at once.
+                // Make the watchdog retry the cleanup at once.
                 allow(&mut watchdog, Duration::ZERO).await;
             }
         }
     }
 
-    /// First the switch; what runs here finishes what it has begun.
+    /// Releases the role to `to` first, and stops the container only after the drain, so that it can finish its
+    /// requests.
     async fn hand_over(&self, held: Held, to: &HolderId, mut watchdog: Option<Watchdog>) {
-        // Not ready for another turn until the drain is over.
+        // Report not ready, so that this agent is not given the role again until the drain is over.
         self.shared.explain(&self.config.name, Some("draining after a handover".into()));
         self.shared.stand(&self.config.name, |standing| standing.owns = None);
         let drain = self.config.drain;
         allow(&mut watchdog, held.left() + drain).await;
-        // Telling the clouds may take longer than the grant holds.
+        // Remove the grant files before the release, because reaching the clouds may take longer than the grant is
+        // valid.
         grant::forget(&self.tenure.folder, &self.shared.id);
         held.release(Some(to.clone())).await;
         allow(&mut watchdog, drain + LOOK).await;
@@ -327,21 +339,22 @@ impl Role {
         }
     }
 
-    /// Stops what belongs to the role in the time that is `left`, of which containers have `grace`, and with force after it. An
-    /// error says what may go on. If it `is_late`, a watchdog is about to do the same, and waits meanwhile.
+    /// Stops the role's containers and runs `on_demote`, within the time that `left` returns. Containers are killed
+    /// after `grace`. An error names the part that may still be running. With `is_late`, the watchdog is about to do
+    /// the same, so the `promoted` file stays locked to make it wait.
     async fn demote(&self, is_late: bool, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         let folder = &self.tenure.folder;
         self.shared.stand(&self.config.name, |standing| standing.owns = None);
         let (promoted, mut kept) = (Promoted::lock(folder), None);
         let ended = match (&promoted, Promoted::left(folder)) {
             (Err(error), _) if error.kind() == ErrorKind::WouldBlock => Err(error.to_string()),
-            // The watchdog did it while this process stood still: a second `on_demote` could undo what the next holder's hook
-            // did. But the engine may have been about to start a container.
+            // The watchdog ended the tenure while this process was paused. Skip `on_demote`, which could now undo the
+            // next holder's `on_promote`. Still stop containers, because the engine may have been about to start one.
             (_, Ok(token)) if token.is_empty() => {
                 kept = promoted.ok();
                 self.tenure.stop_containers(Duration::ZERO, left()).await
             }
-            // Without the file nobody knows.
+            // The tenure has not ended, or the `promoted` file is unreadable and its state unknown, so clean up fully.
             _ => {
                 kept = promoted.ok().filter(|_| is_late);
                 self.tenure.end(&self.hooks, grace, left).await
@@ -355,14 +368,14 @@ impl Role {
         cleared.map_err(|error| error.to_string())
     }
 
-    /// For what must not outlive the role.
+    /// Starts the watchdog of this tenure, with a deadline an eighth of the lease before it expires.
     async fn watchdog(&self, held: &Held) -> Option<Watchdog> {
         let left = held.left().saturating_sub(held.duration() / 8);
         Watchdog::start(&self.tenure, held.check().ok()?.claim.token, left).await
     }
 
-    /// Shows containers and hooks each renewal. Returns once the watchdog has begun to end the tenure: it was told too late for
-    /// how long it may go on.
+    /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog has begun to end the tenure,
+    /// which happens when this process was too late to extend the watchdog's deadline.
     async fn keep_granted(&self, held: &Held) {
         let folder = &self.tenure.folder;
         loop {
@@ -375,8 +388,8 @@ impl Role {
         }
     }
 
-    /// Tells the watchdog of each renewal, for ever; it takes `reserve` of the role's time to end what the agent does not. One
-    /// that has ended is replaced.
+    /// Keeps extending the watchdog's deadline to `reserve` before the lease expires, which leaves the watchdog time to
+    /// clean up if the agent does not. Restarts a watchdog that has exited.
     async fn keep_told(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
         loop {
             sleep(LOOK.min(held.duration() / 8)).await;
@@ -386,9 +399,10 @@ impl Role {
         }
     }
 
-    /// Until somebody else shall have the role, or its container does not stay up.
+    /// The leader's loop: serves deployments and restarts the container. Returns when the role should be handed over,
+    /// or the container keeps exiting.
     async fn lead(&self, held: &Held, deployments: &mut mpsc::Receiver<Deployment>) -> Ended {
-        // When it was found down, first and last.
+        // The first and the latest time at which the container was found down.
         let mut down: Option<(Instant, Instant)> = None;
         loop {
             tokio::select! {
@@ -420,8 +434,8 @@ impl Role {
         }
     }
 
-    /// A standby that is newly preferred reports at once, and for a while at each look: the holder waits for a report that is
-    /// younger than its own knowledge of the wish.
+    /// Triggers a report at every check for a while after this standby becomes the preferred holder. The leader hands
+    /// over only on a report that it knows to be newer than the preference.
     async fn answer_wish(&self) {
         let shared = &self.shared;
         let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, patience()).await else { return };
@@ -431,8 +445,9 @@ impl Role {
         }
     }
 
-    /// Who is preferred, not this agent, and has reported that it is ready since this agent knows of the wish: one that
-    /// died before leaves the role where it is. So does a frozen role: nobody new would get it. A quorum of clouds must say each.
+    /// Returns the agent to hand the role to, if any. It must be preferred, and must have reported ready after this
+    /// agent learned of the preference, so that a dead agent is not handed the role. A frozen role is never handed
+    /// over, because no successor could get it. A quorum of clouds must confirm each condition.
     async fn wanted(&self) -> Option<HolderId> {
         let preferred = self.agreed(|view| view.preferred_holder.clone()).await?;
         let (preferred, since) = self.wish.since(preferred.as_ref())?;
@@ -453,7 +468,7 @@ impl Role {
         (preferred != self.shared.id && self.agreed(can_take_over).await?).then_some(preferred)
     }
 
-    /// A part of the role's state on which a quorum of clouds agrees.
+    /// Reads the role's state from the clouds, and returns `part` of it if a quorum agrees on that part.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
         let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(ASK));
         let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };

@@ -33,12 +33,12 @@ const MAX_SETS: usize = 256;
 
 type Values = Arc<BTreeMap<String, Value>>;
 
-/// What a container needs of its secrets. It has no `Debug`, so that it cannot be logged.
+/// A container's secrets, ready for the engine. It has no `Debug`, so that it cannot be logged.
 #[derive(Default, Clone)]
 pub(super) struct Resolved {
-    /// `NAME=value`.
+    /// Environment variables, as `NAME=value`.
     pub env: Vec<String>,
-    /// By path in the container.
+    /// The contents of secret files, by path in the container.
     pub files: BTreeMap<String, Vec<u8>>,
     /// The `X-Registry-Auth` header for pulling the revision's image.
     pub registry: Option<String>,
@@ -49,7 +49,7 @@ pub(super) struct Secrets {
     pub shared: Arc<Shared>,
     device: DeviceId,
     key: Mutex<Secret>,
-    /// The most recently used one last.
+    /// The cache of fetched values, with the most recently used set last.
     known: Mutex<VecDeque<Known>>,
 }
 
@@ -68,7 +68,7 @@ impl Secrets {
         shape(revision, &*self.values(service, revision).await?)
     }
 
-    /// Hides every value of the service that this process has seen.
+    /// Redacts from `text` every cached secret value of the service.
     pub fn redact(&self, service: &str, text: &str) -> String {
         let mut redactor = Redactor::default();
         for known in lock(&self.known).iter().filter(|known| known.service == service) {
@@ -77,7 +77,7 @@ impl Secrets {
         redactor.apply(text, usize::MAX)
     }
 
-    /// Hides the values of one revision.
+    /// Builds a redactor for the secret values of one revision, and fetches them if necessary.
     pub async fn redactor(&self, service: &str, revision: &Revision) -> Result<Redactor, String> {
         let mut redactor = Redactor::default();
         self.values(service, revision).await?.values().for_each(|value| redactor.add(&value.bytes));
@@ -109,7 +109,7 @@ impl Secrets {
         if versions.is_empty() {
             return Ok(Values::default());
         }
-        // After a restore, a version may name another value.
+        // Also compare the value ids: after a restore from a backup, the same version may name another value.
         let has_ids = |values: &Values| {
             revision.value_ids.iter().all(|(name, id)| values.get(name).is_some_and(|it| it.id == *id))
         };
@@ -131,7 +131,8 @@ impl Secrets {
         Ok(values)
     }
 
-    /// Asks all clouds at once, because one may be down, lie, or not know of the assignment yet.
+    /// Fetches a revision's secret values. All clouds are asked at once, because one may be down, lie, or not know of
+    /// the assignment yet.
     async fn fetch(&self, service: &str, revision: &Revision) -> Result<Values, String> {
         let client = &self.shared.client;
         let request = |proof| SecretValuesRequest::new(service.to_owned(), revision.secrets.clone(), proof);
@@ -154,7 +155,7 @@ impl Secrets {
                 Err(error) => errors.push((error.code().is_some(), error.to_string())),
             }
         }
-        // A refusal says more than a cloud that is down.
+        // Prefer a cloud's rejection to a connection error, because it explains more.
         let error = errors.into_iter().max().map(|(_, why)| why);
         Err(lacks.into_iter().chain(error).collect::<Vec<_>>().join("; "))
     }

@@ -27,12 +27,12 @@ use tokio::sync::oneshot;
 
 /// The largest request body, in bytes.
 const MAX_BODY_BYTES: usize = 4 << 10;
-/// Pause after a connection could not be taken, as when no more files may be open.
+/// The pause after `accept` fails, for example because the process has run out of file descriptors.
 const AGAIN: Duration = Duration::from_secs(1);
 
 struct Serving {
     shared: Arc<Shared>,
-    /// The only `Authorization` header that is accepted. `None` follows the client's token file.
+    /// The only `Authorization` header that is accepted. With `None`, the client's current token is accepted.
     fixed: Option<String>,
 }
 
@@ -43,10 +43,10 @@ struct Deploy {
     image: String,
 }
 
-/// A status and its JSON.
+/// An HTTP status and a JSON body.
 type Answer = (StatusCode, Value);
 
-/// Listens at once, so that a busy port is told; what is returned serves.
+/// Binds the address, so that a busy port fails at startup, and returns the future that serves requests.
 pub async fn bind(
     shared: Arc<Shared>,
     address: SocketAddr,
@@ -72,7 +72,7 @@ pub async fn bind(
             });
             let connection =
                 http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answer);
-            // Whoever asked may have gone.
+            // Connection errors are ignored: the client may have disconnected.
             tokio::spawn(async move { connection.await.ok() });
         }
     })
@@ -87,7 +87,7 @@ fn respond((status, body): Answer) -> Response<String> {
 
 impl Serving {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
-        // Read for each request, so that a replaced token stops working at once.
+        // The token is read for each request, so that a replaced token stops working at once.
         let current = self.shared.client.transport().current_bearer();
         let expected = self.fixed.as_ref().map_or(current.as_bytes(), String::as_bytes);
         if !request.headers().get(AUTHORIZATION).is_some_and(|sent| sent.as_bytes().ct_eq(expected).into()) {
@@ -116,7 +116,7 @@ impl Serving {
         (StatusCode::OK, body)
     }
 
-    /// 200 with the token if this agent leads, else 421 with who does.
+    /// Answers 200 with the fencing token if this agent leads, and otherwise 421 with the leader's name.
     async fn leader(&self, role: &str) -> Answer {
         let role = match LeaseId::new(role) {
             Ok(role) => role,
@@ -130,7 +130,7 @@ impl Serving {
         }
     }
 
-    /// Runs another image under the role, on the leader only.
+    /// Replaces the image of the role's container. Only the leader accepts this request.
     async fn deploy(&self, Deploy { role, image }: Deploy) -> Answer {
         if let Err(why) = check_image(&image) {
             return refuse(StatusCode::BAD_REQUEST, "invalid_request", &why);
@@ -166,12 +166,12 @@ impl Serving {
     }
 }
 
-/// The JSON of a request within its limit.
+/// Reads a JSON request body of at most `MAX_BODY_BYTES`.
 async fn read<T: serde::de::DeserializeOwned>(mut body: Incoming) -> Result<T, Answer> {
     let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let invalid = |error: hyper::Error| refuse(StatusCode::BAD_REQUEST, "invalid_request", &error.to_string());
-        // Trailers say nothing here.
+        // HTTP trailers are ignored.
         let Ok(data) = frame.map_err(invalid)?.into_data() else { continue };
         bytes.extend_from_slice(&data);
         if bytes.len() > MAX_BODY_BYTES {

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// How long one call may take, beyond the time that it gives to a container.
+/// The timeout of one call, in addition to any time that the call allows for a stop, a pull or a load.
 const CALL: Duration = Duration::from_secs(60);
-/// Where the socket leads, whatever is named.
+/// The base URL of all calls. Its host name is a placeholder, because every request goes to the Unix socket.
 const ENGINE: &str = "http://engine";
 /// The longest line of a progress stream.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// Why the engine did not do what it was asked for.
+/// A failed call to the container engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
@@ -26,7 +26,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the engine answered with one of these.
+    /// Whether the engine answered with one of these HTTP statuses.
     pub fn is_status(&self, statuses: &[u16]) -> bool {
         matches!(self, Self::Refused { status, .. } if statuses.contains(status))
     }
@@ -38,7 +38,7 @@ impl From<reqwest::Error> for Error {
     }
 }
 
-/// One call, independent of the version. It has no `Debug`, because it may hold secrets.
+/// One request to the engine, without the API version. It has no `Debug`, because it may hold secrets.
 #[derive(Clone)]
 pub struct Call {
     method: Method,
@@ -80,7 +80,7 @@ impl Call {
         self
     }
 
-    /// For a call that is answered once a container has done something.
+    /// Extends the timeout by `more`, for a call that waits for a container to stop or an image to arrive.
     #[must_use]
     pub fn within(mut self, more: Duration) -> Self {
         self.timeout = CALL + more;
@@ -91,14 +91,14 @@ impl Call {
 #[derive(Debug)]
 pub struct Socket {
     client: reqwest::Client,
-    /// Such as `1.47`.
+    /// The engine's API version, such as `1.47`.
     version: Mutex<String>,
 }
 
 impl Socket {
     pub async fn connect(socket: &Path) -> Result<Self, Error> {
         http::install_provider();
-        // Nothing here is encrypted; without this the system's authorities would be read.
+        // The socket needs no TLS. An empty list of certificates keeps reqwest from loading the system's.
         let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy().build()?;
         let this = Self { client, version: Mutex::default() };
         this.learn_version().await?;
@@ -117,7 +117,7 @@ impl Socket {
         Ok(api_version)
     }
 
-    /// The answer's JSON; `null` where there is none.
+    /// Sends a call and returns the answer's JSON, or `null` if the body is not JSON.
     pub async fn call(&self, call: Call) -> Result<Value, Error> {
         json(self.open(call).await?).await
     }
@@ -145,11 +145,11 @@ impl Socket {
         check(&line)
     }
 
-    /// A successful answer whose body has not been read.
+    /// Sends a call and returns the successful response, with its body unread.
     pub async fn open(&self, call: Call) -> Result<Response, Error> {
         let version = lock(&self.version).clone();
         match self.ask(Some(&version), &call).await {
-            // It may have been upgraded, and speak that version no longer.
+            // The engine may have been upgraded and dropped this API version, so ask for its version and retry.
             Err(error) if error.is_status(&[400]) => {
                 let latest = self.learn_version().await?;
                 if latest == version { Err(error) } else { self.ask(Some(&latest), &call).await }
@@ -193,7 +193,7 @@ async fn json(response: Response) -> Result<Value, Error> {
     Ok(serde_json::from_slice(&response.bytes().await?).unwrap_or_default())
 }
 
-/// What an answer holds.
+/// Deserializes an answer of the engine.
 pub fn read<T: serde::de::DeserializeOwned>(answer: Value) -> Result<T, Error> {
     serde_json::from_value(answer).map_err(|error| Error::Unreachable(format!("its answer is not understood: {error}")))
 }

@@ -11,17 +11,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long the engine may take to answer, beyond the time that its containers have.
+/// How long the engine may take to answer, in addition to the containers' grace period.
 const ANSWER: Duration = Duration::from_secs(10);
-/// What a hook always gets, however long the containers took.
+/// The minimum time for stopping containers, and again for `on_demote`, even if the lease has run out.
 const LEAST: Duration = Duration::from_secs(1);
 const PROMOTED: &str = "promoted";
 
-/// What must end with a role.
+/// Describes how to end a tenure: the grant files to remove, the containers to stop and the hook to run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Tenure {
     pub of: Belongs,
-    /// Where containers and hooks see the grant.
+    /// The role's folder, in which containers and hooks see the grant.
     pub folder: PathBuf,
     /// The socket of the engine whose containers end with the role.
     pub engine: Option<PathBuf>,
@@ -29,11 +29,11 @@ pub struct Tenure {
 }
 
 impl Tenure {
-    /// Ends all of it in the time that is `left`, of which containers have `grace` before they are killed. An error says
-    /// what may go on.
+    /// Removes the grant files, stops the containers and runs `on_demote`, within the time that `left` returns.
+    /// Containers are killed after `grace`. An error names the part that may still be running.
     pub async fn end(&self, hooks: &Hooks, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         grant::forget(&self.folder, &self.of.agent);
-        // The hook gets its turn also if the engine does not answer.
+        // `on_demote` runs even if the containers could not be stopped.
         let stopped = self.stop_containers(grace, left().max(LEAST)).await;
         let begun = Instant::now();
         let left = || left().max(LEAST.saturating_sub(begun.elapsed()));
@@ -41,17 +41,17 @@ impl Tenure {
         stopped.and(demoted)
     }
 
-    /// Whether anything of it is left on this machine that could be asked for.
+    /// Whether the role's folder or the engine's socket still exists. Without both, retrying the cleanup is pointless.
     pub fn is_reachable(&self) -> bool {
         self.folder.exists() || self.engine.as_ref().is_some_and(|socket| socket.exists())
     }
 
-    /// Stops its containers, which have `grace` before they are killed.
+    /// Stops the role's containers, and kills them after `grace`.
     pub async fn stop_containers(&self, grace: Duration, within: Duration) -> Result<(), String> {
         let Some(socket) = &self.engine else { return Ok(()) };
         let stop = async {
             let engine = Engine::connect(socket).await?;
-            // Also one that does not run yet: the engine may be about to start it.
+            // Include containers that are not running, because the engine may be about to start one.
             for container in engine.of_role(&self.of, true).await? {
                 engine.stop(&container, grace).await?;
             }
@@ -65,23 +65,25 @@ impl Tenure {
         Err(format!("cannot stop its container: {why}"))
     }
 
-    /// What is told to hooks at any time.
+    /// The environment variables of `on_demote`. They include no grant, because the lease may have expired.
     fn variables(&self) -> [(&'static str, String); 2] {
         [("TERCET_ROLE", self.of.role.to_string()), ("TERCET_HOLDER", self.of.agent.to_string())]
     }
 }
 
-/// The file `promoted` of a role: it holds the fencing token from before anything of a tenure starts until all of it has
-/// ended, also over a power cut. A watchdog that ends a tenure says so there and keeps it locked, and meanwhile no other one begins.
+/// A role's `promoted` file. It holds the fencing token from before a tenure's first container or hook starts until all
+/// have stopped, so the cleanup survives a power cut. A watchdog that ends a tenure writes `ending` to the file and
+/// keeps it locked, so that no new tenure begins meanwhile.
 pub struct Promoted(File);
 
 impl Promoted {
-    /// The token whose tenure has not ended; empty if there is none. Without the file nobody knows.
+    /// Reads the file: the token of an unfinished tenure, `ending`, or nothing if no tenure needs cleanup. An error
+    /// means that the state is unknown.
     pub fn left(folder: &Path) -> std::io::Result<String> {
         std::fs::read_to_string(folder.join(PROMOTED))
     }
 
-    /// Makes the file if need be. An error of the kind `WouldBlock` while another process has it.
+    /// Creates the file if necessary, and locks it. Fails with `WouldBlock` while another process holds the lock.
     pub fn lock(folder: &Path) -> std::io::Result<Self> {
         let file = File::options().create(true).truncate(false).write(true).open(folder.join(PROMOTED))?;
         match file.try_lock() {
@@ -93,19 +95,19 @@ impl Promoted {
         }
     }
 
-    /// A tenure begins.
+    /// Durably records that the tenure with this fencing token begins.
     pub fn begin(folder: &Path, token: u64) -> std::io::Result<()> {
         Self::lock(folder)?.set(&token.to_string())?;
-        // The file may be new.
+        // Sync the folder too, because the file may be new.
         File::open(folder)?.sync_all()
     }
 
-    /// All of it is being ended, whatever its agent wants by now.
+    /// Records that the watchdog is ending the tenure. An agent that reads this gives up the role.
     pub fn ending(&mut self) -> std::io::Result<()> {
         self.set("ending")
     }
 
-    /// All of the tenure has ended.
+    /// Records that the tenure's cleanup is complete.
     pub fn clear(&mut self) -> std::io::Result<()> {
         self.set("")
     }

@@ -16,29 +16,31 @@ use tokio::time::sleep;
 
 /// The hidden command that a watchdog runs.
 pub const COMMAND: &str = "agent-watchdog";
-/// How often it tries again what does not end.
+/// The interval between retries of a failed cleanup.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// The agent's end of it. Once this is dropped, the watchdog ends as soon as nothing of the tenure is left.
+/// The agent's handle to its watchdog process. Once it is dropped, the watchdog exits as soon as the tenure has been
+/// cleaned up.
 pub struct Watchdog {
     orders: ChildStdin,
 }
 
 impl Watchdog {
-    /// For a tenure that may last for so long from now. `None` if it cannot be started, which is said.
+    /// Starts a watchdog that ends the tenure after `left`, unless the deadline is extended. Returns `None`, and logs
+    /// why, if the process cannot be started.
     pub async fn start(tenure: &Tenure, token: u64, left: Duration) -> Option<Self> {
-        // Counted from now, however long the start takes.
+        // Compute the deadline now, so that a slow start of the process does not extend it.
         let first = serde_json::to_string(&(until(left), token, tenure)).expect("it is plain data");
         let start = || {
             let mut command = Command::new(this_program()?);
-            // Signals for the agent's group are not for it.
+            // A process group of its own keeps the watchdog from getting signals that are sent to the agent's group.
             command.arg(COMMAND).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null());
             command.spawn()
         };
         match start() {
             Ok(mut child) => {
                 let mut this = Self { orders: child.stdin.take()? };
-                // Collected when it ends.
+                // Reap the process when it exits.
                 tokio::spawn(async move { child.wait().await });
                 this.tell(&first).await.then_some(this)
             }
@@ -51,7 +53,7 @@ impl Watchdog {
         }
     }
 
-    /// The tenure may last for so long from now. False if the watchdog has ended.
+    /// Sets the deadline to `left` from now. Returns false if the watchdog has exited.
     pub async fn allow(&mut self, left: Duration) -> bool {
         self.tell(&until(left).to_string()).await
     }
@@ -61,15 +63,16 @@ impl Watchdog {
     }
 }
 
-/// In milliseconds of [`boottime`].
+/// The deadline `left` from now, in milliseconds of [`boottime`].
 fn until(left: Duration) -> u64 {
     u64::try_from((boottime() + left).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The watchdog's own process: ends the tenure once its time is over.
+/// The main function of the watchdog process. It reads deadlines from stdin, and ends the tenure once the latest one
+/// has passed.
 pub async fn watch() -> Result<(), String> {
     take_name(c"role-watchdog");
-    // Who ends a service asks all of its processes at once; this one ends after what it watches.
+    // Ignore SIGTERM: a service manager sends it to all processes at once, and the watchdog must outlive the agent.
     let _ignored = signal(SignalKind::terminate());
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     let first = orders.next_line().await.ok().flatten().unwrap_or_default();
@@ -84,12 +87,12 @@ pub async fn watch() -> Result<(), String> {
         let Ok(Some(order)) = order else { break };
         until = order.parse().map_err(|error| format!("{order:?} is not a deadline: {error}"))?;
     }
-    // Without its folder the tenure has to end all the same.
+    // An unreadable `promoted` file does not count as a finished tenure, so the cleanup still runs.
     let is_over = || Promoted::left(&tenure.folder).is_ok_and(|left| left != token);
     if is_over() {
         return Ok(());
     }
-    // The agent is gone or hangs. What it allowed still counts.
+    // The agent has died or hangs. The lease is still valid until the agent's last deadline, so wait for that.
     over(until).await;
     let mut promoted = loop {
         match Promoted::lock(&tenure.folder) {
@@ -100,9 +103,9 @@ pub async fn watch() -> Result<(), String> {
     if is_over() {
         return Ok(());
     }
-    // An agent that lives after all sees it, and gives up the role.
+    // Mark the tenure as ending, so that an agent that was only paused gives up the role when it resumes.
     if let Some(promoted) = &mut promoted {
-        // On a full disk the file ends up empty, which tells it as much.
+        // On a full disk the write fails and leaves the file empty, which also makes the agent give up the role.
         let _ = promoted.ending();
     }
     let (hooks, mut said) = (Hooks::default(), String::new());
@@ -112,11 +115,11 @@ pub async fn watch() -> Result<(), String> {
                 let cleared = promoted.as_mut().map_or(Ok(()), Promoted::clear);
                 return cleared.map_err(|error| error.to_string());
             }
-            // Neither the agent's folder is left nor its engine, so nothing that could be ended.
+            // The role's folder and the engine's socket are both gone, so nothing is left to clean up.
             Err(why) if !tenure.is_reachable() => return Err(why),
             Err(why) => {
                 if why != said {
-                    // Whoever read that may be gone with the agent, which is no reason to end.
+                    // `tell!` ignores write errors, so a stderr that closed with the agent does not stop the retries.
                     crate::tell!("{}: {why}; its watchdog keeps retrying", tenure.of.role);
                     said = why;
                 }
@@ -126,7 +129,7 @@ pub async fn watch() -> Result<(), String> {
     }
 }
 
-/// Returns at this time, which goes on while the machine sleeps.
+/// Sleeps until this deadline in `boottime` milliseconds. That clock also advances while the machine is suspended.
 async fn over(until: u64) {
     loop {
         let left = Duration::from_millis(until).saturating_sub(boottime());

@@ -6,20 +6,21 @@ use std::time::Duration;
 use tercet_core::ids::HolderId;
 use tokio::time::Instant;
 
-/// Whoever was handed the role and did not keep it is not handed it again before.
+/// An agent that was handed the role and did not keep it is not handed it again for this long.
 pub const NOT_AGAIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Default)]
 pub struct Wish {
-    /// Who is preferred, and since when this agent knows.
+    /// The preferred holder, and when this agent learned of the preference.
     known: Mutex<Option<(HolderId, Instant)>>,
-    /// Whom this agent has handed the role to, for as long as that one is preferred, and when; and whether it was said that
-    /// it did not keep it.
+    /// The latest handover: its recipient, its time, and whether its failure has been logged. It is cleared when the
+    /// recipient is no longer preferred.
     handed: Mutex<Option<(HolderId, Instant, bool)>>,
 }
 
 impl Wish {
-    /// Since when this agent knows who is preferred.
+    /// Records the current preferred holder, and returns it with the time at which this agent learned of the
+    /// preference.
     pub fn since(&self, preferred: Option<&HolderId>) -> Option<(HolderId, Instant)> {
         lock(&self.handed).take_if(|(to, ..)| preferred != Some(to));
         let mut known = lock(&self.known);
@@ -29,7 +30,7 @@ impl Wish {
         known.clone()
     }
 
-    /// Whoever is preferred has to report again.
+    /// Forgets when the preference was learned, so that the next handover needs a new report from the preferred agent.
     pub fn ask_again(&self) {
         lock(&self.known).take();
     }
@@ -38,7 +39,8 @@ impl Wish {
         *lock(&self.handed) = Some((to.clone(), Instant::now(), false));
     }
 
-    /// Whether the preferred one was handed the role a short while ago, and here it is again; `Some(true)` if that is news.
+    /// Returns `Some` if the role has come back from a recent handover to the preferred agent. The value is true only
+    /// on the first such call, so that the caller logs the failure once.
     pub fn was_in_vain(&self) -> Option<bool> {
         let mut handed = lock(&self.handed);
         let (_, _, said) = handed.as_mut().filter(|(_, at, _)| at.elapsed() < NOT_AGAIN)?;

@@ -10,7 +10,7 @@ use tercet_core::secrets::MAX_VALUE_BYTES;
 
 const HEADER_BYTES: usize = 8;
 const MAX_FRAME_BYTES: usize = 1 << 20;
-/// Enough of a line to recognise the base64 of the largest value where the line is cut.
+/// How much of a line is buffered: enough to recognise the base64 of the largest secret where the line is cut.
 const MAX_JOINED_BYTES: usize = MAX_LINE_BYTES + 2 * MAX_VALUE_BYTES;
 const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
 const UNREADABLE: &str = "the engine's log format is not understood";
@@ -47,10 +47,11 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// A program that crashes may not end its last line.
+    /// Returns all lines, including an unterminated last line, which a crashing program may leave.
     pub fn finish(mut self) -> Vec<LogLine> {
         (0..STREAMS.len()).for_each(|stream| self.end_line(stream));
-        // Podman before 5.8 gives whole seconds. A reader continues after a time, so each line needs its own.
+        // Podman before 5.8 gives timestamps in whole seconds. Readers page by timestamp, so the lines of one second
+        // get distinct nanoseconds.
         let mut counts = BTreeMap::<LogTime, u64>::new();
         for line in self.lines.iter_mut().filter(|line| line.time.0.is_multiple_of(NANOS_PER_SECOND)) {
             let earlier = counts.entry(line.time).or_default();

@@ -7,7 +7,7 @@ use crate::agent::{Deployment, grant};
 use crate::leases::Held;
 
 impl Role {
-    /// The container as it should run now.
+    /// The container's configuration, with the currently deployed image.
     pub(super) fn container(&self) -> Option<ContainerConfig> {
         Some(ContainerConfig { image: self.deployed.as_ref()?.image(), ..self.config.container.clone()? })
     }
@@ -28,7 +28,8 @@ impl Role {
         engine.ensure(&self.tenure.of, config, folder).await
     }
 
-    /// Starts again what should run. An error says that it did not.
+    /// Restarts the role's container if it has exited. Returns an error whenever the container was down, even if the
+    /// restart succeeded.
     pub(super) async fn look_after(&self, held: &Held) -> Result<(), String> {
         let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) else { return Ok(()) };
         let trouble = |why: String| format!("container {}: {why}", container.name);

@@ -9,13 +9,15 @@ use tercet_core::secrets::SaltedValue;
 use tercet_core::services::Revision;
 use tercet_sealing::ValueKey;
 
-/// A checked value. It has no `Debug`, so that it cannot be logged.
+/// A verified secret value. It has no `Debug`, so that it cannot be logged.
 pub struct Value {
     pub id: Hash,
     pub bytes: Vec<u8>,
 }
 
-/// The values by name, or why these answers are not enough. Older nodes name no ids, and then a quorum must send the same value.
+/// Returns the revision's secret values by name, or why these answers are not enough. Each value must match the
+/// `valueId` in the assignment (PROTOCOL.md, "The register"), or one Byzantine cloud could substitute its own. Older
+/// nodes send no ids, and then a quorum must send the same value.
 pub fn assemble(
     service: &str,
     revision: &Revision,

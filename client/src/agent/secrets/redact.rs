@@ -6,7 +6,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use std::collections::BTreeSet;
 
 const MARK: &str = "[redacted]";
-/// Shorter values, and shorter lines of a value, occur in ordinary text. Hiding them there would reveal them.
+/// The minimum lengths of a redacted value, and of a redacted line of a value. Shorter strings occur in ordinary text,
+/// where redacting them would reveal them.
 const MIN_VALUE_BYTES: usize = 4;
 const MIN_LINE_BYTES: usize = 8;
 

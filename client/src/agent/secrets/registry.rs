@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 const DOCKER_HUB: &str = "docker.io";
 const FORMATS: &str = "it is neither USER:PASSWORD nor a Docker config.json";
 
-/// The credentials for this image's registry, from `USER:PASSWORD` or from Docker's config.json. Other registries' are left out.
+/// Builds the header from `USER:PASSWORD` or from Docker's config.json. It holds only the credentials for this image's
+/// registry.
 pub fn header(secret: &[u8], image: &str) -> Result<String, String> {
     let text = tercet_core::text::decode(secret).map_err(|_| FORMATS)?;
     let registry = registry_of(image);
