@@ -18,12 +18,12 @@ use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{CloudId, FedId, Hash, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Change, Grant, Release, SignedClaim, SignedVote, Spec};
 
-/// After such a part of its time a call is sent once more. Renewals begin when a third of a lease is over, and what runs
-/// under it is ended when three quarters are.
+/// A call is resent if it has no answer after 1/`SILENT` of its timeout. Time is short: renewal starts after a third of
+/// the lease's duration, and the holder's workload is stopped after three quarters.
 const SILENT: u32 = 8;
 
-/// Who holds a lease, and who stands for it, as one cloud knows it. Not [`Leader`] itself: that has more fields, and programs
-/// that take this one apart would have to name them.
+/// A lease's holder and candidates, as one cloud knows them. This is separate from [`Leader`], whose extra fields would
+/// break programs that destructure this type.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderView {
@@ -32,7 +32,7 @@ pub struct LeaderView {
     pub frozen: bool,
     pub preferred_holder: Option<HolderId>,
     pub elected: Option<HolderId>,
-    /// The best one first.
+    /// The candidates, highest-ranked first.
     pub candidates: Vec<Candidate>,
 }
 
@@ -48,8 +48,8 @@ fn call(method: Method, tenant: &TenantId, more: &[&str]) -> Call {
 }
 
 impl Client {
-    /// Creates the lease on one cloud, or changes who is preferred and whether it is frozen. The history shows `asked`,
-    /// with the time at which the cloud took it.
+    /// Creates the lease on one cloud, or changes its preferred holder and frozen flag. The history records `asked`,
+    /// with the time at which the cloud received the request.
     pub async fn put_lease(&self, cloud: &CloudId, spec: &Spec, asked: &Asked) -> Result<LeaseView, Error> {
         let call = call(Method::PUT, &spec.tenant, &[spec.lease.as_str()]);
         let call = call.json(&LeaseRequest::new(spec, asked)).once();
@@ -62,7 +62,7 @@ impl Client {
         Ok(answer.json::<Leases>()?.leases)
     }
 
-    /// One lease on one cloud, as its leader knows it, and when `candidate` may have it.
+    /// Reads a lease from one cloud's Raft leader, including the time until `candidate` may claim it.
     pub async fn lease(
         &self,
         cloud: &CloudId,
@@ -96,7 +96,7 @@ impl Client {
         Ok(self.send(route, &call).await?.json::<LeaseHistory>()?.changes)
     }
 
-    /// Asks one cloud for its vote. Whether it verifies is for the campaign to say.
+    /// Asks one cloud for its vote. The vote is not verified here; `Campaign::hear` does that.
     pub async fn vote_on_lease(
         &self,
         cloud: &CloudId,
@@ -110,14 +110,14 @@ impl Client {
         Ok(answer.json::<VoteAnswer>()?.vote(claim.clone()))
     }
 
-    /// Gives the lease back at one cloud.
+    /// Sends a release of the lease to one cloud.
     pub async fn release_lease(&self, cloud: &CloudId, release: &Release, within: Duration) -> Result<(), Error> {
         let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
         let call = call.json(&ReleaseRequest::from(release));
         self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
     }
 
-    /// Shows one cloud who holds the lease.
+    /// Shows a grant to one cloud, so that it learns the current holder.
     pub async fn show_grant(&self, cloud: &CloudId, grant: &Grant, within: Duration) -> Result<(), Error> {
         let claim = &grant.claim;
         let call = call(Method::PUT, &claim.tenant, &[claim.lease.as_str(), "grant"]);
@@ -125,14 +125,15 @@ impl Client {
         self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
     }
 
-    /// A lease is lost while a holder waits for an answer over a connection that a NAT has forgotten.
+    /// Sends a call, and resends it early if no answer comes. Otherwise a holder could lose its lease while it waits on
+    /// a connection that a NAT has dropped.
     async fn send_soon(&self, cloud: &CloudId, call: Call, patience: Patience) -> Result<Answer, Error> {
         let (route, call) = (Route::Only(cloud.clone()), bounded(call, patience));
         let silence = patience.total.map_or(call.attempt_timeout, |total| total / SILENT);
         self.send_in_time(&route, &call, patience, silence).await
     }
 
-    /// Who stands for a lease, as the first cloud that answers knows it.
+    /// A lease's holder and candidates, according to the first cloud that answers.
     pub async fn leader(&self, tenant: &TenantId, lease: &LeaseId) -> Result<LeaderView, Error> {
         self.leader_within(tenant, lease, self.patience()).await
     }
@@ -170,8 +171,8 @@ impl Client {
         self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
     }
 
-    /// Whether a cloud knows an agent by this secret, which no cloud shows: a report that is older than all others is refused as that only
-    /// if its signature is right.
+    /// Whether a cloud has this secret for the agent. Clouds never reveal secrets, so this sends a deliberately old
+    /// report: the cloud refuses it as a replay only if its MAC is correct.
     pub async fn is_key_of(
         &self,
         cloud: &CloudId,
@@ -196,20 +197,20 @@ impl Client {
         let answer = self.send(route, &Call::get(&["v1", "tenants", tenant.as_str(), "agents"])).await?;
         let mut agents = answer.json::<Agents>()?.agents;
         for agent in &mut agents {
-            // An older node shows them as they were sent.
+            // An older node returns the reasons for not being ready inside `standing`, as the agent sent them.
             agent.unready.append(&mut Standing::take_reasons(&mut agent.standing));
         }
         Ok(agents)
     }
 
-    /// The federation's public keys as the clouds know them now. Whoever uses them has to check that they are of the
-    /// federation that it trusts.
+    /// Fetches the current trust bundle. The caller must check that it belongs to the federation that the caller
+    /// trusts.
     pub async fn trust(&self) -> Result<TrustBundle, Error> {
         self.send(&Route::Any, &Call::get(&["v1", "trust"])).await?.json()
     }
 }
 
-/// One node may take half of the time, so that another one of its cloud can still be asked.
+/// Limits each attempt to half of the total timeout, so that another node of the same cloud can still be tried.
 fn bounded(call: Call, patience: Patience) -> Call {
     let most = call.attempt_timeout;
     call.attempt_timeout(patience.total.map_or(most, |total| most.min(total / 2)))

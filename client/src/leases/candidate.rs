@@ -17,24 +17,26 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a candidate waits at most until it looks again: a holder may release.
+/// The maximum interval at which a waiting candidate polls the clouds, since the holder may release early.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// How long a look at the clouds may take, and how long it waits for the others once enough have answered.
+/// The timeout of one poll of the clouds, and the extra wait for the remaining clouds once enough have answered.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOK_GRACE: Duration = Duration::from_millis(50);
-/// Pause after too few clouds answered, and the least one after a split vote.
+/// The maximum backoff after too few clouds answered, and the minimum backoff after a split vote.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
 const SPLIT_PAUSE: Duration = Duration::from_millis(50);
-/// How long clouds are told of a grant or a release.
+/// The timeout for sending a grant or a release to a cloud.
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long who releases waits for clouds that are still shown the grant. A tenure that one never sees is not in its history.
+/// The time that a release waits for requests that are still showing the grant to clouds. A cloud that never sees the
+/// grant omits the tenure from its history.
 const SHOW_GRACE: Duration = Duration::from_millis(500);
-/// How long who stops to wait is held up by taking votes back.
+/// The maximum time that a candidate spends withdrawing its claim when it gives up.
 const WITHDRAW: Duration = Duration::from_secs(2);
-/// How often a holder looks at its clock at least. A timer stands still while the machine sleeps, this clock does not.
+/// The maximum interval between a holder's reads of its clock. Timers stop while the machine is suspended, but that
+/// clock does not.
 const CLOCK_LOOK: Duration = Duration::from_millis(100);
 
-/// Somebody who wants a lease.
+/// A process that tries to acquire a lease.
 pub struct Candidate {
     shared: Arc<Shared>,
     waiting: watch::Sender<Waiting>,
@@ -47,12 +49,12 @@ pub struct Candidate {
 /// Why a candidate does not hold the lease yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Waiting {
-    /// Somebody else holds it, or better candidates are given their turn.
+    /// Another candidate holds the lease, or higher-ranked candidates may claim it first.
     #[default]
     Turn,
-    /// Too few clouds answer, or may vote: the last one's reason.
+    /// Too few clouds answer or may vote. The text is the latest error.
     Clouds(String),
-    /// Nobody new gets a vote.
+    /// The lease is frozen, so no new holder gets a vote.
     Frozen,
 }
 
@@ -64,23 +66,24 @@ struct Shared {
     campaign: Mutex<Campaign>,
     voters: Vec<CloudId>,
     duration: Duration,
-    /// Clouds that have to be shown the grant again.
+    /// The clouds that still have to be shown the grant.
     unaware: Mutex<BTreeSet<CloudId>>,
-    /// Has a receiver for each that is being shown it.
+    /// Each request that is showing the grant holds a receiver, so that a release can wait for those requests.
     showing: watch::Sender<()>,
-    /// Why a cloud last refused a vote for lack of a right. A viewer may look at a lease, so nothing else reveals that.
+    /// The latest `forbidden` error from a vote request. A read-only token can poll a lease, so only a vote request
+    /// reveals the missing permission.
     forbidden: Mutex<Option<String>>,
-    /// What was given back last.
+    /// The latest release that this candidate sent.
     released: Mutex<Option<Arc<Release>>>,
     renewed: watch::Sender<()>,
 }
 
-/// The lease is over; nothing may be done in its name.
+/// The lease has expired, and its former holder must stop acting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the lease is lost: it could not be renewed in time")]
 pub struct Lost;
 
-/// A lease that is held and renewed in the background, until this is released or dropped.
+/// A held lease. It is renewed in the background until this value is released or dropped.
 pub struct Held {
     shared: Arc<Shared>,
     renewing: JoinHandle<()>,
@@ -93,7 +96,7 @@ impl Drop for Held {
 }
 
 impl Candidate {
-    /// Learns from the clouds what lease that is. `trust` is what votes are verified with.
+    /// Creates a candidate, reading the lease's scope and duration from the clouds. Votes are verified against `trust`.
     pub async fn new(
         client: Arc<Client>,
         trust: TrustBundle,
@@ -124,19 +127,19 @@ impl Candidate {
         Ok(Self { shared: Arc::new(shared), waiting: watch::Sender::default(), holder, tenant, lease, is_strict })
     }
 
-    /// What `acquire` waits for, while it does.
+    /// Subscribes to the reason for which `acquire` is currently waiting.
     pub fn waiting(&self) -> watch::Receiver<Waiting> {
         self.waiting.subscribe()
     }
 
-    /// Takes votes back that were too few, for whoever stops to wait.
+    /// Withdraws a claim that got too few votes. Call this after cancelling `acquire`.
     pub async fn withdraw(&self) {
-        // Clouds that do not hear of it in time are told on.
+        // After the timeout, background tasks keep sending the release to the remaining clouds.
         let _ = timeout(WITHDRAW, self.shared.give_back(None)).await;
     }
 
-    /// Waits until it is this candidate's turn, and wins the lease. Gives up after `patience`, if there is one, and says what
-    /// was in the way. What is returned renews itself.
+    /// Waits until the lease is free, and acquires it. If `patience` is set, gives up after that time with an error
+    /// that names the obstacle. The returned lease renews itself.
     pub async fn acquire(&self, patience: Option<Duration>) -> Result<Held, Error> {
         let mut found = None;
         match patience {
@@ -153,7 +156,7 @@ impl Candidate {
                 }
             }
         }
-        // What was in the way is news again in the next wait.
+        // Reset the reason for waiting, so that subscribers are notified if it recurs in the next `acquire`.
         self.wait_for(Waiting::Turn);
         lock(&self.shared.unaware).extend(self.shared.voters.iter().cloned());
         self.shared.tell();
@@ -161,7 +164,7 @@ impl Candidate {
         Ok(Held { shared: self.shared.clone(), renewing })
     }
 
-    /// Returns once enough clouds have voted for this candidate. `found` is what was in the way at the last look.
+    /// Returns once enough clouds have voted for this candidate. Each poll stores its reason for waiting in `found`.
     async fn win(&self, found: &mut Option<Waiting>) {
         loop {
             let (plan, waiting) = self.look().await;
@@ -188,7 +191,7 @@ impl Candidate {
         }
     }
 
-    /// What was in the way for as long as this candidate waited.
+    /// Builds the error for a failed `acquire` from the last reason for waiting.
     fn not_won(&self, found: Option<Waiting>) -> Error {
         let lease = &self.lease;
         Error::NoQuorum(match found {
@@ -207,8 +210,8 @@ impl Candidate {
         });
     }
 
-    /// Asks all voters how the lease stands, and stops to wait as soon as enough are free, or soon after enough have
-    /// said that they are not.
+    /// Polls all voters for the lease's state. Returns as soon as enough are ready to vote, or shortly after enough
+    /// have answered that the candidate must wait.
     async fn look(&self) -> (Plan, Waiting) {
         let patience = Patience::once(LOOK_TIMEOUT.min(self.shared.duration));
         let ask = |cloud| self.shared.client.lease(cloud, &self.tenant, &self.lease, Some(&self.holder), patience);
@@ -250,7 +253,8 @@ impl Candidate {
     }
 }
 
-/// What the lease is like, as a quorum of clouds says: one that lies could name itself as its only voter.
+/// Reads the lease's scope and duration, on which a quorum of clouds must agree. Otherwise one Byzantine cloud could
+/// name itself as the only voter (compare PROTOCOL.md section 14, "Fencing").
 async fn spec(client: &Client, trust: &TrustBundle, tenant: &TenantId, lease: &LeaseId) -> Result<Spec, Error> {
     let patience = client.patience();
     let ask = |cloud| client.lease(cloud, tenant, lease, None, patience);
@@ -270,7 +274,7 @@ async fn spec(client: &Client, trust: &TrustBundle, tenant: &TenantId, lease: &L
                     return Ok(spec);
                 }
             }
-            // A cloud that refuses tells more than one that does not answer.
+            // Keep a refusal in preference to other errors, because it is more informative than a timeout.
             Err(error) if !matches!(why, Error::Refused(_)) => why = error,
             Err(_) => {}
         }
@@ -283,8 +287,8 @@ impl Shared {
         lock(&self.campaign)
     }
 
-    /// Sends one claim to all voters, and returns as soon as enough have voted, all have answered, or it is time for
-    /// another claim. Late votes are still heard until there is one.
+    /// Sends one claim to all voters, and returns whether it was granted. Returns once enough have voted, all have
+    /// answered, or the next claim is due. Late votes still count until the next claim is sent.
     async fn round(self: &Arc<Self>) -> bool {
         let until = Instant::now() + self.duration / Campaign::RENEWALS;
         let signed = Arc::new(self.campaign().ask(boottime()));
@@ -298,12 +302,12 @@ impl Shared {
                         let heard = shared.campaign().hear(vote.clone());
                         if let Err(Unusable::NotVoted(_)) = heard {
                             shared.learn(&cloud).await;
-                            // With the keys of a new epoch or signer set it may verify.
+                            // Retry, because the vote may be signed with the keys of a new epoch or signer set.
                             if let Err(Unusable::NotVoted(error)) = shared.campaign().hear(vote) {
                                 tracing::warn!(%cloud, "a vote does not verify; check that the context is of this cluster: {error}");
                             }
                         } else if let Some(release) = shared.released_meanwhile(&vote) {
-                            // The release may have overtaken the claim.
+                            // The release may have reached this cloud before the claim did, so send it again.
                             let _ = shared.client.release_lease(&cloud, &release, TELL_TIMEOUT).await;
                         }
                     }
@@ -316,7 +320,7 @@ impl Shared {
                         }
                     }
                 }
-                // Nobody listens any more once enough have voted.
+                // The send fails harmlessly if the round has already ended.
                 let _ = answered.send(());
             });
         }
@@ -329,19 +333,20 @@ impl Shared {
         self.campaign().is_granted()
     }
 
-    /// Takes over the epochs and signer sets that a cloud knows. It is asked itself, because the others may not know its newest yet.
+    /// Fetches new epochs and signer sets. It prefers to ask `cloud` itself, because the other clouds may not know its
+    /// newest keys yet.
     async fn learn(&self, cloud: &CloudId) {
         let mut trust = lock(&self.learned).clone();
         if let Err(error) = self.client.refresh_trust(&Route::Prefer(cloud.clone()), &mut trust).await {
             return tracing::debug!(%cloud, %error, "no trust bundle");
         }
-        // Another cloud may have been asked meanwhile.
+        // Merge instead of replacing, because a concurrent call may have fetched other keys.
         let mut learned = lock(&self.learned);
         learned.merge(trust.openings);
         self.campaign().learn(learned.openings.clone());
     }
 
-    /// The release of this vote's tenure, if it was given back.
+    /// The release of this vote's tenure, if the candidate has already sent one.
     fn released_meanwhile(&self, vote: &SignedVote) -> Option<Arc<Release>> {
         lock(&self.released).clone().filter(|release| release.token == vote.vote.claim.token)
     }
@@ -361,8 +366,8 @@ impl Shared {
         }
     }
 
-    /// Gives back what was gained. Returns once enough clouds know it for a successor to be granted the lease, or
-    /// when the time for telling is over.
+    /// Releases the tenure, or the votes of a failed claim. Returns once enough clouds have the release for a successor
+    /// to get a grant, or when all requests have ended or timed out.
     async fn give_back(self: &Arc<Self>, to: Option<HolderId>) {
         let Some(release) = self.campaign().release(to) else { return };
         let release: Arc<Release> = Arc::new(release);
@@ -390,7 +395,7 @@ impl Shared {
     }
 }
 
-/// Renews until the time is over.
+/// Renews the lease periodically, until it expires.
 async fn renew(shared: Arc<Shared>) {
     loop {
         let pause = shared.campaign().renews_in(boottime());
@@ -406,22 +411,22 @@ async fn renew(shared: Arc<Shared>) {
 }
 
 impl Held {
-    /// The grant, if this holder may still act. To be asked before each act.
+    /// Returns the grant if this holder may still act. Call this before each action.
     pub fn check(&self) -> Result<Grant, Lost> {
         self.shared.campaign().holds(boottime()).cloned().ok_or(Lost)
     }
 
-    /// How long the lease lasts from one renewal.
+    /// The lease's duration, which each renewal restarts.
     pub fn duration(&self) -> Duration {
         self.shared.duration
     }
 
-    /// How long this holder may still act, if nothing is renewed.
+    /// The time for which this holder may still act without another renewal.
     pub fn left(&self) -> Duration {
         self.shared.campaign().until().unwrap_or_default().saturating_sub(boottime())
     }
 
-    /// Returns once less than `margin` is left: renewals have failed for a while.
+    /// Returns once at most `margin` of the lease is left, which means that renewals have been failing.
     pub async fn ends_within(&self, margin: Duration) {
         let mut renewed = self.shared.renewed.subscribe();
         loop {
@@ -436,12 +441,12 @@ impl Held {
         }
     }
 
-    /// Returns once the time is over.
+    /// Returns once the lease has expired.
     pub async fn lost(&self) {
         self.ends_within(Duration::ZERO).await;
     }
 
-    /// Gives the lease back: to whoever comes, or to `to` alone. Who calls this has stopped to act.
+    /// Releases the lease to any candidate, or only to `to`. The caller must already have stopped acting.
     pub async fn release(self, to: Option<HolderId>) {
         self.renewing.abort();
         self.shared.give_back(to).await;
@@ -451,7 +456,7 @@ impl Held {
 
 fn random(most: Duration) -> Duration {
     let mut bytes = [0; 4];
-    // Without random bytes the pause is only less spread.
+    // If the random source fails, the backoff only loses its jitter.
     let _ = getrandom::fill(&mut bytes);
     SPLIT_PAUSE + most.saturating_sub(SPLIT_PAUSE).mul_f64(f64::from(u32::from_le_bytes(bytes)) / f64::from(u32::MAX))
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
-/// Elsewhere the monotonic clock counts sleep.
+/// On other systems, the monotonic clock is relied on to include the time spent suspended.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::CLOCK_MONOTONIC;
 
-/// Time since the machine started, sleep included.
+/// The time since the machine booted, including the time spent suspended.
 pub fn boottime() -> Duration {
-    // It fails only for a clock that the kernel does not have.
+    // The call fails only if the kernel lacks this clock. `Duration::MAX` then makes a held lease look expired.
     clock_gettime(CLOCK).map_or(Duration::MAX, Duration::from)
 }

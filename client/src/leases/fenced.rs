@@ -10,10 +10,10 @@ use tercet_core::leases::{Grant, Granted, NotGranted, Scope};
 use tercet_core::signature::PublicKey;
 use tercet_core::text;
 
-/// The largest file with a highest token, in bytes.
+/// The maximum size of the file that stores the highest token, in bytes.
 const MAX_FILE_BYTES: u64 = 4096;
 
-/// Why a resource refuses.
+/// The reason why a resource refuses a grant.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAdmitted {
     #[error(transparent)]
@@ -30,32 +30,33 @@ pub enum NotAdmitted {
     Storage(#[from] io::Error),
 }
 
-/// The guard of one resource. It remembers the highest token, in a file if it is given one, so that a
-/// restart forgets nothing.
+/// The fencing guard of one resource. It remembers the highest token that it has admitted, optionally in a file that
+/// survives restarts.
 pub struct FencedResource {
     trust: TrustBundle,
     tenant: TenantId,
     lease: LeaseId,
-    /// A grant of another scope would be made by fewer clouds, or by one that lies.
+    /// The only scope that is admitted. Otherwise one Byzantine cloud could sign a grant of scope `cloud` on its own
+    /// (PROTOCOL.md section 14, "Fencing").
     scope: Scope,
     highest: Option<(u64, PublicKey)>,
     file: Option<Kept>,
 }
 
-/// A file that one guard has for itself: two would not know each other's highest token.
+/// The token file and its exclusive lock. Two guards that shared a file would miss each other's highest token.
 struct Kept {
     path: PathBuf,
     _lock: fs::File,
 }
 
 impl FencedResource {
-    /// A guard that forgets with its process.
+    /// Creates a guard that keeps the highest token in memory only, and so forgets it on restart.
     pub fn new(trust: TrustBundle, tenant: TenantId, lease: LeaseId, scope: Scope) -> Self {
         Self { trust, tenant, lease, scope, highest: None, file: None }
     }
 
-    /// A guard that keeps the highest token in a file. A file that cannot be read is an error: without it old tokens
-    /// would be taken again; so is one that another guard has open.
+    /// Creates a guard that keeps the highest token in a file. Fails if another guard has the file open, or if the file
+    /// is unreadable, because starting without it would admit stale tokens.
     pub fn open(trust: TrustBundle, tenant: TenantId, lease: LeaseId, scope: Scope, file: PathBuf) -> io::Result<Self> {
         let lock = fs::File::create(beside(&file, ".lock"))?;
         if let Err(error) = lock.try_lock() {
@@ -66,7 +67,7 @@ impl FencedResource {
             Err(error) => return Err(error),
             Ok(found) if found.len() > MAX_FILE_BYTES => return Err(damaged(&file)),
             Ok(_) => {
-                // Whoever restored it may have used an editor.
+                // An operator may have restored the file with an editor, so accept the encodings that editors write.
                 let bytes = fs::read(&file)?;
                 Some(text::decode(&bytes).ok().and_then(|text| parse(&text)).ok_or_else(|| damaged(&file))?)
             }
@@ -75,7 +76,8 @@ impl FencedResource {
         Ok(Self { highest, file, ..Self::new(trust, tenant, lease, scope) })
     }
 
-    /// Takes a newer trust bundle, after a cloud opened an epoch or changed its signer set.
+    /// Replaces the trust bundle after a cloud opened an epoch or changed its signer set. A bundle of another
+    /// federation is ignored.
     pub fn learn(&mut self, trust: TrustBundle) {
         if trust.genesis == self.trust.genesis {
             self.trust = trust;
@@ -86,8 +88,8 @@ impl FencedResource {
         self.highest.map(|(token, _)| token)
     }
 
-    /// Verifies the grant (its text form) and that no higher token was seen. To be called with the same lock held as
-    /// the write that it admits.
+    /// Verifies a grant in its text form, and checks its fencing token. Call this under the same lock as the write that
+    /// it admits, or a newer holder could write in between.
     pub fn admit(&mut self, grant: &str) -> Result<Granted, NotAdmitted> {
         let granted = Grant::from_text(grant)?.verify(&self.trust.genesis, &self.trust.openings)?;
         if (&granted.tenant, &granted.lease) != (&self.tenant, &self.lease) {
@@ -98,6 +100,8 @@ impl FencedResource {
             return Err(NotAdmitted::OtherScope { scope: granted.scope, expected: self.scope.clone() });
         }
         let token = granted.fencing_token;
+        // Reject a lower token, and the same token from another session (PROTOCOL.md section 14, "Fencing"). Otherwise
+        // a paused former holder, or the second holder of a double vote, could still write.
         match self.highest {
             Some((highest, _)) if highest > token => return Err(NotAdmitted::StaleToken { token, highest }),
             Some((highest, session)) if highest == token && session != granted.session => {
@@ -106,6 +110,7 @@ impl FencedResource {
             Some((highest, _)) if highest == token => return Ok(granted),
             _ => {}
         }
+        // Store the token before admitting the write, so that a crash cannot let a lower token in again.
         if let Some(file) = &self.file {
             write(&file.path, &format!("{token} {}\n", granted.session))?;
         }
@@ -135,7 +140,7 @@ fn beside(file: &std::path::Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Replaces the file, and returns once that is on disk.
+/// Replaces the file atomically, and returns once the change is durable.
 fn write(file: &std::path::Path, text: &str) -> io::Result<()> {
     let fresh = beside(file, ".new");
     let mut out = fs::File::create(&fresh)?;

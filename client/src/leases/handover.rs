@@ -17,7 +17,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// How long a successor may take to reach the highest epoch. Epochs have no common unit, so "far behind" is measured in time.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// A handover that was possible when it was planned.
+/// A planned handover of a role, whose preconditions held when it was planned.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Handover {
@@ -31,18 +31,19 @@ pub struct Handover {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HandoverReport {
-    /// The successor's fencing token, and how long it took until the successor led.
+    /// The successor's fencing token, and the time until the successor became leader.
     pub result: Result<(u64, Duration), OperationError>,
-    /// The preferred holder afterwards. If the role had one, it is the successor, because the former one would take the role back.
+    /// The preferred holder after the handover. If the role had one and the handover succeeded, this is the successor,
+    /// because the former one would take the role back.
     pub preferred: Option<HolderId>,
-    /// The clouds that were not told of the handover.
+    /// The clouds that did not receive the handover request.
     pub missed: Vec<(CloudId, Error)>,
     /// The clouds that may still prefer another holder than `preferred`, each with that holder.
     pub not_restored: Vec<(CloudId, HolderId, Error)>,
 }
 
 impl Handover {
-    /// How long a handover may usually take.
+    /// The default timeout of a handover.
     pub const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Checks that `to` is a ready agent and, unless `force` is set, that it has caught up. Nothing is changed.
@@ -80,7 +81,8 @@ impl Handover {
         Spec { preferred: Some(self.to.clone()), ..self.role.clone() }
     }
 
-    /// Waits until the successor leads, the time is over or `interrupt` ends. Do not drop this future: it restores the preference last.
+    /// Runs the handover until the successor leads, `timeout` passes or `interrupt` completes. Do not drop this future,
+    /// because its last step restores the preferred holder.
     pub async fn run(
         &self,
         client: &Client,
@@ -90,7 +92,7 @@ impl Handover {
     ) -> HandoverReport {
         let (to, begun, mut missed) = (&self.to, Instant::now(), Vec::new());
         let moving = async {
-            // Without one cloud the request arrives all the same: the holder asks one that answers.
+            // A majority of clouds suffices, because the holder reads the preference from a cloud that answers.
             missed = client.put_lease_at_majority(&self.wanted(), asked).await?;
             Ok::<_, OperationError>((self.wait(client, timeout).await?, begun.elapsed()))
         };
@@ -143,7 +145,8 @@ impl Handover {
         }
     }
 
-    /// Replaces the preferred holder if it is still `now`, and nothing else: the role may have been changed meanwhile.
+    /// Changes the preferred holder to `then` if it is still `now`. The other settings are read again and kept, because
+    /// they may have changed meanwhile.
     async fn prefer_instead(
         &self,
         client: &Client,
@@ -185,7 +188,7 @@ async fn standing(client: &Client, route: &Route, (tenant, name): (&TenantId, &L
     client.send(route, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await?.json()
 }
 
-/// Why `from` cannot hand the role to `to`, as one cloud sees it.
+/// The reason, according to one cloud, why `from` cannot hand the role to `to`; `None` if it can.
 async fn obstacle(
     client: &Client,
     route: Route,
@@ -214,7 +217,8 @@ async fn obstacle(
     })
 }
 
-/// Why an agent is too far behind, as one cloud sees it.
+/// Waits for agent `to` to catch up, according to one cloud. Returns the reason for refusal if it is still behind after
+/// `CATCH_UP`.
 async fn lag(
     client: &Client,
     route: Route,
@@ -237,7 +241,7 @@ async fn lag(
     Ok(None)
 }
 
-/// Whether an agent says that it leads with this token: what starts with the role has started.
+/// Whether an agent reports that it leads with this token, which means that its promotion has finished.
 async fn leads(
     client: &Client,
     tenant: &TenantId,

@@ -1,5 +1,5 @@
-//! What the clouds say about a role, taken together. Each cloud votes independently, so no single answer tells who holds it.
-//! The scope says whose votes count, so one cloud must not choose it either.
+//! Combines the clouds' answers about a role. Each cloud votes independently, so no single answer identifies the
+//! holder. The scope decides whose votes count, so it must not be taken from a single cloud either.
 
 use super::LeaseView;
 use crate::client::Client;
@@ -13,7 +13,7 @@ use tercet_core::leases::{Asked, Scope, Spec};
 use tercet_core::rejection::Code;
 use tokio::time::{Instant, timeout_at};
 
-/// How long the other clouds are waited for once enough have answered.
+/// The extra wait for the remaining clouds once enough have answered.
 const GRACE: Duration = Duration::from_millis(300);
 
 /// Every cloud's answer about one role.
@@ -29,11 +29,11 @@ pub struct Views {
 /// A role's scope as one cloud reports it, and that cloud's unexpired vote.
 pub type Ballot<'a> = (&'a Scope, Option<(&'a HolderId, u64)>);
 
-/// Who holds a role, by the votes that some clouds report.
+/// A role's holder, derived from the votes that the answering clouds report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Holder<'a> {
-    /// With its fencing token.
+    /// The holder and its fencing token.
     Held(&'a HolderId, u64),
     Vacant,
     /// Too few of the clouds that vote on the role have answered, or they disagree on its scope.
@@ -41,8 +41,8 @@ pub enum Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    /// `votes` has each answering cloud with its unexpired vote. A quorum is counted in `clouds` of equal weight, which is how a reader
-    /// without the trust bundle sees it; only the grant decides.
+    /// Derives the holder from each answering cloud's unexpired vote. A reader without the trust bundle does not know
+    /// the weights, so this assumes `clouds` clouds of equal weight. Only a grant is authoritative.
     pub fn of(scope: &Scope, clouds: usize, votes: &[(&CloudId, Option<(&'a HolderId, u64)>)]) -> Self {
         let needed = votes_needed(scope, clouds);
         let votes = BTreeMap::from_iter(votes.iter().copied().filter(|(cloud, _)| is_voter(scope, cloud)));
@@ -64,13 +64,14 @@ impl<'a> Holder<'a> {
 }
 
 impl Views {
-    /// Asks all clouds; at least one has to know the role. Once enough have answered, a cloud that is away is not waited for.
+    /// Asks all clouds about a role, and fails if none of them returns it. Once enough have answered, the others get
+    /// only a short grace period.
     pub async fn ask(client: &Client, tenant: &TenantId, lease: &LeaseId) -> Result<Self, Error> {
         let (patience, clouds, mut this) = (client.patience(), client.clouds().len(), Self::default());
         let answers = client.gather(
             |cloud| async move {
                 let view = client.lease(&cloud, tenant, lease, None, patience).await?;
-                // Otherwise a change that is based on this view would go to another role.
+                // Refuse an answer about another role: a change based on it would be written to that role.
                 if (&view.cloud, &view.tenant, &view.name) != (&cloud, tenant, lease) {
                     return Err(Error::Protocol {
                         node: cloud.to_string(),
@@ -122,7 +123,7 @@ impl Views {
         let unlisted = Self { views: Vec::new(), silent: silent.clone(), unaware: lists.keys().cloned().collect() };
         let mut roles = BTreeMap::new();
         for (cloud, listed) in lists {
-            // A cloud speaks only for itself, and once for each role.
+            // Ignore views that a cloud reports for another cloud, and count each cloud once per role.
             for view in listed.into_iter().filter(|view| view.cloud == cloud) {
                 let role = roles.entry(view.name.clone()).or_insert_with(|| unlisted.clone());
                 if role.unaware.remove(&cloud) {
@@ -133,15 +134,15 @@ impl Views {
         roles
     }
 
-    /// What the role shall be like on all clouds after this change. What the change leaves alone they have to agree on:
-    /// else one cloud's answer would be put on the others.
+    /// Returns the settings to write to all clouds after `change`. The clouds must agree on the settings that `change`
+    /// leaves alone; otherwise one cloud's answer would overwrite the others.
     pub fn changed(&self, change: impl Fn(&mut Spec)) -> Result<Spec, OperationError> {
         self.expect_one_kind()?;
         let before: Vec<Spec> = self.views.iter().map(LeaseView::spec).collect();
         let mut specs = before.clone();
         specs.iter_mut().for_each(change);
         let mut spec = specs[0].clone();
-        // As typed, also where another tenant is the context's.
+        // The suggested commands name the tenant, because the user's context may default to another one.
         let name = format!("{} --tenant {}", spec.lease, spec.tenant);
         let refuse = |what: &str, said: &dyn Fn(&Spec) -> String, repair: String| {
             let said: Vec<String> =
@@ -156,7 +157,8 @@ impl Views {
             return refuse("whether the role is frozen", &|spec| spec.frozen.to_string(), repair);
         }
         if specs.iter().any(|other| other.preferred != spec.preferred) {
-            // Whoever settles that the role is frozen could not settle this first: each would wait for the other.
+            // If the clouds disagree on both settings, let a freeze or thaw through. Otherwise each repair command
+            // would demand that the other one be run first.
             if before.iter().all(|other| other.frozen == before[0].frozen) {
                 let repair = format!("`tercet role prefer {name} ID` (or --nobody in place of ID)");
                 let said = |spec: &Spec| spec.preferred.as_ref().map_or("nobody", HolderId::as_str).to_owned();
@@ -168,7 +170,7 @@ impl Views {
         Ok(spec)
     }
 
-    /// Refuses the word of one cloud, for a change that will be sent to the others.
+    /// Fails if only one cloud answered, because a change that is written to all clouds must not rest on one answer.
     pub fn expect_two(&self) -> Result<(), Error> {
         let [only] = &self.views[..] else { return Ok(()) };
         let others: String = self.silent.iter().map(|(cloud, error)| format!("\n  {cloud}: {error}")).collect();
@@ -176,7 +178,8 @@ impl Views {
         Err(Error::NoQuorum(format!("only {cloud} answers, and two clouds must agree on role {name}{others}")))
     }
 
-    /// Scope and lease never change: where clouds were told different ones somebody has to choose another name.
+    /// Fails if the clouds disagree on the role's scope or duration. These never change, so the only remedy is a role
+    /// with another name.
     pub fn expect_one_kind(&self) -> Result<(), OperationError> {
         let kind = |view: &LeaseView| (view.scope.clone(), view.lease_duration_ms);
         if self.views.iter().all(|view| kind(view) == kind(&self.views[0])) {
@@ -202,13 +205,14 @@ impl Views {
         self.views.iter().rev().max_by_key(support).expect("at least one cloud has the role")
     }
 
-    /// Who holds the role in a cluster of so many clouds, and with which fencing token. While only one cloud answers, its word
-    /// counts for a role of its own, so check [`Views::unconfirmed`] before you act.
+    /// The role's holder and fencing token, in a cluster of `clouds` clouds. If only one cloud answers and claims to be
+    /// the role's only voter, it is believed, so check [`Views::unconfirmed`] before you act.
     pub fn holder(&self, clouds: usize) -> Option<(&HolderId, u64)> {
         if let Holder::Held(holder, token) = self.standing(clouds) { Some((holder, token)) } else { None }
     }
 
-    /// Why these answers do not tell that nobody holds the role: too many of those who vote on it are silent, or the scope is disputed.
+    /// Returns an error if the answers show neither a holder nor a vacancy: too many voters are silent, or the scope is
+    /// disputed.
     pub fn unknown(&self, clouds: usize) -> Option<Error> {
         if self.standing(clouds) != Holder::Unknown {
             return None;
@@ -221,7 +225,8 @@ impl Views {
         Some(Error::NoQuorum(format!("the role's holder is unknown: {}; see `tercet status`", why.join("; "))))
     }
 
-    /// Why the role's scope, and with it the holder, is only one cloud's word.
+    /// Returns an error if no majority of clouds confirms the role's scope, so that the holder rests on one cloud's
+    /// answer.
     pub fn unconfirmed(&self, clouds: usize) -> Option<Error> {
         let LeaseView { cloud, name, .. } = self.views.first()?;
         let alone = || format!("only {cloud} answers, and two clouds must agree on the scope of role {name}");
@@ -237,7 +242,8 @@ impl Views {
 
     fn standing(&self, clouds: usize) -> Holder<'_> {
         match self.answers()[..] {
-            // A role of one cloud is meant to outlast the other two.
+            // Accept a lone answer, because a role of scope `cloud` must stay readable while the other two clouds are
+            // down.
             [(cloud, Some((scope, vote)))] => Holder::of(scope, clouds, &[(cloud, vote)]),
             ref answers => Holder::among(clouds, answers),
         }
@@ -253,7 +259,8 @@ impl Views {
 }
 
 impl Client {
-    /// Asks every cloud at once. Once `take` says that enough have answered, the others get a moment more and then count as silent.
+    /// Asks all clouds concurrently, and passes each answer to `take`. Once `take` returns true, the remaining clouds
+    /// get a short grace period, and are then passed to it as errors.
     pub async fn gather<T, F>(
         &self,
         ask: impl Fn(CloudId) -> F,
@@ -283,7 +290,8 @@ impl Client {
         }
     }
 
-    /// Changes a lease on every cloud that answers; more than half have to. Returns the others, each with its error.
+    /// Changes a lease on every cloud that answers. Fails if any cloud refuses, or unless a majority succeeds. Returns
+    /// the clouds that failed, each with its error.
     pub async fn put_lease_at_majority(&self, spec: &Spec, asked: &Asked) -> Result<Vec<(CloudId, Error)>, Error> {
         let mut puts = Vec::new();
         for cloud in self.clouds() {
@@ -298,7 +306,8 @@ impl Client {
     }
 }
 
-/// The only scope that a majority of clouds does not contradict. A role of one cloud may exist in that cloud alone.
+/// The role's scope, if exactly one scope has the support of a majority of clouds. A cloud without the role supports
+/// any scope, because a role of scope `cloud` may exist only in that cloud.
 fn confirmed_scope<'a>(clouds: usize, answers: &[(&CloudId, Option<Ballot<'a>>)]) -> Option<&'a Scope> {
     let support = |scope: &Scope| answers.iter().filter(|(_, it)| it.is_none_or(|it| it.0 == scope)).count();
     let mut scopes = answers.iter().filter_map(|(_, it)| Some((*it)?.0)).filter(|scope| support(scope) > clouds / 2);

@@ -13,15 +13,15 @@ use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Scope;
 
 const LEASES: Table<Lease> = Table::new(b'k');
-/// Those that were removed, with their last votes.
+/// Removed leases. Their last votes are kept, so that a re-created lease never reuses a token.
 const REMOVED: Table<Lease> = Table::new(b'q');
-/// Each lease's latest changes, by their number modulo how many are kept.
+/// Each lease's history, as a ring buffer keyed by the change's number modulo `MAX_HISTORY`.
 const CHANGES: Table<Change> = Table::new(b'j');
 
 impl Record for Lease {}
 impl Record for Change {}
 
-/// The vote, if the command asked for one.
+/// Applies a lease command. Returns this cloud's vote if the command was a claim.
 pub(crate) fn apply(mut scope: Scope<'_, Fact>, command: &Command) -> Answer<Option<Box<Vote>>> {
     let scope = &mut scope;
     match command {
@@ -108,6 +108,7 @@ fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, 
     if scope.rights.is_witness(scope.records, &claim.tenant, &claim.holder)? {
         return Err(Rejection::Witness(claim.holder.clone()).into());
     }
+    // A cloud votes once per key (PROTOCOL.md section 14, "Voting"), so a repeated claim gets the same bytes.
     if let Some(same) = lease.vote.as_ref().filter(|vote| vote.claim == *claim) {
         return Ok(same.clone());
     }
@@ -137,7 +138,8 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis) 
         holder = Some(claim.holder.clone());
         lease.released = Some(release.to.clone());
     }
-    // Also one that this cloud was only shown. That frees no vote which it gave to another.
+    // The release also ends a tenure that this cloud knows only from a grant. That does not free a vote which the cloud
+    // gave to another tenure.
     if let Some(tenure) = lease.tenure.as_mut().filter(|it| (it.token, it.session) == named && !it.released) {
         (tenure.ends, tenure.released) = (scope.now, true);
         let holder = holder.insert(tenure.holder.clone());
@@ -151,17 +153,20 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis) 
     Ok(())
 }
 
-/// Learns who holds the lease. Two grants with one token and different holders cannot both be honest.
+/// Records the current holder from a grant. A second grant with the same token for another holder or session is
+/// reported as split brain (PROTOCOL.md section 14, "A Byzantine cloud").
 fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     let claim = &grant.claim;
     let mut lease = expect(scope, &claim.tenant, &claim.lease)?;
     let known = lease.tenure.clone();
-    // What is known, or over, is no news and needs no look at its signatures.
+    // A grant of the known tenure or of an older one changes nothing, so its signatures need no verification.
     if known.as_ref().is_some_and(|known| known.token > claim.token || known.is_of(claim)) {
         return Ok(());
     }
     let granted = grant.verify(scope.cloud.genesis, &[scope.cloud.openings, scope.cloud.signer_sets].concat());
     let granted = granted.map_err(|error| Rejection::BadGrant(error.to_string()))?;
+    // Without this check, one Byzantine cloud could name any holder with a grant of scope `cloud` (PROTOCOL.md section
+    // 14, "Fencing").
     if grant.scope != lease.spec.scope {
         let why = format!("its scope is {}, but the lease has scope {}", grant.scope, lease.spec.scope);
         return Err(Rejection::BadGrant(why).into());
@@ -192,7 +197,7 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
         lease.transitions += 1;
     }
     lease.vacant_ms += vacant_ms.unwrap_or(0);
-    // The release may have come first.
+    // The tenure's release may have arrived before its grant.
     let of_vote = lease.vote.as_ref().is_some_and(|vote| vote.claim.is_of_tenure(claim));
     let released = of_vote && lease.released.is_some();
     lease.tenure = Some(Tenure {
@@ -231,7 +236,8 @@ fn change(scope: &mut Scope<'_, Fact>, lease: &mut Lease, asked: Asked, what: Wh
     CHANGES.put(scope.records, &place(tenant, name, number), &change);
 }
 
-/// Forgets the votes in a backup. Their holders may have been superseded since, and could otherwise renew their old tokens.
+/// Drops all lease votes from state that is restored from a backup. Their holders may have been superseded since the
+/// backup, and could otherwise renew their old tokens.
 pub(crate) fn drop_votes(records: &mut dyn RecordsMut, now: Millis) -> Result<(), Broken> {
     if mutant!(RestoreKeepsRoleVotes) {
         return Ok(());
@@ -265,7 +271,7 @@ fn expect(scope: &Scope<'_, Fact>, tenant: &TenantId, lease: &LeaseId) -> Answer
     Ok(find(scope.records, tenant, lease)?.ok_or_else(unknown)?)
 }
 
-/// The same, also if it was removed.
+/// Finds a lease, including one that was removed.
 fn known(records: &dyn Records, tenant: &TenantId, lease: &LeaseId) -> Result<Option<Lease>, Broken> {
     match find(records, tenant, lease)? {
         Some(lease) => Ok(Some(lease)),
@@ -277,7 +283,7 @@ pub(crate) fn find(records: &dyn Records, tenant: &TenantId, lease: &LeaseId) ->
     LEASES.get(records, &named(tenant, lease.as_str()))
 }
 
-/// A tenant's leases by name.
+/// A tenant's leases, sorted by name.
 pub(crate) fn all(records: &dyn Records, tenant: &TenantId) -> Result<Vec<Lease>, Broken> {
     LEASES.of(records, tenant, MAX_LEASES)
 }

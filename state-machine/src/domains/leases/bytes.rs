@@ -10,7 +10,7 @@ use crate::base::wire::{Reader, WireError, Writer, domain};
 
 /// The longest claim in bytes, without its signature.
 pub const CLAIM_BYTES: usize = 512;
-/// The largest grant that is read, in bytes: three clouds with nine signatures each fit.
+/// The maximum size of an encoded grant, in bytes. It fits three clouds with nine signatures each.
 pub const MAX_GRANT_BYTES: usize = 8 << 10;
 
 const GLOBAL: u8 = 1;
@@ -18,7 +18,7 @@ const STRICT: u8 = 2;
 const CLOUD: u8 = 3;
 
 impl Claim {
-    /// What the session signs.
+    /// The bytes of the claim that the session key signs.
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         self.write(Writer::new(domain::LEASE_CLAIM).raw(&fed.0)).finish()
     }
@@ -47,7 +47,7 @@ impl Claim {
 }
 
 impl Release {
-    /// What the session signs.
+    /// The bytes of the release that the session key signs.
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         let out = Writer::new(domain::LEASE_RELEASE)
             .raw(&fed.0)
@@ -63,7 +63,7 @@ impl Release {
 }
 
 impl Vote {
-    /// What the cloud's nodes sign.
+    /// The bytes of the vote that the cloud's nodes sign.
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         let out = Writer::new(domain::LEASE_VOTE).raw(&fed.0);
         let out = out.lp(self.cloud.as_str().as_bytes()).raw(&self.epoch.0);
@@ -72,7 +72,7 @@ impl Vote {
 }
 
 impl SignedVote {
-    /// Alone, as evidence has it.
+    /// Encodes a single signed vote, in the form that evidence uses (PROTOCOL.md section 12).
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let Vote { cloud, epoch, claim, scope, voted_at } = &self.vote;
         let out = Writer::default().lp(cloud.as_str().as_bytes()).raw(&epoch.0);
@@ -117,7 +117,7 @@ impl Grant {
         out.finish()
     }
 
-    /// Reads the form alone; what it proves is `verify`'s business.
+    /// Decodes a grant without checking its signatures or its quorum; `verify` checks those.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > MAX_GRANT_BYTES {
             return Err(WireError(format!("{} bytes, at most {MAX_GRANT_BYTES} are allowed", bytes.len())));

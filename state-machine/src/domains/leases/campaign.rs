@@ -14,26 +14,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What a cloud says of a lease to somebody who wants it.
+/// One cloud's answer to a candidate that asks when it may claim a lease, and with which token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Look {
     pub cloud: CloudId,
-    /// The least token of a new tenure.
+    /// The lowest fencing token that this cloud accepts for a new tenure.
     pub least_token: u64,
     /// Milliseconds until this cloud gives its vote to this candidate; `None` while the lease is frozen or the
     /// cloud may not vote.
     pub free_in_ms: Option<u64>,
 }
 
-/// What to do next, from what the clouds said.
+/// A candidate's next step, derived from the clouds' answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// Enough clouds are free: ask them.
+    /// Enough clouds are ready to vote: the candidate sends its claim now.
     Ask,
-    /// Not before then.
+    /// Enough clouds will be ready to vote after this delay.
     Wait(Duration),
-    /// Too few clouds answered, or may vote.
+    /// Too few clouds answered or are allowed to vote.
     Unreachable,
 }
 
@@ -55,7 +55,7 @@ pub struct Campaign {
     holder: HolderId,
     key: SigningKey,
     token: u64,
-    /// What was asked last, and when: votes count for it alone.
+    /// The latest claim and the time at which it was sent. Only votes for this claim count.
     round: Option<Round>,
     held: Option<(Grant, Duration)>,
 }
@@ -68,11 +68,12 @@ struct Round {
 }
 
 impl Campaign {
-    /// A lease is renewed so many times in its duration, and no round of votes takes longer than the time between two: a
-    /// cloud that hangs must not hold up the next one.
+    /// The number of renewals per lease duration. A round of voting times out after one renewal interval, so an
+    /// unresponsive cloud cannot delay the next round.
     pub const RENEWALS: u32 = 3;
 
-    /// `key` is fresh for each campaign: it tells this process from another one of the same name.
+    /// Starts a campaign. `key` must be new for each one, because it distinguishes this process from others with the
+    /// same holder name.
     pub fn new(genesis: Genesis, openings: Vec<Opening>, spec: Spec, holder: HolderId, key: SigningKey) -> Self {
         Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None }
     }
@@ -81,7 +82,7 @@ impl Campaign {
         &self.spec
     }
 
-    /// A cloud opened another epoch, or has another signer set.
+    /// Replaces the keys that verify votes, after a cloud opened a new epoch or changed its signer set.
     pub fn learn(&mut self, openings: Vec<Opening>) {
         self.openings = openings;
     }
@@ -94,10 +95,12 @@ impl Campaign {
         }
     }
 
-    /// Whether to ask now. Asking while too few clouds are free would only split their votes.
+    /// Decides whether to send a claim now, and chooses its token. A claim sent while too few clouds are ready to vote
+    /// would only split their votes.
     pub fn plan(&mut self, looks: &[Look]) -> Plan {
-        // A cloud that asks for tokens which the others would refuse is left out, or it could keep everybody out.
-        // If all do, the federation opened an epoch that this candidate does not know.
+        // Ignore a cloud that demands a token beyond the current range: the others would refuse that token, so one
+        // Byzantine cloud could block every candidate. If all clouds demand one, a cloud has opened an epoch that this
+        // candidate does not know yet.
         let mut usable: Vec<&Look> = looks.iter().filter(|look| self.may_be_granted(look.least_token)).collect();
         if usable.is_empty() {
             usable = looks.iter().collect();
@@ -106,10 +109,11 @@ impl Campaign {
             None => Plan::Unreachable,
             Some(wait @ 1..) => Plan::Wait(Duration::from_millis(wait)),
             Some(0) => {
-                // Not beyond what a cloud asks for that is not free: it may just have voted for another candidate, and
-                // the one of the two who does not win has to leave a vote that can still join the other one's tenure.
+                // Take the token only from clouds that are ready to vote. A busy cloud may just have voted for a rival.
+                // If this candidate outbid the rival and lost, its voters would hold a higher token than the winner's,
+                // and could not join the winner's tenure.
                 usable.retain(|look| look.free_in_ms == Some(0));
-                // Nor far beyond what is enough, which may be a lie.
+                // Also ignore a demand far above the token that satisfies a quorum: it may come from a Byzantine cloud.
                 let enough = self.quorum(usable.iter().map(|look| (look.least_token, &look.cloud))).unwrap_or_default();
                 usable.retain(|look| look.least_token <= enough.saturating_add(TOKEN_SPREAD));
                 usable.iter().for_each(|look| self.at_least(look.least_token));
@@ -118,7 +122,8 @@ impl Campaign {
         }
     }
 
-    /// The least number that enough clouds do not exceed.
+    /// Given one number from each cloud, returns the smallest value such that the clouds at or below it suffice for a
+    /// grant.
     fn quorum<'a>(&self, said: impl Iterator<Item = (u64, &'a CloudId)>) -> Option<u64> {
         let mut said: Vec<(u64, &CloudId)> = said.collect();
         said.sort_unstable();
@@ -129,7 +134,7 @@ impl Campaign {
         })
     }
 
-    /// Whether clouds that know the same epochs may vote for this token.
+    /// Whether the token does not exceed the current token range, according to the epochs that this candidate knows.
     fn may_be_granted(&self, token: u64) -> bool {
         let newest = |cloud: &CloudId| {
             let epochs = self.openings.iter().filter(|opening| opening.cloud == *cloud);
@@ -147,14 +152,15 @@ impl Campaign {
         }
     }
 
-    /// A new tenure has to have at least this token.
+    /// Raises the token of the next tenure to at least `token`. It has no effect while a claim is outstanding or held.
     pub fn at_least(&mut self, token: u64) {
         if self.round.is_none() {
             self.token = self.token.max(token);
         }
     }
 
-    /// The next claim, to all voters: the first of a tenure, or a renewal. `now` is read before it is sent.
+    /// Builds the next claim for all voters: the first of a tenure, or a renewal. The caller must read `now` before it
+    /// sends the claim (PROTOCOL.md section 14, "Time"), or the holder could act after the clouds' wait has ended.
     pub fn ask(&mut self, now: Duration) -> SignedClaim {
         let renewal = self.round.as_ref().map_or(0, |round| round.claim.renewal + 1);
         let claim = Claim {
@@ -170,7 +176,9 @@ impl Campaign {
         claim.sign(&self.genesis.fed_id(), &self.key)
     }
 
-    /// Takes a vote for the last claim. Answers to earlier ones do not count: their clock ran before.
+    /// Verifies and counts a vote for the latest claim. A vote for an earlier claim is refused: its cloud started to
+    /// wait before the latest claim was sent, so it does not cover the time that this claim would grant (PROTOCOL.md
+    /// section 14, "Time").
     pub fn hear(&mut self, vote: SignedVote) -> Result<(), Unusable> {
         let cloud = vote.vote.cloud.clone();
         let Some(round) = self.round.as_mut() else { return Err(Unusable::OtherClaim(cloud)) };
@@ -182,24 +190,25 @@ impl Campaign {
         if self.spec.scope.is_met(&self.genesis, &round.votes.keys().collect()) {
             let votes = round.votes.values().cloned().collect();
             let grant = Grant { claim: round.claim.clone(), scope: self.spec.scope.clone(), votes };
+            // The duration counts from before the claim was sent, and so from before any cloud began to wait.
             let until = round.asked_at + Duration::from_millis(u64::from(self.spec.duration_ms));
             self.held = Some((grant, until));
         }
         Ok(())
     }
 
-    /// The grant, if the holder may still act at `now`. Look before each act.
+    /// The grant, if the holder may still act at `now`. Call this before each action.
     pub fn holds(&self, now: Duration) -> Option<&Grant> {
         self.held.as_ref().filter(|(_, until)| now < *until || mutant!(LeaseHeldTooLong)).map(|(grant, _)| grant)
     }
 
-    /// Until when the holder may act.
+    /// The time until which the holder may act, on the caller's clock.
     pub fn until(&self) -> Option<Duration> {
         self.held.as_ref().map(|(_, until)| *until)
     }
 
-    /// How long the holder waits until it renews. That counts from its claim, as the lease does: slow votes shorten the wait, and not
-    /// the time that the next ones have. A claim that brought too few is followed by another one soon.
+    /// The time until the next renewal. Like the lease, the interval starts when the claim is sent, so slow votes
+    /// shorten this pause and not the time left for the next round. A claim that got too few votes is retried sooner.
     pub fn renews_in(&self, now: Duration) -> Duration {
         let turn = Duration::from_millis(u64::from(self.spec.duration_ms)) / Self::RENEWALS;
         match &self.round {
@@ -208,14 +217,14 @@ impl Campaign {
         }
     }
 
-    /// Whether the last claim got its votes.
+    /// Whether the latest claim got enough votes for a grant.
     pub fn is_granted(&self) -> bool {
         let asked = self.round.as_ref().map(|round| &round.claim);
         self.held.as_ref().map(|(grant, _)| &grant.claim) == asked && asked.is_some()
     }
 
-    /// Ends the tenure, or takes back votes that were too few. `None` if nothing was asked for. Who calls
-    /// this has stopped to act.
+    /// Ends the tenure, or withdraws a claim that got too few votes. Returns `None` if no claim was sent. The caller
+    /// must already have stopped acting, because the clouds may vote for a successor at once.
     pub fn release(&mut self, to: Option<HolderId>) -> Option<Release> {
         let round = self.round.take()?;
         self.held = None;

@@ -53,7 +53,7 @@ impl Materialized for RoleSpec {
         let (tenant, name) = id.in_tenant().expect("it was checked");
         let lease = LeaseId::new(name).expect("it was checked");
         let mut asked = Asked { by: by.account.clone(), why: Some(by.why.clone()), at: by.at };
-        // A change may say more than a line of history has room for, and the register has all of it.
+        // The reason of a register change may not fit a history row. It is then omitted here; the register keeps it.
         if asked.check().is_err() {
             asked.why = None;
         }

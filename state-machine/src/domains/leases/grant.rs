@@ -19,7 +19,7 @@ pub struct SignedVote {
     pub signatures: Vec<(NodeId, Signature)>,
 }
 
-/// Why a vote counts for nothing.
+/// The reason why a vote fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotVoted {
     #[error("epoch {epoch} of {cloud} is not in the trust bundle; get a newer bundle")]
@@ -30,16 +30,16 @@ pub enum NotVoted {
     NotSigned { cloud: CloudId, threshold: u32 },
 }
 
-/// The clouds' votes for one claim: as many as the lease's scope asks for.
+/// The clouds' votes for one claim, enough to meet the lease's scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub claim: Claim,
     pub scope: Scope,
-    /// Sorted by cloud.
+    /// The votes, sorted by cloud.
     pub votes: Vec<SignedVote>,
 }
 
-/// Why a grant proves nothing.
+/// The reason why a grant fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotGranted {
     #[error(transparent)]
@@ -52,7 +52,7 @@ pub enum NotGranted {
     Malformed(String),
 }
 
-/// What a verified grant says.
+/// The contents of a verified grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Granted {
@@ -64,10 +64,10 @@ pub struct Granted {
     pub fencing_token: u64,
     pub renewal: u64,
     pub clouds: Vec<CloudId>,
-    /// The first of the votes, by its cloud's wall clock.
+    /// The earliest wall-clock time among the grant's votes.
     pub acquired_at: WallMillis,
-    /// No later than this does the holder act on this grant, by the wall clock of the cloud that voted first. Wall
-    /// clocks can be wrong: what protects a resource is that it refuses lower tokens.
+    /// The latest time at which the holder acts on this grant, by the wall clock of the cloud that voted first. Wall
+    /// clocks can be wrong, so a resource must rely on the fencing token instead.
     pub expires_at: WallMillis,
 }
 
@@ -78,7 +78,8 @@ impl Vote {
 }
 
 impl SignedVote {
-    /// Checks it against the epochs and signer sets that the verifier knows, each signed by its cloud's root key.
+    /// Verifies the vote against the known epochs and signer sets (PROTOCOL.md section 14, "To verify a grant", steps 1
+    /// and 2). These must be signed by the cloud's root key; otherwise anyone could supply keys and forge a vote.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotVoted> {
         let (fed, vote) = (genesis.fed_id(), &self.vote);
         let is_epoch =
@@ -94,7 +95,8 @@ impl SignedVote {
         self.verify_in(&fed, opening)
     }
 
-    /// The same in an epoch that is known to be good.
+    /// Verifies the vote against one opening or signer set that the caller already trusts. Exactly the threshold of
+    /// distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote for it.
     pub fn verify_in(&self, fed: &FedId, opening: &Opening) -> Result<(), NotVoted> {
         let not_signed = || NotVoted::NotSigned { cloud: self.vote.cloud.clone(), threshold: opening.threshold };
         let sorted = self.signatures.windows(2).all(|pair| pair[0].0 < pair[1].0);
@@ -110,7 +112,7 @@ impl SignedVote {
 }
 
 impl Scope {
-    /// Whether the votes of these clouds are a grant.
+    /// Whether the votes of these clouds suffice for a grant of this scope.
     pub fn is_met(&self, genesis: &Genesis, voters: &BTreeSet<&CloudId>) -> bool {
         let weight: u64 = voters.iter().map(|cloud| genesis.weight(cloud)).sum();
         match self {
@@ -123,8 +125,9 @@ impl Scope {
 }
 
 impl Grant {
-    /// Checks every signature, and that the votes are enough for the scope which they name. `openings` are
-    /// the epochs that the verifier knows.
+    /// Verifies every vote, and that the voters suffice for the grant's own scope (PROTOCOL.md section 14, "To verify a
+    /// grant"). The caller must check that this is the scope it expects. `openings` are the known epochs and signer
+    /// sets.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<Granted, NotGranted> {
         let sorted = self.votes.windows(2).all(|pair| pair[0].vote.cloud < pair[1].vote.cloud);
         let alike = |signed: &SignedVote| (&signed.vote.claim, &signed.vote.scope) == (&self.claim, &self.scope);
@@ -156,7 +159,7 @@ impl Grant {
         })
     }
 
-    /// One line for headers and environment variables: its bytes in URL-safe base64 without padding (RFC 4648).
+    /// The grant's text form for headers and environment variables: URL-safe base64 without padding (RFC 4648).
     pub fn to_text(&self) -> String {
         BASE64.encode(self.bytes())
     }

@@ -11,7 +11,8 @@ use crate::domains::scope::Cloud;
 use std::time::Duration;
 
 impl Lease {
-    /// What somebody who wants the lease has to know, given how long this leader has known the latest vote.
+    /// Tells a candidate when it may claim the lease, and with which token. `known_for` is the time for which the Raft
+    /// leader has known the latest vote.
     pub fn look(
         &self,
         cloud: &Cloud<'_>,
@@ -25,25 +26,27 @@ impl Lease {
             true => Duration::ZERO,
             false => (wait_for(self.spec.duration_ms) + self.courtesy(candidate, election)).saturating_sub(known_for),
         };
-        // Rounded up: who comes too early has to come again.
+        // Round up, because a candidate that claims too early is refused and has to retry.
         let left = left.as_nanos().div_ceil(1_000_000) as u64;
         Look { cloud: cloud.id.clone(), least_token: self.least_token(cloud), free_in_ms: (!never).then_some(left) }
     }
 
-    /// Whether the claim gets this cloud's vote, given how long this leader has known the latest vote; if so,
-    /// the vote that was waited out, which the entry has to name. What was voted before this cloud lost its state nobody
-    /// knows, so the first vote on a lease waits as well.
+    /// Decides on the Raft leader whether the claim gets this cloud's vote. `known_for` is the time for which the
+    /// leader has known the latest vote. Returns that vote's ballot if it has expired; the Raft entry must name it.
     pub fn judge(&self, cloud: &Cloud<'_>, claim: &Claim, known_for: Duration) -> Result<Option<Ballot>, Rejection> {
         let left = self.left(known_for);
         let waited_out = if left.is_zero() { self.ballot() } else { None };
         self.admits(cloud, claim, waited_out)?;
+        // The first vote on a lease also waits W (PROTOCOL.md section 14, "Voting"). The cloud may have lost its state,
+        // and the holder of a forgotten vote may still be acting.
         if self.vote.is_none() && !left.is_zero() {
             return Err(Rejection::LeaseWaits { lease: self.spec.lease.clone(), left_ms: left.as_millis() as u64 });
         }
         Ok(waited_out)
     }
 
-    /// The same, given the vote that the leader waited out.
+    /// Checks a claim against the rules of PROTOCOL.md section 14, "Voting". `waited_out` is the vote that the Raft
+    /// leader saw expire.
     pub(super) fn admits(&self, cloud: &Cloud<'_>, claim: &Claim, waited_out: Option<Ballot>) -> Result<(), Rejection> {
         if !cloud.may_vote {
             return Err(Rejection::EpochNotOpen);
@@ -57,13 +60,16 @@ impl Lease {
                 spec.lease
             )));
         }
+        // The wait W is computed from the lease's duration (PROTOCOL.md section 14, "Time"). A holder that claimed a
+        // longer one would still be acting when its successor gets a vote.
         if claim.duration_ms != spec.duration_ms {
             let (asked, is) = (claim.duration_ms, spec.duration_ms);
             return Err(Rejection::BadLease(format!("{} lasts {is} ms, but the claim asks for {asked}", spec.lease)));
         }
         let known = self.vote.as_ref();
         if let Some(vote) = known.filter(|vote| vote.claim.is_of_tenure(claim)) {
-            // A tenure that was released is over for good.
+            // The tenure that has this cloud's vote may renew without waiting. A released tenure cannot be resumed,
+            // because its successor may already be acting (PROTOCOL.md section 14, "Voting").
             if claim.renewal >= vote.claim.renewal && self.released.is_none() {
                 return Ok(());
             }
@@ -71,15 +77,17 @@ impl Lease {
         }
         let least = self.least_token(cloud);
         let floor = floor(cloud);
-        // A cloud that was away when a tenure began, or voted for somebody else who did not win, may join it once it
-        // was shown the grant: the quorum that voted for this token has no vote left for another claim with it. A
-        // tenure from before a cloud was renewed it does not join: what came after that may be forgotten.
+        // A cloud that missed the start of a tenure, or backed the loser of a split vote, may join the tenure once it
+        // was shown the grant (PROTOCOL.md section 14, "Voting", third case). This is safe because the grant's quorum
+        // votes for no other claim with that token. A tenure from before a cloud's renewal is not joined, because the
+        // votes for its successors may have been lost.
         let shown = self.tenure.as_ref().is_some_and(|tenure| tenure.is_of(claim));
         let joins = shown && claim.token > floor && known.is_none_or(|vote| vote.claim.ballot() < claim.ballot());
         if claim.token < least && !joins {
             return Err(Rejection::StaleToken { lease: spec.lease.clone(), least });
         }
-        // What is granted now has to lie below the floor of a cloud that is renewed later, and leave room for what follows.
+        // The token has an upper bound (PROTOCOL.md section 14, "Voting"). Without it, one claim could exhaust the
+        // token range, or exceed the floor that applies after a cloud's next renewal, and tokens could then repeat.
         let most = least.saturating_add(2 * TOKEN_SPREAD).min(floor.saturating_add(TOKENS_BETWEEN_RENEWALS - 1));
         if !joins && claim.token > most {
             return Err(Rejection::BadLease(format!(
@@ -90,6 +98,8 @@ impl Lease {
         if spec.frozen {
             return Err(Rejection::LeaseFrozen(spec.lease.clone()));
         }
+        // A new tenure needs the previous one to be released or expired (PROTOCOL.md section 14, "Voting"). The expired
+        // vote must still be the latest: if a renewal was applied meanwhile, its holder is still acting.
         let out_of_time = waited_out == self.ballot() || mutant!(LeaseVoteNotNamed);
         match known {
             Some(vote) if !self.is_free_for(Some(&claim.holder)) && !out_of_time => Err(Rejection::LeaseHeld {
@@ -101,7 +111,8 @@ impl Lease {
         }
     }
 
-    /// The least token of a new tenure: beyond every token voted for here.
+    /// The lowest token for a new tenure. It is above the floor and above every token that this cloud has voted for or
+    /// was shown (PROTOCOL.md section 14, "Voting"); otherwise two tenures could share a token, and fencing would fail.
     pub fn least_token(&self, cloud: &Cloud<'_>) -> u64 {
         let voted = self.vote.as_ref().map_or(0, |vote| vote.claim.token);
         let shown = self.tenure.as_ref().map_or(0, |tenure| tenure.token);
@@ -113,8 +124,8 @@ impl Lease {
     }
 }
 
-/// A cloud that lost its state lost which tokens it voted for, so its new ones lie beyond all that could be
-/// granted before it was renewed.
+/// The floor of the current token range. A cloud that lost its state forgot which tokens it voted for, so each renewal
+/// of a cloud raises the floor above all tokens that could have been granted before.
 fn floor(cloud: &Cloud<'_>) -> u64 {
     if mutant!(LeaseFloorIgnored) {
         return 0;

@@ -36,59 +36,61 @@ use std::time::Duration;
 /// The shortest and the longest duration of a lease, in milliseconds.
 pub const MIN_DURATION_MS: u32 = 200;
 pub const MAX_DURATION_MS: u32 = 600_000;
-/// The most changes of one lease that are kept in its history; older ones are written over.
+/// The maximum number of changes in the history of one lease. Older ones are overwritten.
 pub const MAX_HISTORY: u64 = 1_000;
 
-/// How many fencing tokens there are until a cloud is renewed.
+/// The size of the current range of fencing tokens. Renewing a cloud (a new epoch) moves all leases to the next range.
 const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
-/// By how much the tokens that two clouds ask for may differ, for a candidate that heeds both. A cloud votes for
-/// tokens up to twice as far beyond the least one, so a liar uses them up in tens of thousands of tenures and not in one.
+/// The maximum by which a candidate raises its token beyond the one that a quorum requires, to satisfy another cloud. A
+/// cloud votes for tokens up to twice this far beyond its least one, so a Byzantine party needs tens of thousands of
+/// tenures, not one, to exhaust the range.
 const TOKEN_SPREAD: u64 = 1 << 16;
 
-/// How long the others leave a free lease to whoever is preferred or elected, at most.
+/// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
 const MAX_COURTESY: Duration = Duration::from_secs(1);
 
-/// By how much a clock may run wrong against another: r = 1 %, as a fraction.
+/// The maximum tolerated error in a clock's rate, r = 1 %, as (numerator, denominator).
 const DRIFT: (u64, u64) = (1, 100);
 
-/// How many votes are a grant.
+/// The clouds whose votes are needed to grant a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Scope {
-    /// One cloud's Raft group alone. Gone while that cloud is.
+    /// One cloud's vote suffices. The lease is unavailable while that cloud is down.
     Cloud(CloudId),
-    /// A quorum of the clouds: goes on without any one of them. A lying cloud can vote twice, and so help
-    /// two holders to a grant with one token; the two grants convict it.
+    /// A quorum of clouds must vote, so the lease survives the loss of one cloud. A Byzantine cloud can vote twice and
+    /// give two holders grants with the same token; two such grants for the same renewal convict it.
     Global,
-    /// All clouds: one holder even if two of them lie, and none while any of them is away.
+    /// All clouds must vote. The lease has at most one holder even if two clouds are Byzantine, but it is unavailable
+    /// while any cloud is down.
     Strict,
 }
 
-/// A lease as an operator puts it on a cloud. Scope and duration never change.
+/// A lease's settings on one cloud. Scope and duration never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     pub tenant: TenantId,
     pub lease: LeaseId,
     pub scope: Scope,
     pub duration_ms: u32,
-    /// Other candidates let this one go first.
+    /// The preferred holder. Other candidates delay their claims so that it can go first.
     pub preferred: Option<HolderId>,
-    /// Nobody new gets a vote; who holds the lease may go on.
+    /// While the lease is frozen, no new tenure gets a vote. The current holder may still renew.
     pub frozen: bool,
 }
 
-/// A candidate's request for a cloud's vote. (lease, token, renewal) is its key: a cloud answers it once.
+/// A candidate's request for a cloud's vote. A cloud votes once per key (lease, token, renewal).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub tenant: TenantId,
     pub lease: LeaseId,
     /// The fencing token: a new one for each tenure.
     pub token: u64,
-    /// 0 for the first request of a tenure, and more each time.
+    /// The claim's number within its tenure: 0 for the first claim, and one more for each renewal.
     pub renewal: u64,
     pub holder: HolderId,
-    /// The key of this very process: one that starts again under the same name is another holder, and
-    /// never counts votes that its predecessor asked for.
+    /// The public key of the claiming process. A process that restarts under the same name has a new key, so it is a
+    /// new holder and cannot count the votes that its predecessor requested.
     pub session: PublicKey,
     pub duration_ms: u32,
 }
@@ -100,30 +102,31 @@ pub struct SignedClaim {
     pub signature: Signature,
 }
 
-/// "I act no more under this token." Clouds need not wait for time to pass.
+/// A holder's signed statement that it has stopped acting under a token. Clouds may then vote for the next holder
+/// without waiting for the lease to expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub tenant: TenantId,
     pub lease: LeaseId,
     pub token: u64,
     pub session: PublicKey,
-    /// For everybody else the wait stands: a planned handover.
+    /// The successor in a planned handover. All other candidates must still wait for the lease to expire.
     pub to: Option<HolderId>,
     pub signature: Signature,
 }
 
-/// A cloud's answer to a claim.
+/// A cloud's vote for a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     pub cloud: CloudId,
     pub epoch: EpochId,
     pub claim: Claim,
     pub scope: Scope,
-    /// The cloud's wall clock: displayed, and decides nothing.
+    /// The time of the vote by the cloud's wall clock, for display only.
     pub voted_at: WallMillis,
 }
 
-/// Which vote is meant: a tenure and how often it was renewed.
+/// Identifies one vote on a lease by its fencing token and renewal number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ballot {
@@ -137,19 +140,20 @@ pub struct Lease {
     pub spec: Spec,
     /// This cloud's latest vote.
     pub vote: Option<Vote>,
-    /// Set once the holder of that vote released it: for whom, if it named somebody.
+    /// `Some` once the holder has released the tenure of the latest vote. The inner value is the successor, if the
+    /// release named one.
     pub released: Option<Option<HolderId>>,
-    /// The latest grant that this cloud was shown.
+    /// The tenure of the latest grant that was shown to this cloud.
     pub tenure: Option<Tenure>,
-    /// How often the lease changed hands, as far as this cloud was shown.
+    /// The number of changes of holder among the grants shown to this cloud.
     pub transitions: u64,
-    /// How long nobody held it between two tenures, all together.
+    /// The total time without a holder between tenures, in milliseconds.
     pub vacant_ms: u64,
-    /// Rows of history so far; the next one gets this number.
+    /// The number of history rows written so far, which is also the number of the next row.
     pub changes: u64,
 }
 
-/// A grant as this cloud remembers it.
+/// One holder's term under one fencing token, as this cloud recorded it from a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tenure {
@@ -158,11 +162,11 @@ pub struct Tenure {
     pub token: u64,
     pub acquired_at: WallMillis,
     pub released: bool,
-    /// Nobody could act from here on, by this cloud's logged time; moves on with each vote.
+    /// The logged time after which the holder may no longer act. Each vote for a renewal extends it.
     pub ends: Millis,
-    /// Of the grant that was shown: what convicts a cloud if another grant with this token turns up.
+    /// The votes of the grant, kept as evidence in case a conflicting grant with the same token appears.
     pub votes: Vec<SignedVote>,
-    /// The session of such a grant, so that it is told once.
+    /// The session of the latest conflicting grant with this token, kept so that the conflict is reported only once.
     pub contested: Option<PublicKey>,
 }
 
@@ -173,11 +177,12 @@ pub struct Change {
     pub number: u64,
     /// The cloud's logged time, in milliseconds.
     pub at: Millis,
-    /// Unix time in milliseconds, by the wall clock of the node that took the change: shown, decides nothing.
+    /// Unix time in milliseconds, by the wall clock of the node that received the change. It is for display only.
     pub time: WallMillis,
-    /// Who asked: an account, or what somebody without one calls themselves; of tenures the holder.
+    /// The author of the change: an account, an unverified name given without an account, or the holder for a change of
+    /// tenure.
     pub by: Option<String>,
-    /// Why, in the words of who asked.
+    /// The reason that the author of the change gave.
     pub why: Option<String>,
     pub what: What,
 }
@@ -186,7 +191,7 @@ pub struct Change {
 #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum What {
     Created,
-    /// Preferred holder or frozen changed.
+    /// The preferred holder or the frozen flag changed.
     Changed {
         preferred: Option<HolderId>,
         frozen: bool,
@@ -196,7 +201,7 @@ pub enum What {
         token: u64,
         acquired_at: WallMillis,
         because: Because,
-        /// How long nobody held it, by this cloud's logged time; absent for the first holder.
+        /// The time for which the lease had no holder, in logged milliseconds. It is absent for the first holder.
         vacant_ms: Option<u64>,
     },
     Released {
@@ -221,8 +226,8 @@ pub enum Because {
     Released,
 }
 
-/// Who asked for a change, why, and when by the wall clock of the node that took it. It is kept for the history and
-/// decides nothing: who may change a lease at all the API has judged before.
+/// The author, reason and wall-clock time of a change to a lease. They only go into the history: the API has already
+/// authorized the change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     pub by: Option<String>,
@@ -230,7 +235,7 @@ pub struct Asked {
     pub at: WallMillis,
 }
 
-/// An agent that may lead.
+/// An agent that is a candidate for a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Candidate {
@@ -238,11 +243,11 @@ pub struct Candidate {
     pub epoch: u64,
     pub weight: u32,
     pub ready: bool,
-    /// How long ago its latest report was applied, by logged time.
+    /// The age of the agent's latest report, in logged milliseconds.
     pub heard_ms_ago: u64,
 }
 
-/// The candidates of a lease, the best one first.
+/// The candidates for a lease, highest-ranked first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Election {
     pub candidates: Vec<Candidate>,
@@ -254,24 +259,25 @@ impl Election {
     }
 }
 
-/// A command, with the wall clock of the node that took it where nobody else tells when.
+/// A command on a lease. Its wall-clock time, if it has one, comes from the node that received the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a lease, or changes who is preferred and whether it is frozen.
+    /// Creates a lease, or changes its preferred holder and frozen flag.
     Put(Spec, Asked),
-    /// A claim whose session signature the leader has verified.
+    /// Requests this cloud's vote for a claim. The leader has already verified the session's signature.
     Vote {
         claim: Claim,
-        /// The vote that this leader measured W since, if another one has to be out of time.
+        /// The latest vote, if the leader has seen it expire (measured W since). It counts only if no newer vote exists
+        /// when the entry is applied.
         waited_out: Option<Ballot>,
         voted_at: WallMillis,
     },
-    /// A release whose signature the leader has verified.
+    /// Releases a tenure. The leader has already verified the session's signature.
     Release(Release, WallMillis),
-    /// A grant that somebody shows: who holds the lease now. Apply verifies it.
+    /// Shows this cloud a grant, so that it learns the current holder. `apply` verifies the grant.
     Show(Grant, WallMillis),
-    /// Creates a lease that all clouds have alike. Who is preferred and whether it is frozen stays. It follows from the register, and
-    /// never stands in Raft's log.
+    /// Creates a lease that is declared as a role, keeping any preferred holder and frozen flag. Each replica derives
+    /// this command from the register; it is never a Raft entry.
     Declare {
         tenant: TenantId,
         lease: LeaseId,
@@ -281,7 +287,8 @@ pub enum Command {
         ledger: Option<TenantId>,
         asked: Asked,
     },
-    /// Nobody gets votes any more. What was voted for is remembered: tokens grow on if it is created again.
+    /// Removes a lease, so that no claim on it gets a vote. Its last vote is kept, so that tokens keep increasing if
+    /// the lease is created again.
     Remove { tenant: TenantId, lease: LeaseId },
 }
 
@@ -293,7 +300,7 @@ pub enum Fact {
         tenant: TenantId,
         lease: LeaseId,
     },
-    /// This cloud gave its vote to a new tenure. Renewals are not told.
+    /// This cloud voted for a new tenure. Renewals emit no fact.
     LeaseVoted {
         tenant: TenantId,
         lease: LeaseId,
@@ -307,13 +314,13 @@ pub enum Fact {
         holder: HolderId,
         to: Option<HolderId>,
     },
-    /// A grant was shown: this is the new holder.
+    /// This cloud was shown the grant of a new tenure.
     LeaseAcquired {
         tenant: TenantId,
         lease: LeaseId,
         token: u64,
         holder: HolderId,
-        /// Milliseconds without a holder; absent for the first one.
+        /// The milliseconds for which the lease had no holder. It is absent for the first holder.
         vacant_ms: Option<u64>,
     },
     /// Two holders showed a grant with one token: a cloud voted twice.
@@ -323,14 +330,14 @@ pub enum Fact {
         token: u64,
         holder: HolderId,
         other: HolderId,
-        /// Of both grants. Whoever voted for both has lied.
+        /// The votes of both grants. A cloud that appears in both has voted twice.
         #[serde(skip)]
         votes: [Vec<SignedVote>; 2],
     },
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that owns the lease.
     pub fn tenant(&self) -> Option<&TenantId> {
         match self {
             Self::LeasePut { tenant, .. }
@@ -343,14 +350,14 @@ impl Fact {
 }
 
 impl Asked {
-    /// The longest name and the longest reason.
+    /// The maximum length of `by` and of `why`, in bytes.
     pub const MAX_BYTES: usize = 256;
 
     fn by(holder: &HolderId, at: WallMillis) -> Self {
         Self { by: Some(holder.to_string()), why: None, at }
     }
 
-    /// Says what is wrong with a name or a reason: they are shown on terminals, and kept in every replica.
+    /// Validates the author's name and the reason, which are printed on terminals and stored by every replica.
     pub fn check(&self) -> Result<(), String> {
         for (what, text) in [("by", &self.by), ("why", &self.why)] {
             let Some(text) = text else { continue };
@@ -363,8 +370,9 @@ impl Asked {
     }
 }
 
-/// How long a leader waits after a vote before it gives another one: W = D(1+r)/(1-r), rounded up.
-/// A holder that measures D with a clock slow by r has stopped by then, though this clock is fast by r.
+/// The time that a Raft leader waits after a vote before it votes for another tenure: W = D(1+r)/(1-r), rounded up
+/// (PROTOCOL.md section 14, "Time"). By then the holder has stopped, even if its clock is slow by r and the leader's is
+/// fast by r. A shorter wait would let two holders act at once.
 pub fn wait_for(duration_ms: u32) -> Duration {
     let (slow, of) = DRIFT;
     if mutant!(LeaseWaitTooShort) {
@@ -373,7 +381,7 @@ pub fn wait_for(duration_ms: u32) -> Duration {
     Duration::from_millis((u64::from(duration_ms) * (of + slow)).div_ceil(of - slow))
 }
 
-/// No token at or below it is of a new tenure, given the latest epoch number of each cloud.
+/// The floor of the current token range, given each cloud's latest epoch number. A new tenure needs a higher token.
 fn token_floor(numbers: impl Iterator<Item = u32>) -> u64 {
     numbers.map(u64::from).sum::<u64>().saturating_mul(TOKENS_BETWEEN_RENEWALS)
 }
@@ -383,7 +391,7 @@ impl Claim {
         Ballot { token: self.token, renewal: self.renewal }
     }
 
-    /// Whether both are of one process and one tenure.
+    /// Whether both claims belong to the same tenure: they have the same token, holder and session.
     pub fn is_of_tenure(&self, other: &Self) -> bool {
         let same_session = self.session == other.session || mutant!(LeaseSessionIgnored);
         (self.token, &self.holder) == (other.token, &other.holder) && same_session
@@ -415,15 +423,16 @@ impl Release {
 }
 
 impl Tenure {
-    /// Whether the claim is of this tenure.
+    /// Whether the claim belongs to this tenure.
     pub fn is_of(&self, claim: &Claim) -> bool {
         (self.token, &self.holder, self.session) == (claim.token, &claim.holder, claim.session)
     }
 }
 
 impl Lease {
-    /// How much longer than necessary this candidate lets pass, so that a better one comes first. Agents that are ready
-    /// come in the order of their election, then who does not report, and last who did not renew in time.
+    /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15). Ready
+    /// agents rank in election order, followed by candidates that send no reports. A holder that failed to renew ranks
+    /// last, so no one waits for it.
     fn courtesy(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);
@@ -438,17 +447,17 @@ impl Lease {
         MAX_COURTESY.min(Duration::from_millis(step.saturating_mul(place as u64)))
     }
 
-    /// How long the latest vote is still in time, if the leader has known it for so long.
+    /// The time until the latest vote expires, given that the Raft leader has known that vote for `known_for`.
     pub fn left(&self, known_for: Duration) -> Duration {
         wait_for(self.spec.duration_ms).saturating_sub(known_for)
     }
 
-    /// The latest vote's name.
+    /// The token and renewal number of this cloud's latest vote.
     pub fn ballot(&self) -> Option<Ballot> {
         self.vote.as_ref().map(|vote| vote.claim.ballot())
     }
 
-    /// Whether the latest vote was released, for everybody or for this candidate.
+    /// Whether the tenure of the latest vote was released, either to any candidate or to this one.
     pub fn is_free_for(&self, candidate: Option<&HolderId>) -> bool {
         match &self.released {
             None => false,

@@ -6,18 +6,18 @@ use crate::base::ids::{LeaseId, TenantId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The most leases that are remembered; beyond it all are measured anew, which is longer and never wrong.
+/// The maximum number of leases tracked. Beyond it all timers restart, which lengthens waits and is therefore safe.
 pub const MAX_WAITS: usize = 100_000;
 
-/// Since when each lease's latest vote is known. A vote that is first seen now counts from now.
+/// The time at which the Raft leader first saw each lease's latest vote.
 #[derive(Debug, Clone, Default)]
 pub struct Waits {
     seen: BTreeMap<(TenantId, LeaseId), (Option<Ballot>, Duration)>,
 }
 
 impl Waits {
-    /// How long this leader has known the lease's latest vote, at `now` by its monotonic clock. The lease has to be
-    /// as applied, and the answer is about that vote alone.
+    /// The time for which this leader has known the lease's latest vote, at `now` on its monotonic clock. `lease` must
+    /// come from the applied state. A newer vote restarts the timer.
     pub fn known_for(&mut self, lease: &Lease, now: Duration) -> Duration {
         let key = (lease.spec.tenant.clone(), lease.spec.lease.clone());
         let latest = lease.ballot();
