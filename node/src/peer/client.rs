@@ -19,10 +19,10 @@ use tokio::time::Instant;
 
 /// How long a dial may take, handshake included.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a failed dial: doubled each time, up to the second value.
+/// Delay after a failed dial. It doubles each time, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// Frames that wait for the connection's writer.
+/// Maximum frames queued for a connection's writer.
 const SEND_QUEUE_FRAMES: usize = 64;
 
 /// Calls other nodes. Clones share their connections.
@@ -38,7 +38,7 @@ struct Inner {
     reach: Mutex<Reach>,
 }
 
-/// What is known about one peer.
+/// The state of the connection to one peer.
 #[derive(Default)]
 struct Link {
     state: Mutex<LinkState>,
@@ -56,13 +56,13 @@ enum Stage {
     Idle,
     Dialling(Dial),
     Live(Arc<Live>),
-    /// The last dial failed; not before this moment again.
+    /// The last dial failed with this error, and no new one starts before this time.
     Waiting(Instant, Broken),
 }
 
 type Dial = Shared<BoxFuture<'static, Result<Arc<Live>, Broken>>>;
 
-/// An I/O error that several callers can have.
+/// A cloneable I/O error, so that several callers can share one failed dial.
 #[derive(Clone, Debug)]
 struct Broken(io::ErrorKind, String);
 
@@ -106,14 +106,14 @@ impl PeerClient {
         self.inner.members.as_ref()
     }
 
-    /// Sends a request and waits for its answer. Cancel-safe. An error says nothing about whether
-    /// the peer acted.
+    /// Sends a request and waits for its answer. Cancel-safe. After an error, the peer may or may not have handled the
+    /// request.
     pub async fn call(&self, to: &NodeId, method: Method, request: Bytes) -> io::Result<Bytes> {
         self.send(to, method, request).await?.await
     }
 
-    /// Sends a request; what it returns waits for the answer. Requests that are sent one after the other arrive in their order,
-    /// which calls that wait for one connection do not.
+    /// Sends a request, and returns a future that resolves to the answer. Requests that are sent one after the other
+    /// arrive in order. Concurrent uses of `call` have no such guarantee.
     pub async fn send(
         &self,
         to: &NodeId,
@@ -124,12 +124,12 @@ impl PeerClient {
         live.send(method, request).await
     }
 
-    /// A fresh connection for a federation stream.
+    /// Opens a new connection for a federation stream.
     pub async fn open_federation(&self, to: &NodeId) -> io::Result<Connection> {
         self.inner.dial(to, Service::Federation as u8).await
     }
 
-    /// A fresh connection for one exchange of member lists.
+    /// Opens a new connection for one exchange of member lists.
     pub(crate) async fn open_member_lists(&self, to: &NodeId) -> io::Result<Connection> {
         self.inner.dial(to, MEMBER_LISTS).await
     }
@@ -152,7 +152,7 @@ impl PeerClient {
         Ok(dial.await?)
     }
 
-    /// Dials in its own task, so that a caller that gives up does not undo the handshake.
+    /// Dials in a separate task, so that a caller that gives up does not cancel the handshake.
     fn start_dial(&self, link: Arc<Link>, to: NodeId) -> Dial {
         let inner = self.inner.clone();
         let task = tokio::spawn(async move {
@@ -233,7 +233,7 @@ impl Live {
     }
 }
 
-/// A call under way; forgotten when its caller goes.
+/// A call in flight. Dropping it unregisters the call, so a late answer is ignored.
 struct Call {
     id: u64,
     calls: Arc<Mutex<Calls>>,
@@ -259,7 +259,7 @@ async fn run(connection: Connection, mut queue: mpsc::Receiver<Bytes>, calls: Ar
             let (id, status, payload) = unframe(frame).ok_or(io::ErrorKind::InvalidData)?;
             let Some(answer) = lock(&calls).waiting.remove(&id) else { continue };
             let failed = || String::from_utf8_lossy(&payload).into_owned();
-            // The caller may have gone in the meantime: then nobody wants the answer.
+            // The caller may have given up in the meantime.
             let _ = answer.send(if status == STATUS_OK { Ok(payload.clone()) } else { Err(failed()) });
         }
         io::Result::Ok(())

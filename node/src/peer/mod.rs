@@ -26,7 +26,7 @@ use std::sync::Arc;
 use tercet_core::ids::NodeId;
 use tokio::sync::Semaphore;
 
-/// The first byte of a connection's first frame says what it is for.
+/// The purpose of a connection, which its first frame names in one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Service {
     /// Requests and answers within a cloud: Raft, signing, forwarding (see [`Method`]).
@@ -63,11 +63,11 @@ pub enum Method {
     Lease = 7,
     /// A follower signs its cloud's vote on a lease.
     SignLease = 8,
-    /// A leader that stops asks another member to lead.
+    /// A leader asks another member to take over leadership.
     RaftTransfer = 9,
     /// Two nodes exchange the highest register rules that they know.
     Rules = 10,
-    /// A follower forwards what a client wants of a queue.
+    /// A follower forwards a client's queue request to the leader.
     Queue = 11,
     /// A follower asks the leader whether the cloud reaches a quorum of clouds.
     Contact = 12,
@@ -150,18 +150,18 @@ impl Slots {
 #[error("{0}")]
 struct Refusal(String);
 
-/// Whether a call failed with the peer's own answer, so that the peer is running.
+/// Whether a call failed with an error that the peer itself sent, which proves that the peer is running.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(cause) if cause.is::<Refusal>())
 }
 
-/// Forwarded commands on one connection that wait for their answer; the next ones wait or, on the
-/// serving side, are refused.
+/// Maximum forwarded commands in flight on one connection. Beyond that, the client waits and the server refuses.
 const MAX_PROPOSALS_IN_FLIGHT: usize = 1024;
-/// All other requests on one connection that wait for their answer.
+/// Maximum requests in flight on one connection, for each of the other classes.
 const MAX_REQUESTS_IN_FLIGHT: usize = 256;
 
-/// Answers the requests of one method. Its first poll happens in the order of arrival.
+/// Answers the requests of one method. The returned futures are first polled in the order in which the requests
+/// arrived.
 pub type Handler = Arc<dyn Fn(NodeId, Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
 /// Takes over a federation connection.
 pub type StreamHandler = Arc<dyn Fn(Connection) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -179,7 +179,7 @@ fn frame(id: u64, kind: u8, payload: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Id, kind and payload; `None` if the frame is too short to have them.
+/// Splits a frame into its id, its method or status, and its payload. Returns `None` if the frame is too short.
 pub fn unframe(mut frame: Bytes) -> Option<(u64, u8, Bytes)> {
     let header = frame.get(..HEADER_BYTES)?;
     let id = u64::from_be_bytes(header[..8].try_into().ok()?);

@@ -12,16 +12,16 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Lookups under way at once. Each holds a thread, for as long as a name server that is away lets the system wait.
+/// Maximum concurrent DNS lookups. Each holds a thread until the system's resolver answers or times out.
 const MAX_LOOKUPS: usize = 8;
-/// How long one address may take to answer if a name leads to several.
+/// Connect timeout for each address that a name resolves to.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How the system finds where an address leads.
+/// A function that resolves an address. Tests replace the system's resolver.
 type LookUp = dyn Fn(&Address) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 pub struct Names {
-    /// Of nodes whose address in `cluster.toml` changed since this one started.
+    /// The current addresses of nodes, from the last reload of `cluster.toml`.
     moved: Mutex<BTreeMap<NodeId, Address>>,
     answered: Mutex<BTreeMap<Address, SocketAddr>>,
     lookups: Arc<Semaphore>,
@@ -38,25 +38,27 @@ impl Names {
         Self { moved: Mutex::default(), answered: Mutex::default(), lookups, look_up: Arc::new(look_up) }
     }
 
-    /// Where a node is reached now.
+    /// Returns a node's current address.
     pub fn address_of(&self, entry: &NodeEntry) -> Address {
         *lock(&self.moved).get(&entry.node).unwrap_or(&entry.peer_addr)
     }
 
-    /// The node is reached there from now on. Says whether that is news.
+    /// Sets a node's address. Returns whether it changed.
     pub fn move_to(&self, entry: &NodeEntry, address: &Address) -> bool {
         let is_news = self.address_of(entry) != *address;
         lock(&self.moved).insert(entry.node.clone(), *address);
         is_news
     }
 
-    /// Connects, and tells where. Whoever finds the right node there calls [`Self::keep`].
+    /// Connects, and returns the stream with its socket address. After verifying the peer's identity, the caller caches
+    /// that address with [`Self::keep`].
     pub async fn connect(&self, to: &Address) -> io::Result<(TcpStream, SocketAddr)> {
         if let Host::Ip(ip) = to.host() {
             let at = SocketAddr::new(*ip, to.port());
             return Ok((TcpStream::connect(at).await?, at));
         }
-        // Until it is kept again it is forgotten: so whatever goes wrong with it, the next dial looks the name up.
+        // The cached address is removed until `keep` confirms it, so after any failure the next dial resolves the name
+        // again.
         let known = lock(&self.answered).remove(to);
         if let Some(at) = known
             && let Ok(stream) = TcpStream::connect(at).await
@@ -75,7 +77,7 @@ impl Names {
         Err(failure)
     }
 
-    /// The right node answered there.
+    /// Caches the socket address at which the expected node answered.
     pub fn keep(&self, address: &Address, at: SocketAddr) {
         if matches!(address.host(), Host::Name(_)) {
             lock(&self.answered).insert(*address, at);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tokio::time::Instant;
 
-/// Nodes start one after the other, and restart: only what lasts longer is told.
+/// An outage is logged only after this time, because nodes start one after the other, and restart.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it is told again.
+/// Interval at which a continuing outage is logged again.
 const AGAIN: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ struct Lost {
 }
 
 impl Reach {
-    /// Takes note of a dial, and returns what is to be said about it.
+    /// Records the result of a dial, and returns the message to log, if any.
     fn note(&mut self, node: &NodeId, failure: Option<&io::Error>) -> Option<String> {
         let Some(failure) = failure else {
             let lost = self.lost.remove(node).filter(|lost| lost.told.is_some())?;

@@ -14,14 +14,14 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Connections of one node served at once; further ones are closed at once. A node needs two. There are 27 nodes at
-/// most, so this bounds them all, and a lying cloud takes no place of this cloud's own members.
+/// Maximum concurrent connections from one node; further ones are closed at once. A node needs two. With at most 27
+/// nodes, this also bounds the total, and a Byzantine cloud cannot crowd out this cloud's own members.
 const MAX_CONNECTIONS_PER_NODE: usize = 8;
-/// How long a new connection may take to say what it is for.
+/// How long a new connection may take to name its service.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Answers that wait for a connection's writer.
+/// Maximum answers queued for a connection's writer.
 const ANSWER_QUEUE_FRAMES: usize = 64;
-/// Pause after a failed accept (such as: no file descriptors left).
+/// Pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves peers until it is dropped.
@@ -53,7 +53,7 @@ impl PeerServer {
         Self::start_with(env, same_cloud, methods, federation, None)
     }
 
-    /// The same for a node that exchanges member lists.
+    /// Like `start`, with a handler for exchanges of member lists.
     pub(crate) fn start_with(
         env: Env,
         same_cloud: Arc<dyn Fn(&NodeId) -> bool + Send + Sync>,
@@ -101,7 +101,7 @@ async fn serve(mut connection: Connection, routes: Arc<Routes>, _place: OwnedSem
                 tracing::debug!(%peer, "connection broke: {e}");
             }
         }
-        // Usually a node that waits to be added, or one that has yet to learn of its removal.
+        // This is usually a node that waits to be added, or one that has not learned of its removal yet.
         Some(Service::Cloud) => tracing::debug!(%peer, "refused: this node is not a member of this cloud"),
         Some(Service::Federation) => (routes.federation)(connection).await,
         None => tracing::warn!(%peer, "refused: the peer asked for an unknown service; it may run a different version"),
@@ -132,7 +132,8 @@ async fn answer_all(connection: Connection, routes: &Routes) -> io::Result<()> {
             refuse(&answers, id, "too many requests are in flight on this connection").await;
             continue;
         };
-        // Requests start in the order in which they came; only then do they go their own ways.
+        // Poll each handler once here, so that requests start in the order of arrival. After that they run
+        // concurrently.
         let mut answer = handler(peer.clone(), payload);
         match futures::poll!(&mut answer) {
             std::task::Poll::Ready(answer) => reply(&answers, id, answer).await,
@@ -156,7 +157,7 @@ async fn write_all(mut sink: Box<dyn FrameSink>, mut queue: mpsc::Receiver<Bytes
 
 async fn reply(answers: &mpsc::Sender<Bytes>, id: u64, answer: Result<Bytes, String>) {
     match answer {
-        // A closed queue means that the connection is gone, and with it who asked.
+        // Sending fails only if the connection has closed, and then no caller is waiting.
         Ok(payload) => drop(answers.send(frame(id, STATUS_OK, &payload)).await),
         Err(reason) => refuse(answers, id, &reason).await,
     }

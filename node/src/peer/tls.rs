@@ -29,21 +29,22 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Handshakes under way at once; further connections wait in the kernel.
+/// Maximum concurrent handshakes; further connections wait in the kernel.
 const MAX_HANDSHAKES: usize = 256;
-/// Those of one address; further ones are closed at once. Whoever connects and says nothing takes no place of others.
+/// Maximum concurrent handshakes from one address; further ones are closed at once. A host that connects and stays
+/// silent therefore cannot block others.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 32;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Authenticated connections that wait to be accepted.
+/// Maximum authenticated connections that wait to be accepted.
 const ACCEPT_QUEUE: usize = 32;
-/// Unacknowledged bytes for longer than this break a connection.
+/// `TCP_USER_TIMEOUT`: a connection breaks if sent bytes stay unacknowledged for this long.
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
-/// An idle connection is probed after the first, then at the second interval.
+/// TCP keepalive probes start after this idle time, and repeat every `KEEPALIVE_INTERVAL`.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_RETRIES: u32 = 3;
-/// Pause after a failed accept (such as: no file descriptors left).
+/// Pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The network as one node sees it.
@@ -66,19 +67,20 @@ impl Nodes {
         self.members.as_ref().map_or_else(|| self.configured.node(node).cloned(), |members| members.entry(node))
     }
 
-    /// Where members change, an unknown node may bring the list that names it. Each service then checks its membership.
+    /// Whether a certified node may connect. If membership can change, an unknown node may, because it may bring the
+    /// member list that names it. Each service then checks membership itself.
     fn may_connect(&self, node: &NodeId) -> bool {
         self.members.is_some() || self.configured.node(node).is_some()
     }
 }
 
 impl TlsNetwork {
-    /// Accepts on `listener` from now on.
+    /// Starts accepting peer connections on `listener`.
     pub fn start(directory: Arc<Directory>, certificates: Certificates, listener: TcpListener) -> anyhow::Result<Self> {
         Self::start_among(directory, None, certificates, listener)
     }
 
-    /// The same for a cluster whose members can change.
+    /// Like `start`, for a cluster whose members can change.
     pub(crate) fn start_among(
         configured: Arc<Directory>,
         members: Option<Members>,
@@ -99,8 +101,8 @@ impl TlsNetwork {
         })
     }
 
-    /// Takes up where the nodes of a changed `cluster.toml` are reached, and names those that moved. The file cannot add or remove a
-    /// member.
+    /// Adopts the node addresses of a reloaded `cluster.toml`, and returns the nodes that moved. The file cannot add or
+    /// remove a member.
     pub fn move_nodes(&self, clouds: &[CloudEntry]) -> Vec<NodeId> {
         let nodes = clouds.iter().flat_map(|cloud| &cloud.nodes);
         let known = nodes.filter_map(|node| Some((self.directory.node(&node.node)?, &node.peer_addr)));
@@ -177,7 +179,7 @@ async fn accept_all(listener: TcpListener, shown: Arc<Shown>, directory: Arc<Nod
             let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake(stream, &shown, &directory)).await;
             drop((slot, place));
             match handshake {
-                // A closed queue means that this node stops.
+                // Sending fails only if this node is stopping.
                 Ok(Ok(connection)) => drop(queue.send(connection).await),
                 Ok(Err(e)) => tracing::debug!(%from, "refused a peer connection: {e}"),
                 Err(_) => tracing::debug!(%from, "refused a peer connection: the handshake took too long"),
@@ -194,7 +196,7 @@ async fn shake(stream: TcpStream, shown: &Arc<Shown>, directory: &Nodes) -> io::
     Ok(connection(peer, stream))
 }
 
-/// The node that a certificate names, which must be one of this federation's.
+/// Returns the node that a peer's certificate names. It fails unless that node belongs to this federation.
 fn identify(directory: &Nodes, certificates: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
     let first = certificates.and_then(<[_]>::first).ok_or_else(|| refused("the peer has no certificate"))?;
     let parsed = webpki::EndEntityCert::try_from(first).map_err(|e| refused(format!("bad certificate: {e}")))?;
@@ -211,7 +213,7 @@ fn identify(directory: &Nodes, certificates: Option<&[CertificateDer<'_>]>) -> i
     Ok(node)
 }
 
-/// A failed handshake in words that say what to do, where the certificate's time is the reason.
+/// Adds advice to a handshake error if the certificate has expired or is not valid yet.
 fn explained(error: io::Error) -> io::Error {
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let Some(rustls::Error::InvalidCertificate(bad)) = error.get_ref().and_then(|held| held.downcast_ref()) else {
@@ -266,7 +268,8 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> FrameSource for TlsSource<S> {
         async move {
             match self.0.next().await.transpose() {
                 Ok(frame) => Ok(frame.map(bytes::BytesMut::freeze)),
-                // A peer that dies says no TLS goodbye. Between two frames nothing can be cut off.
+                // A peer that dies sends no TLS `close_notify`. Between two frames nothing is truncated, so this is a
+                // normal end.
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof && self.0.read_buffer().is_empty() => Ok(None),
                 Err(e) => Err(e),
             }
@@ -275,7 +278,8 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> FrameSource for TlsSource<S> {
     }
 }
 
-/// Built for each connection, with the authorities that are trusted at that moment.
+/// Builds the TLS configurations. They are built for each connection, with the authorities that are trusted at that
+/// moment.
 fn configs(shown: &Arc<Shown>) -> anyhow::Result<(ClientConfig, ServerConfig)> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
@@ -292,13 +296,13 @@ fn configs(shown: &Arc<Shown>) -> anyhow::Result<(ClientConfig, ServerConfig)> {
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(shown.clone());
-    // Every connection proves its key anew: a resumed session would outlive a replaced certificate.
+    // Session resumption is off, because a resumed session would outlive a replaced certificate.
     server.send_tls13_tickets = 0;
     Ok((client, server))
 }
 
-/// Checks that the server's certificate comes from the peer authority. Which node it names is
-/// checked by `identify` before any byte is sent: peers have names, not host names.
+/// Checks that the server's certificate was issued by the peer authority. Peers are identified by node name, not by
+/// host name, so `identify` checks the name before any data is sent.
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
     roots: Arc<RootCertStore>,

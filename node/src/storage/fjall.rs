@@ -28,22 +28,22 @@ const CACHE_BYTES: u64 = 32 << 20;
 const MEMTABLE_BYTES: u64 = 16 << 20;
 /// Journals are kept below this size, in bytes (the smallest value that fjall takes is 64 MiB).
 const JOURNAL_BYTES: u64 = 128 << 20;
-/// Background threads for flushes and compactions. Of two, fjall 3.1 keeps one spinning while the other compacts: it
-/// takes requests for compaction off the queue and puts them back.
+/// Background threads for flushes and compactions. With two, fjall 3.1 keeps one spinning while the other compacts: it
+/// takes compaction requests off the queue and puts them back.
 const WORKERS: usize = 1;
-/// New tables that are merged at once with those of the first level, which holds as many of the target size, in bytes. A
-/// merge rewrites the keys of that level, so few large merges cost less than many small ones; looking through more tables
-/// costs little, since ids that are new are not looked up here.
+/// The number of new tables that triggers a merge into the first level, and the target size of a table in bytes. A
+/// merge rewrites that level's keys, so a few large merges cost less than many small ones. Having more tables to search
+/// costs little, because new event ids are not looked up here.
 const NEW_TABLES: u8 = 12;
 const TABLE_BYTES: u64 = 16 << 20;
-/// Values from this size on, in bytes, stay in one place while their keys are sorted into larger tables.
+/// Values of at least this many bytes go to blob files, so that compaction moves only their keys.
 pub const SEPARATION_BYTES: u32 = 128;
-/// Bodies are compressed together up to this size, in bytes: neighbours mostly come from one batch, and have its signature
-/// and most of its Merkle tree in common.
+/// Bodies are compressed together in blocks of this many bytes. Neighbouring bodies mostly come from one batch, and
+/// share its signature and most of its Merkle paths.
 const BODIES_BLOCK_BYTES: u32 = 16 << 10;
 
-/// What lies in trees of its own, so that no compaction merges what needs no merging: records of events and what else
-/// changes, bodies, the rest of the ledger.
+/// The separate trees, so that compaction does not rewrite data that never changes. They hold event records and other
+/// changing rows; bodies; and the rest of the ledger.
 const TREES: [&str; 3] = ["records", "bodies", "ledger"];
 
 fn tree(key: &[u8]) -> usize {
@@ -54,15 +54,15 @@ fn tree(key: &[u8]) -> usize {
     }
 }
 
-/// fjall writes this file last when it makes a store, and does not go on with one that lacks it.
+/// fjall writes this file last when it creates a store, and cannot open a store that lacks it.
 const VERSION: &str = "version";
 
-/// Marks a store whose trees were cleared once. fjall 3.1 notes that in its journal alone, and clears them again at an
-/// opening for as long as it keeps that: also of tables that never were in the journal. It holds the number of the last
-/// generation before that: the tables of an earlier one are gone.
+/// A file that marks a store whose trees were once cleared, and holds the last generation before that. fjall 3.1
+/// records a clear only in its journal, and repeats it on every open while that journal exists. That would also drop
+/// tables that were ingested without the journal, so `fill` does not ingest into such a store.
 const CLEARED: &str = "cleared";
 
-/// In each tree, the number of the last generation that it holds. Nobody asks for keys so far behind.
+/// The key under which each tree stores the number of its last generation. It sorts after all keys that callers use.
 const GENERATION: &[u8] = &[0xff; 9];
 
 pub struct FjallEngine {
@@ -82,7 +82,7 @@ impl FjallEngine {
             if fs::read_dir(path.join("keyspaces")).is_ok_and(|mut keyspaces| keyspaces.next().is_some()) {
                 return Err(OpenError::Damaged("the store's version file is missing".into()));
             }
-            // A first start was killed, and nothing is in it.
+            // The first start was killed while it created the store, which is still empty.
             fs::remove_dir_all(&path)?;
         }
         let begin = match is_made {
@@ -99,11 +99,12 @@ impl FjallEngine {
             let leveled = Leveled::default().with_l0_threshold(NEW_TABLES).with_table_target_size(TABLE_BYTES);
             let options = KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
             let options = options.compaction_strategy(Arc::new(leveled));
-            // In one piece, those of a table with a million keys are read anew for every lookup once there are many.
+            // Filters and indexes are partitioned. Otherwise, with many tables of a million keys, each lookup would
+            // read them whole again.
             let in_parts = || PartitioningPolicy::new([false, true]);
             options.filter_block_partitioning_policy(in_parts()).index_block_partitioning_policy(in_parts())
         };
-        // Mostly hashes, which nothing shortens.
+        // These trees hold mostly hashes, which do not compress.
         let apart = || {
             let apart = KvSeparationOptions::default().separation_threshold(SEPARATION_BYTES);
             let options = options().data_block_compression_policy(CompressionPolicy::all(CompressionType::None));
@@ -148,7 +149,7 @@ impl FjallEngine {
         self.sync_blobs().map_err(|error| self.condemn.failed(error))
     }
 
-    /// fjall syncs the files of large values, but not their names.
+    /// Syncs the blob directories. fjall syncs blob files, but not their directory entries.
     fn sync_blobs(&self) -> io::Result<()> {
         let folders = self.trees.iter().map(|tree| tree.path().join("blobs"));
         folders.filter(|folder| folder.is_dir()).try_for_each(|folder| sync_dir(&folder))
@@ -165,7 +166,7 @@ impl FjallEngine {
         record::unseal(key, stored).map_err(|broken| self.condemn.damaged(broken))
     }
 
-    /// What all trees hold of a range, in the order of keys.
+    /// Merges a range of all trees in key order.
     fn merge<T: Ord>(
         &self,
         from: &[u8],
@@ -206,7 +207,7 @@ impl Engine for FjallEngine {
         })
     }
 
-    /// Values are not read.
+    /// Lists keys without reading their values.
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
         self.merge(from, to, limit, |found| Ok(found.key().map_err(|error| self.broken(error))?.to_vec()))
     }
@@ -219,7 +220,8 @@ impl Engine for FjallEngine {
         self.write_generation(changes, Empty::Deleted)
     }
 
-    /// What comes in order is written into tables as they stay: no journal, nothing to sort and little to compact.
+    /// Ingests rows directly into tables while their keys ascend, which needs no journal, no sorting and little
+    /// compaction.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         if self.cleared.exists() {
             return rows(&mut |rows| self.commit(rows));
@@ -273,8 +275,8 @@ impl Engine for FjallEngine {
     }
 }
 
-/// Refuses trees whose tables end before the journals begin: what was between them is lost. fjall may be writing what it read in
-/// the journals to further tables meanwhile; who is so late finds nothing amiss.
+/// Refuses trees whose tables end before the journals begin, because the generations in between are lost. fjall may
+/// already be flushing the replayed journals to new tables; if it finishes first, this check misses the gap.
 fn check_tables(trees: &[Keyspace], begin: journals::Begin) -> Result<(), OpenError> {
     for tree in trees.iter().filter(|tree| tree.tree.get_highest_persisted_seqno() < Some(begin.seqno)) {
         let stored = tree.tree.get(GENERATION, begin.seqno).map_err(|error| open_error(error.into()))?;
@@ -289,7 +291,7 @@ fn check_tables(trees: &[Keyspace], begin: journals::Begin) -> Result<(), OpenEr
     Ok(())
 }
 
-/// The number of the generation that every tree ends with; 0 if there was none since they are counted.
+/// Returns the last generation, which must be the same in all trees; 0 if no numbered generation was written.
 fn last_generation(trees: &[Keyspace], cleared: &Path) -> Result<u64, OpenError> {
     let mut numbers = Vec::new();
     for tree in trees {
@@ -323,7 +325,7 @@ fn mark_cleared(path: &Path, generation: u64) -> io::Result<()> {
     sync_dir(path.parent().expect("it is in a folder"))
 }
 
-/// What the machine refused is tried again later; everything else is damage.
+/// Classifies an error. A failure of the machine, such as a full disk, may pass; everything else is damage.
 fn open_error(error: fjall::Error) -> OpenError {
     match error {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => OpenError::of_files(error),
@@ -335,7 +337,7 @@ fn open_error(error: fjall::Error) -> OpenError {
 
 #[cfg(test)]
 impl FjallEngine {
-    /// Writes a tree to tables, as happens now and then.
+    /// Flushes a tree's memtable to tables, as fjall does from time to time.
     pub fn write_tables(&self, tree: usize) {
         self.trees[tree].rotate_memtable_and_wait().expect("the test folder takes tables");
     }

@@ -11,23 +11,23 @@ use crate::config::RESTORE_DIR;
 use anyhow::Context;
 use tercet_core::records::Broken;
 
-/// A file of this name in a store's folder condemns it.
+/// A file of this name in a store's folder marks the store as damaged.
 const CONDEMNED: &str = "condemned";
-/// Broken folders kept; beyond that somebody has to look.
+/// Maximum damaged folders that are kept. Beyond that, opening fails and an operator must investigate.
 const MAX_BROKEN_FOLDERS: usize = 100;
 
 /// Why a store could not be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// The machine refused (space, permissions): the same folder may open later.
+    /// An I/O error, such as a full disk or wrong permissions. The same folder may open later.
     Io(anyhow::Error),
-    /// What is stored is damaged.
+    /// The stored data is damaged.
     Damaged(String),
 }
 
 impl OpenError {
-    /// What an engine could not do with its files: one that is cut short or gone, a sector that cannot be read, or a place that
-    /// no file has, stays so.
+    /// Classifies an engine's I/O error. A truncated or missing file, an unreadable sector or an invalid offset is
+    /// permanent, and counts as damage.
     pub fn of_files(error: io::Error) -> Self {
         use ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
         let lasts = matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof | NotFound);
@@ -44,17 +44,17 @@ impl From<io::Error> for OpenError {
     }
 }
 
-/// Remembers, across restarts, that a folder holds damage.
+/// Marks a store's folder as damaged, in a way that survives a restart.
 #[derive(Clone)]
 pub struct Condemn {
     dir: PathBuf,
-    /// Whether the machine refused something since the opening.
+    /// Whether an I/O error has occurred since the store was opened.
     refused: Arc<AtomicBool>,
     _lock: Arc<File>,
 }
 
 impl Condemn {
-    /// Condemns the folder, and gives the error to answer with.
+    /// Marks the folder as damaged, and returns the error for the caller.
     pub fn damaged(&self, what: impl std::fmt::Display) -> Broken {
         let what = what.to_string();
         tracing::error!(folder = %self.dir.display(), %what, "stored state is damaged; it will be rebuilt at the next start");
@@ -64,8 +64,8 @@ impl Condemn {
         Broken(what)
     }
 
-    /// Condemns the folder for what it holds, and says what will happen. A rebuilt state that fails in the same way was not
-    /// damaged, and is kept.
+    /// Marks the folder as damaged because its contents are invalid, and returns a message for the operator. The folder
+    /// is kept after an I/O error, and if a rebuilt state fails in the same way, which indicates a bug.
     pub fn untrue(&self, why: &str) -> String {
         if self.refused.load(Ordering::Relaxed) {
             return why.to_owned();
@@ -83,7 +83,7 @@ impl Condemn {
         )
     }
 
-    /// Tells damage (the folder is condemned) from a failing machine (it is not).
+    /// Reports an I/O error. Unlike `damaged`, it does not mark the folder.
     pub fn failed(&self, what: impl std::fmt::Display) -> Broken {
         self.refused.store(true, Ordering::Relaxed);
         Broken(format!("{}: {what}", self.dir.display()))
@@ -95,7 +95,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Opens with `open`, and once more in an empty folder if the first one is damaged.
+/// Opens a store with `open`. If it is damaged, it is set aside and a new one is opened in an empty folder.
 pub fn open<T>(dir: &Path, open: impl Fn(&Path, Condemn) -> Result<T, OpenError>) -> anyhow::Result<T> {
     let lock = lock(dir)?;
     let condemn = Condemn { dir: dir.to_path_buf(), refused: Arc::default(), _lock: Arc::new(lock) };
@@ -104,7 +104,7 @@ pub fn open<T>(dir: &Path, open: impl Fn(&Path, Condemn) -> Result<T, OpenError>
     }
     let attempt = || -> Result<T, OpenError> {
         create(dir)?;
-        // A damaged sled file can panic deep inside; that is an answer like any other here.
+        // sled can panic on a damaged file, so a panic counts as damage.
         catch_unwind(AssertUnwindSafe(|| open(dir, condemn.clone())))
             .unwrap_or_else(|panic| Err(OpenError::Damaged(panic_text(panic.as_ref()))))
     };
@@ -121,7 +121,8 @@ pub fn open<T>(dir: &Path, open: impl Fn(&Path, Condemn) -> Result<T, OpenError>
     }
 }
 
-/// One process a folder: the lock sits beside it, so that it survives setting the folder aside.
+/// Locks the folder for this process. The lock file is beside the folder, so that it stays in place when the folder is
+/// set aside.
 fn lock(dir: &Path) -> anyhow::Result<File> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;

@@ -10,11 +10,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tercet_core::records::Broken;
 
-/// Rows that are copied at once; one holds at most a body.
+/// Rows that are copied at once. A row holds at most one body.
 const ROWS: usize = 500;
-/// Beyond every key.
+/// A scan bound that sorts after every key.
 pub const END: &[u8] = &[0xff, 0xff];
-/// Marks the folder that is copied.
+/// The marker file in the folder that is being copied from.
 const SOURCE: &str = "copying";
 
 fn others(kind: EngineKind) -> impl Iterator<Item = EngineKind> {
@@ -25,7 +25,7 @@ fn copied(dir: &Path, engine: EngineKind) -> PathBuf {
     dir.join(format!("{}.copied", engine.as_str()))
 }
 
-/// Before the engine is opened: removes what a copy left that was cut short, and marks what will be copied.
+/// Removes the remains of an interrupted copy, and marks the folder to copy from. Call it before opening the engine.
 pub fn prepare(dir: &Path, kind: EngineKind) -> Result<(), OpenError> {
     for engine in EngineKind::ALL {
         remove(&copied(dir, engine))?;
@@ -57,7 +57,7 @@ pub fn remove(folder: &Path) -> io::Result<()> {
     if folder.exists() { fs::remove_dir_all(folder) } else { Ok(()) }
 }
 
-/// Moves what other engines hold in `dir` into this one.
+/// Moves the state of any other engine in `dir` into `engine`.
 pub fn take_over(dir: &Path, kind: EngineKind, engine: &dyn Engine, condemn: &Condemn) -> Result<(), OpenError> {
     for former in others(kind) {
         let held = dir.join(former.as_str());

@@ -30,18 +30,18 @@ use tercet_core::records::{Broken, Row};
 /// The default of [`Engine::piece_bytes`].
 pub const PIECE_BYTES: usize = 4 << 20;
 
-/// A row to be written: it stays where it is, since readers see it there until it is durable.
+/// A row to be written. It is borrowed, because readers keep using the original until the write is durable.
 pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 
 pub fn refs(rows: &[Row]) -> Vec<RowRef<'_>> {
     rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).collect()
 }
 
-/// Gives rows to somebody, a piece at a time.
+/// A source of rows, which passes them to a callback one piece at a time.
 pub type GiveRows<'a> = dyn FnMut(&mut TakeRows<'_>) -> Result<(), Broken> + 'a;
 pub type TakeRows<'a> = dyn FnMut(&[RowRef<'_>]) -> Result<(), Broken> + 'a;
 
-/// What a write does with a row whose value is empty.
+/// Whether a write stores a row with an empty value, or deletes its key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Empty {
     Stored,
@@ -54,7 +54,7 @@ impl Empty {
     }
 }
 
-/// A file system, in bytes.
+/// The free and total space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Disk {
     pub free: u64,
@@ -62,7 +62,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// The one that a folder is on, unless the system does not say.
+    /// Returns the space of the file system that holds `dir`, or `None` if the system does not report it.
     fn of(dir: &Path) -> Option<Self> {
         let stat = nix::sys::statvfs::statvfs(dir).ok()?;
         let bytes = |blocks: u64| blocks * stat.fragment_size();
@@ -75,7 +75,7 @@ pub trait Engine: Send + Sync + 'static {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken>;
     /// Rows with `from <= key < to`, ascending, at most `limit`.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken>;
-    /// The keys that [`Self::scan`] would give.
+    /// Returns the keys of the rows that [`Self::scan`] would return.
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Broken> {
         Ok(self.scan(from, to, limit)?.into_iter().map(|(key, _)| key).collect())
     }
@@ -87,15 +87,16 @@ pub trait Engine: Send + Sync + 'static {
     fn commit(&self, changes: &[RowRef<'_>]) -> Result<(), Broken> {
         self.write(changes)
     }
-    /// Commits what `rows` gives into an empty store, such as a snapshot. Most of it should come in the order of keys; what
-    /// comes later for a key stands. It is durable when this returns, and a crash before leaves any part of it.
+    /// Loads rows, such as a snapshot's, into an empty store. They should mostly come in key order; if a key appears
+    /// twice, the later value wins. The rows are durable when this returns, and an earlier crash may leave any part of
+    /// them.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         rows(&mut |rows| self.commit(rows))
     }
     /// Drops everything (a snapshot is about to be installed). A crash in the middle may leave any
     /// part of the rows, so the caller marks the store as incomplete first.
     fn clear(&self) -> Result<(), Broken>;
-    /// Whether so much has changed that [`Self::reclaim`] should run.
+    /// Whether enough has changed that [`Self::reclaim`] should run.
     fn wants_reclaim(&self) -> bool {
         false
     }
@@ -115,28 +116,28 @@ pub trait Engine: Send + Sync + 'static {
     }
     /// Bytes on disk.
     fn size_bytes(&self) -> u64;
-    /// The disk that it is on; nothing in memory.
+    /// Returns the space of the store's file system, or `None` for an in-memory store.
     fn disk(&self) -> Option<Disk> {
         None
     }
-    /// What it holds cannot be true, as somebody found who knows what it means: the next opening sets it aside. Says what will
-    /// happen.
+    /// Marks the store as damaged because the caller found its contents invalid, so that the next open sets it aside.
+    /// Returns a message that tells the operator what happens next.
     fn condemn(&self, why: &str) -> String {
         why.to_owned()
     }
-    /// Whether calls may wait for a disk. Those are kept off the async workers.
+    /// Whether calls may wait for a disk. Such calls are kept off the async workers.
     fn blocks(&self) -> bool {
         true
     }
 }
 
-/// Opens the store in `dir`, creating it if there is none. What cannot be read is set aside as
-/// `<dir>.broken-<n>`, and an empty store takes its place. What another engine left there is taken over.
+/// Opens the store in `dir`, creating it if there is none. A damaged store is moved to `<dir>.broken-<n>` and replaced
+/// by an empty one. The state of another engine in `dir` is migrated.
 pub fn open(kind: EngineKind, dir: &Path) -> anyhow::Result<Arc<dyn Engine>> {
     folder::open(dir, |dir, condemn| Ok(Arc::new(rewrite::Rewriting::open(kind, dir, condemn)?) as Arc<dyn Engine>))
 }
 
-/// Each engine has a folder of its own name in `dir`.
+/// Opens one engine. Each engine uses a folder of its own name in `dir`.
 fn open_one(kind: EngineKind, dir: &Path, condemn: folder::Condemn) -> Result<Arc<dyn Engine>, folder::OpenError> {
     Ok(match kind {
         EngineKind::Sled => Arc::new(sled::SledEngine::open(dir, condemn)?),

@@ -10,7 +10,7 @@ const REDO_MAGIC: &[u8; 8] = b"tercetg1";
 /// The checksum of a row.
 pub fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = crc32fast::Hasher::new();
-    // The length keeps a byte from moving between key and value unnoticed.
+    // Hashing the key's length detects a shifted boundary between key and value.
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key);
     hasher.update(value);
@@ -25,12 +25,12 @@ pub fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The checksum that a stored form has; zeros if it is cut short.
+/// Returns the checksum at the start of a stored record, or zeros if the record is too short.
 pub fn stored_checksum(stored: &[u8]) -> [u8; CHECKSUM_BYTES] {
     stored.first_chunk().copied().unwrap_or_default()
 }
 
-/// The value of a stored form, if it is intact.
+/// Verifies a stored record's checksum, and returns its value.
 pub fn unseal(key: &[u8], stored: &[u8]) -> Result<Vec<u8>, Broken> {
     let value = stored.get(CHECKSUM_BYTES..);
     match value {
@@ -44,14 +44,14 @@ pub fn seal_number(key: &[u8], number: u64) -> Vec<u8> {
     seal(key, &number.to_be_bytes())
 }
 
-/// The number of a generation; 0 if nothing is stored, since generations were not always counted.
+/// Decodes a generation's number. Returns 0 if none is stored, because older programs did not number generations.
 pub fn unseal_number(key: &[u8], stored: Option<&[u8]>) -> Result<u64, Broken> {
     let Some(stored) = stored else { return Ok(0) };
     let number = unseal(key, stored)?.try_into().map(u64::from_be_bytes);
     number.map_err(|_| Broken("the number of a generation is damaged".into()))
 }
 
-/// All rows of one generation, ending in a checksum over everything before it.
+/// Encodes a redo file: all rows of one generation, followed by a checksum over everything before it.
 pub fn encode_redo(rows: &[RowRef<'_>]) -> Vec<u8> {
     let size: usize = rows.iter().map(|(key, value)| key.len() + value.len() + 16).sum();
     let mut out = Vec::with_capacity(size + 32);
@@ -68,7 +68,7 @@ pub fn encode_redo(rows: &[RowRef<'_>]) -> Vec<u8> {
     out
 }
 
-/// The rows of a complete redo file; `None` if it was not written to its end.
+/// Decodes the rows of a redo file. Returns `None` if it is incomplete or damaged.
 pub fn decode_redo(bytes: &[u8]) -> Option<Vec<Row>> {
     let body = bytes.len().checked_sub(4)?;
     let (body, sum) = bytes.split_at(body);

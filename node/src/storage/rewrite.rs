@@ -33,11 +33,11 @@ const RESERVE_BYTES: u64 = 256 << 20;
 const PAGE_ROWS: usize = 128;
 /// Stored tombstones that are deleted in one generation.
 const TOMBSTONE_ROWS: usize = 16 << 10;
-/// A rewrite is abandoned if more keys change while it runs.
+/// A rewrite is abandoned if more than this many keys change while it runs.
 const MAX_CHANGED_KEYS: usize = 1 << 20;
 /// Changed rows are copied in generations of about this size, in bytes.
 const CHANGED_BYTES: usize = 16 << 20;
-/// One in so many deleted rows is read, to estimate the size of all.
+/// One in this many deleted rows is read, to estimate the size of all of them.
 const SAMPLED: usize = 64;
 
 /// An engine on disk that can be replaced by a compact copy.
@@ -76,13 +76,13 @@ impl Rewriting {
             engine: RwLock::new(engine),
             writer: Mutex::new(Writer { number, changed: None }),
             reclaiming: Mutex::default(),
-            // Any of it may be garbage from before this start.
+            // The whole store counts as changed, because it may hold garbage from before this start.
             churn_bytes: AtomicU64::new(used_bytes(dir)),
             due_bytes: AtomicU64::new(MIN_CHURN_BYTES),
         })
     }
 
-    /// A store is not replaced in the middle of a read.
+    /// Runs `work` on the current store, which is not replaced meanwhile.
     fn with<T>(&self, work: impl FnOnce(&dyn Engine) -> T) -> T {
         work(&**self.engine.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -91,7 +91,7 @@ impl Rewriting {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a write that is about to happen. The result must be held until it is done.
+    /// Records a write that is about to happen. The caller must hold the returned guard until the write is done.
     fn note(&self, rows: &[RowRef<'_>]) -> Result<MutexGuard<'_, Writer>, Broken> {
         let mut writer = self.writer();
         if let Some(changed) = &mut writer.changed {
@@ -152,7 +152,7 @@ impl Rewriting {
         if rows.is_empty() { Ok(()) } else { self.with(|engine| engine.commit(&rows)) }
     }
 
-    /// Returns false if it was cancelled or abandoned.
+    /// Replaces the store with a compact copy. Returns false if that was cancelled or abandoned.
     fn rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let number = {
             let mut writer = self.writer();
@@ -195,7 +195,7 @@ impl Rewriting {
         let old = std::mem::replace(&mut *self.engine.write().unwrap_or_else(PoisonError::into_inner), copy);
         writer.number = number;
         let synced = sync_dir(&path).map_err(|error| self.failed(error));
-        // Closing a store waits for its compactions, and writes should not.
+        // Closing a store waits for its compactions, so writes are unblocked first.
         drop(writer);
         drop(old);
         synced.map(|()| true)
@@ -314,7 +314,7 @@ impl Engine for Rewriting {
     }
 }
 
-/// About what a row takes in a new store.
+/// Estimates the size of a row in a new store.
 fn stored_bytes(kind: EngineKind, key: &[u8], value: &[u8]) -> u64 {
     let bytes = (key.len() + value.len()) as u64;
     match kind {
@@ -356,7 +356,8 @@ fn keep_newest(dir: &Path) -> io::Result<u64> {
     Ok(newest)
 }
 
-/// The engine's files go first, so that a crash never leaves part of an incomplete copy without its marker.
+/// Removes one store. The engine's files go first, so that a crash never leaves part of an incomplete copy without its
+/// marker.
 fn remove(dir: &Path, number: u64) -> io::Result<()> {
     let path = path(dir, number);
     EngineKind::ALL.iter().try_for_each(|kind| former::remove(&path.join(kind.as_str())))?;

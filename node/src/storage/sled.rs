@@ -27,16 +27,16 @@ const BATCH_KEYS: usize = 500;
 /// Page cache of one node, in bytes.
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// The numbers of the last generation that was begun, and of the last one that was written to its end. Nobody asks for keys
-/// so far behind.
+/// The keys for the numbers of the last generation that was begun, and of the last one that was completed. They sort
+/// after all keys that callers use.
 const BEGUN: &[u8] = &[0xff; 9];
 const ENDED: &[u8] = &[0xff; 10];
-/// What [`Held`] is after that generation.
+/// The key for the [`Held`] summary of the last generation.
 const HELD: &[u8] = &[0xff; 11];
 /// The first row of a redo file whose empty rows are deletions. It is never stored.
 const DELETES: &[u8] = &[0xff; 12];
 
-/// All rows together: how many there are, and the sum of their checksums.
+/// A summary of all rows: their number, and the sum of their checksums.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Held {
     rows: u64,
@@ -71,15 +71,15 @@ pub struct SledEngine {
 impl SledEngine {
     pub fn open(dir: &Path, condemn: Condemn) -> Result<Self, OpenError> {
         let config = sled::Config::new().path(dir.join("sled")).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-        // Nobody else has this folder (`folder.rs` holds its lock), but sled's threads may still be closing a store that this
-        // process dropped a moment ago.
+        // `folder.rs` keeps other processes out, but sled's threads may still be closing a store that this process has
+        // just dropped. Wait for them.
         if let Ok(file) = File::open(dir.join("sled").join("db")) {
             file.lock()?;
         }
         let end_path = dir.join("sled").join("end");
         let known = if end_path.exists() { KnownEnd::open(&end_path)?.1 } else { 0 };
         let end = fs::metadata(dir.join("sled").join("db")).map_or(0, |file| file.len());
-        // sled may have shortened it itself in a generation that a crash interrupted.
+        // With a redo file, a shorter file is no damage: sled may have shortened it in the interrupted generation.
         if end < known && !redo_path(dir).exists() {
             return Err(OpenError::Damaged(format!("its file has lost {} of its bytes", known - end)));
         }
@@ -100,7 +100,8 @@ impl SledEngine {
         Ok(engine)
     }
 
-    /// Refuses a store of which rows are missing. One that was written before they were counted says nothing of them.
+    /// Counts all rows, and refuses the store if they do not match the stored summary. Stores of older programs have no
+    /// summary.
     fn count(&self) -> Result<(), OpenError> {
         let mut found = Held::default();
         for row in self.database.range(..BEGUN) {
@@ -124,7 +125,7 @@ impl SledEngine {
         *self.held.lock().unwrap_or_else(PoisonError::into_inner) = held;
     }
 
-    /// What is held once these rows are in. Of several with one key the last one stays.
+    /// Returns the summary after writing these rows. If a key appears twice, the later value wins.
     fn held_with(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<Held, OpenError> {
         let mut held = self.held();
         let mut taken = HashMap::new();
@@ -148,7 +149,7 @@ impl SledEngine {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(error.into()),
         };
-        // The file got its name after it was synced, so what is cut short now was damaged later.
+        // The redo file is renamed only after its sync, so an incomplete one is damaged, not torn by a crash.
         let rows = record::decode_redo(&bytes).ok_or_else(|| OpenError::Damaged("the redo file is damaged".into()))?;
         tracing::info!(rows = rows.len(), "finishing the generation that a crash interrupted");
         match refs(&rows).as_slice() {
@@ -201,7 +202,8 @@ impl SledEngine {
                 batch.insert(ENDED, record::seal_number(ENDED, number));
             }
             self.database.apply_batch(batch).map_err(open_error)?;
-            // sled 0.34 can wait for ever to shorten its file, for a thread of its own, if those all have parts of batches to write.
+            // Flush after each batch. sled 0.34 can deadlock when it shortens its file while all its threads are
+            // writing parts of batches.
             self.database.flush().map_err(open_error)?;
         }
         Ok(())
@@ -269,7 +271,7 @@ impl Engine for SledEngine {
         self.write_generation(changes, Empty::Deleted)
     }
 
-    /// No redo file: nobody counts on what a crash leaves of it.
+    /// Writes no redo file, because callers discard a fill that a crash interrupted.
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
         rows(&mut |rows| {
             let held = self.held_with(rows, Empty::Deleted).map_err(|error| self.broken(error))?;
@@ -305,7 +307,7 @@ fn redo_path(dir: &Path) -> PathBuf {
     dir.join("generation.redo")
 }
 
-/// What the machine refused is tried again later; everything else is damage.
+/// Classifies an error. A failure of the machine, such as a full disk, may pass; everything else is damage.
 fn open_error(error: sled::Error) -> OpenError {
     match error {
         sled::Error::Io(error) => OpenError::of_files(error),
@@ -315,7 +317,7 @@ fn open_error(error: sled::Error) -> OpenError {
 
 #[cfg(test)]
 impl SledEngine {
-    /// What a crash leaves behind that hits after `batches` of a generation's batches.
+    /// Simulates a crash after the first `batches` batches of a generation.
     pub fn write_and_crash_after(&self, mut rows: Vec<Row>, batches: usize) {
         let held = self.held_with(&refs(&rows), Empty::Deleted).expect("the test store can be read");
         rows.push((HELD.to_vec(), held.to_bytes()));

@@ -44,21 +44,21 @@ const CHUNK_RECORDS: usize = 64 << 10;
 const ROTATE_BYTES: u64 = 256 << 10;
 /// Records that a rotation writes between two checks whether the file is closed.
 const ROTATE_RECORDS: usize = 256;
-/// So many complete files stay open when older ones are closed, which is done when there are twice as many.
+/// The number of complete files that stay open. Older ones are closed once there are twice as many.
 const OPEN_FILES: usize = 16;
-/// Entries kept in memory for followers and for apply: count and bytes.
+/// Limits of the entry cache, which serves replication and applying: a count, and bytes.
 const CACHE_ENTRIES: usize = 16 << 10;
 const CACHE_BYTES: usize = 24 << 20;
 /// How long the writer waits for more entries before it syncs. The default of 1 ms triples latency.
 const BATCH_WAIT: Duration = Duration::from_micros(10);
-/// Bytes handed over and not yet written.
+/// Maximum bytes that are queued for the writer.
 const QUEUE_BYTES: usize = 64 << 20;
 /// Buffer for replaying a file, in bytes.
 const REPLAY_BUFFER_BYTES: usize = 4 << 20;
-/// The folder of older files is called as that of the log, with this behind it.
+/// The extension that is added to the log's folder name for the folder of older files.
 const OLDER: &str = "older";
 
-/// Names an entry: who led when it was proposed, and where it stands.
+/// Identifies a log entry by the term and node of the leader that proposed it, and by its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub term: u64,
@@ -66,7 +66,7 @@ pub struct Position {
     pub index: u64,
 }
 
-/// A saved vote; a committed one is a leader's.
+/// A stored Raft vote. `committed` means that a quorum granted it, so that its node became leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SavedVote {
     pub term: u64,
@@ -80,13 +80,13 @@ pub struct LogState {
     pub last: Option<Position>,
     pub committed: Option<Position>,
     pub purged: Option<Position>,
-    /// A position that the log's owner wants to remember.
+    /// A position that the log stores for its owner. Raft uses it to mark a node that must catch up before it votes.
     pub mark: Option<Position>,
 }
 
 pub type Record = (Position, Bytes);
 
-/// Told once whether what was handed over is durable.
+/// A callback that is called once, when a write has become durable or has failed.
 pub struct Done(Option<Box<dyn FnOnce(io::Result<()>) + Send>>);
 
 impl Done {
@@ -94,7 +94,7 @@ impl Done {
         Self(Some(Box::new(tell)))
     }
 
-    /// Whether everything up to here is durable.
+    /// Reports the write's result. `Ok` means that it and all earlier writes are durable.
     pub fn tell(mut self, result: io::Result<()>) {
         if let Some(tell) = self.0.take() {
             tell(result);
@@ -102,7 +102,8 @@ impl Done {
     }
 }
 
-/// After an I/O error the writer drops what is queued: silence would read as "still waiting".
+/// Reports an error if the callback is dropped uncalled, as the writer does after an I/O error. Otherwise the caller
+/// would wait forever.
 impl Drop for Done {
     fn drop(&mut self) {
         if let Some(tell) = self.0.take() {
@@ -122,17 +123,17 @@ pub trait Log: Send + Sync + 'static {
     fn state(&self) -> LogState;
     /// Entries with `from <= index < to`, as many as fit `max_bytes`, but at least one.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Record>>;
-    /// The entries are readable when this returns, and durable when `done` says so.
+    /// Appends entries. They are readable when this returns, and durable when `done` reports success.
     fn append(&self, records: Vec<Record>, done: Done) -> io::Result<()>;
     fn save_vote(&self, vote: SavedVote, done: Done) -> io::Result<()>;
     fn save_mark(&self, mark: Option<Position>, done: Done) -> io::Result<()>;
-    /// Remembers what is known to be committed; durable with whatever is synced next.
+    /// Stores the commit pointer. It becomes durable with the next sync.
     fn save_committed(&self, position: Position) -> io::Result<()>;
     fn truncate_after(&self, last: Option<Position>) -> io::Result<()>;
     fn purge(&self, upto: Position) -> io::Result<()>;
-    /// The last entry before the newest so many bytes; nothing if the log is not longer.
+    /// Returns the index of the last entry before the newest `bytes` bytes, or `None` if the log is not that long.
     fn before_newest(&self, bytes: u64) -> Option<u64>;
-    /// Whether the log takes more than so many bytes.
+    /// Whether the log is larger than `bytes`.
     fn is_longer_than(&self, bytes: u64) -> bool {
         self.before_newest(bytes).is_some()
     }
@@ -151,7 +152,7 @@ pub trait Log: Send + Sync + 'static {
     /// The index after the last durable entry.
     fn durable(&self) -> watch::Receiver<u64>;
     fn blocks(&self) -> bool;
-    /// Closes files that are rarely read. To be called now and then for a log that was never purged.
+    /// Closes files that are rarely read. Call it periodically for a log that was never purged.
     fn close_older(&self) -> io::Result<()> {
         Ok(())
     }
@@ -182,9 +183,9 @@ fn next_index(position: Option<Position>) -> u64 {
 
 pub struct Wal {
     log: RwLock<RaftLog<LogTypes>>,
-    /// To be locked before `log`.
+    /// Lock order: take this lock before `log`.
     older: Mutex<Older>,
-    /// Nothing was ever purged. What `log` calls so is among the older files.
+    /// Whether no entry was ever purged. Entries that `log` reports as purged are then in the older files.
     is_whole: AtomicBool,
     open_files: usize,
     durable: Durable,
@@ -192,18 +193,18 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens or creates the log. A tail torn by a crash is cut off; damage anywhere else refuses, and so does a log that is
-    /// shorter than it was known to be.
+    /// Opens or creates the log, and truncates a tail that a crash tore. It fails on any other damage, and if the log
+    /// is shorter than its recorded length.
     pub fn open(dir: &Path) -> io::Result<Self> {
         Self::open_with(dir, CHUNK_RECORDS)
     }
 
-    /// The same with other files: for tests, which need several.
+    /// Like `open`, with `chunk_records` records per file, for tests that need several files.
     pub fn open_with(dir: &Path, chunk_records: usize) -> io::Result<Self> {
         Self::open_few(dir, chunk_records, OPEN_FILES)
     }
 
-    /// The same with so many files that stay open.
+    /// Like `open_with`, and keeps `open_files` complete files open.
     pub(super) fn open_few(dir: &Path, chunk_records: usize, open_files: usize) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         check_files(dir)?;
@@ -217,7 +218,8 @@ impl Wal {
                 replay(config)?
             }
         };
-        // Whoever wrote this may have been killed before it was synced, and from now on it counts as durable.
+        // The previous process may have been killed before its last sync, and everything in the log now counts as
+        // durable.
         for file in fs::read_dir(dir)? {
             fs::File::open(file?.path())?.sync_data()?;
         }
@@ -259,7 +261,7 @@ impl Wal {
         })
     }
 
-    /// Notes that the log is durable up to `last` before `done` is told.
+    /// Wraps `done`, so that the log's synced length is recorded before `done` is called.
     fn noting(&self, last: Segment, done: Done) -> Done {
         let known_end = self.known_end.clone();
         Done::new(move |result| {
@@ -306,7 +308,7 @@ impl Log for Wal {
             let entries = log.read(from, to).map(|entry| entry.map(|(position, payload)| (position, payload.0)));
             return take_bytes(entries, max_bytes);
         }
-        // Nobody who appends waits for older files.
+        // Release the lock, so that appends do not wait while older files are read.
         drop(log);
         let mut records = take_bytes(self.older().entries(from, to.min(begin)), max_bytes)?;
         let room = max_bytes.saturating_sub(records.iter().map(|(_, payload)| payload.len()).sum());
@@ -343,7 +345,8 @@ impl Log for Wal {
     fn save_committed(&self, position: Position) -> io::Result<()> {
         let mut log = self.write();
         let state = log.log_state();
-        // After a snapshot the pointer may be ahead of the log; the applied state then says more.
+        // After a snapshot, the commit pointer may be ahead of the log. It is not stored then, because the applied
+        // state covers it.
         if Some(&position) <= state.committed() || Some(&position) > state.last() {
             return Ok(());
         }
@@ -367,13 +370,14 @@ impl Log for Wal {
         let mut log = self.write();
         if older.end() > 0 {
             if Some(upto) <= older.last {
-                // They go together.
+                // The older files can only be removed all at once.
                 return Ok(());
             }
             older.remove()?;
         }
         self.is_whole.store(false, Ordering::SeqCst);
-        // An end that was never committed may be of a later term: it goes as well, and nothing is said to come after it.
+        // An uncommitted tail within the purged range may have a later term than `upto`. Truncate it, or the log would
+        // still report it as its last entry.
         let state = log.log_state();
         let kept = next_index(state.committed().max(state.purged()).copied());
         if state.last().is_some_and(|last| last.index <= upto.index && *last > upto) {
@@ -385,7 +389,7 @@ impl Log for Wal {
         Ok(())
     }
 
-    /// In whole files.
+    /// The result is rounded to whole files.
     fn before_newest(&self, bytes: u64) -> Option<u64> {
         let stat = self.log.read().unwrap_or_else(PoisonError::into_inner).stat();
         let from = stat.open_chunk.global_end.checked_sub(bytes)?;
@@ -415,7 +419,8 @@ impl Log for Wal {
         Ok(has_older || first.is_some_and(|first| first < mark))
     }
 
-    /// raft-log 0.4.6 closes only a full file, so this fills it with records that change nothing. Appends get in between.
+    /// raft-log 0.4.6 closes only a full file, so this fills it with records that change nothing. Appends can run in
+    /// between.
     fn close_file(&self) -> io::Result<u64> {
         let file = self.write().stat().open_chunk;
         loop {
@@ -457,7 +462,7 @@ impl Log for Wal {
     }
 }
 
-/// Purges what the older files hold, which must lead up to the others.
+/// Purges from `log` the entries that the older files hold. It fails if there is a gap between the two.
 fn go_on_after(older: &Older, log: &mut RaftLog<LogTypes>) -> io::Result<()> {
     let stat = log.stat();
     let begin = stat.closed_chunks.first().unwrap_or(&stat.open_chunk).global_start;
@@ -479,7 +484,7 @@ fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// As many entries as fit, but at least one.
+/// Takes as many entries as fit into `max_bytes`, but at least one.
 pub fn take_bytes(entries: impl Iterator<Item = io::Result<Record>>, max_bytes: usize) -> io::Result<Vec<Record>> {
     let (mut out, mut bytes) = (Vec::new(), 0);
     for entry in entries {
@@ -493,7 +498,7 @@ pub fn take_bytes(entries: impl Iterator<Item = io::Result<Record>>, max_bytes: 
     Ok(out)
 }
 
-/// What [`Log::before_newest`] answers for a log of these entries, the newest first.
+/// Implements [`Log::before_newest`] for a list of entries, newest first.
 pub fn before_newest<'r>(mut entries: impl Iterator<Item = &'r Record>, bytes: u64) -> Option<u64> {
     let mut newer = 0;
     let older = entries.find(|(_, payload)| {

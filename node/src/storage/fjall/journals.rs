@@ -13,29 +13,29 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
-/// What an entry begins with.
+/// The first byte of a journal entry, which gives its type.
 const BATCH: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
 const CLEAR: u8 = 4;
-/// What a batch ends with.
+/// The last bytes of a batch.
 const TRAILER: &[u8] = &[b'F', b'J', b'L', 3];
-/// Of an item, between its kind and its key: value type, compression, tree, and the lengths of the key, of the value, and of
-/// the value as it is stored.
+/// Size of an item's header, between its type and its key: value type, compression, tree, and the lengths of the key,
+/// the value and the stored value.
 const ITEM_HEAD_BYTES: usize = 20;
 const BUFFER_BYTES: usize = 256 << 10;
-/// The number of a generation is shorter, as it is stored.
+/// The stored form of a generation number is shorter than this, in bytes.
 const SHORT_BYTES: u32 = 64;
 
-/// Where the journals begin: what comes before has to be in tables.
+/// The first batch in the journals. All earlier generations must be in tables.
 #[derive(Debug, Clone, Copy)]
 pub struct Begin {
     pub seqno: u64,
     pub generation: u64,
 }
 
-/// Refuses journals of which fjall would leave out more than a torn end. Nothing is said of where they begin if they hold
-/// no numbered generation, or clear a tree.
+/// Refuses journals from which fjall would drop more than a torn tail. Returns their first batch, or `None` if that has
+/// no generation number or the journals clear a tree.
 pub fn check(folder: &Path) -> Result<Option<Begin>, OpenError> {
     let mut journals = list(folder)?.into_iter().peekable();
     let mut read = Read::default();
@@ -66,7 +66,7 @@ pub fn check(folder: &Path) -> Result<Option<Begin>, OpenError> {
     Ok(read.begin.filter(|_| !read.clears))
 }
 
-/// All journals in their order. fjall itself refuses other names.
+/// Lists all journals in order. fjall itself refuses journals with other names.
 fn list(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -85,7 +85,7 @@ struct Journal {
     unreadable_from: Option<u64>,
 }
 
-/// What was read of all journals so far.
+/// A summary of the journals that were read so far.
 #[derive(Default)]
 struct Read {
     begin: Option<Begin>,
@@ -93,7 +93,7 @@ struct Read {
     clears: bool,
     seqno: Option<u64>,
     generation: Option<u64>,
-    /// Two generations that stand beside each other and should not.
+    /// The first two adjacent generations whose numbers are not consecutive.
     gap: Option<[u64; 2]>,
 }
 
@@ -109,7 +109,8 @@ impl Read {
                 return ended(self, unreadable_from);
             }
             match read_batch(&mut journal) {
-                // These are not part of the checksum, and fjall leaves out what seems to be older than its tables.
+                // The checksum does not cover sequence numbers, so check that they ascend. fjall skips a batch that
+                // seems older than its tables.
                 Ok(batch) if Some(batch.seqno) <= self.seqno => return ended(self, Some(at)),
                 Ok(batch) => self.take(&batch),
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
@@ -126,7 +127,7 @@ impl Read {
         }
         self.batches += 1;
         self.clears |= batch.clears;
-        // Whoever cleared a tree may begin anew with them.
+        // Sequence numbers may restart after a tree was cleared.
         self.seqno = Some(batch.seqno).filter(|_| !batch.clears);
         if let Some(after) = batch.generation {
             let before = self.generation.replace(after);
@@ -188,7 +189,7 @@ fn take<const N: usize>(journal: &mut impl BufRead) -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Shows the next bytes, piece by piece.
+/// Passes the next `left` bytes to `show`, piece by piece.
 fn pass(journal: &mut impl BufRead, mut left: u64, mut show: impl FnMut(&[u8])) -> io::Result<()> {
     while left > 0 {
         let here = journal.fill_buf()?;
@@ -203,7 +204,7 @@ fn pass(journal: &mut impl BufRead, mut left: u64, mut show: impl FnMut(&[u8])) 
     Ok(())
 }
 
-/// Whether nothing but zeros is left.
+/// Whether the rest of the journal holds only zeros.
 fn is_zero(journal: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let here = journal.fill_buf()?;

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// `folder` has one for each tree.
+/// Verifies the table list of every tree. `folder` has one subfolder per tree.
 pub fn check(folder: &Path) -> Result<(), OpenError> {
     for tree in fs::read_dir(folder)? {
         let tree = tree?.path();
@@ -19,8 +19,8 @@ pub fn check(folder: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// `current` has the number of the list and its checksum. A tree without it was never finished, and is made anew; one that has
-/// tables was.
+/// Whether a tree's table list matches the checksum in its file `current`. A tree without that file is valid only if it
+/// has no tables: its creation was interrupted, and fjall creates it again.
 fn is_whole(tree: &Path) -> io::Result<bool> {
     let current = match fs::read(tree.join("current")) {
         Ok(current) => current,

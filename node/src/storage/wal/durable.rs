@@ -4,8 +4,8 @@ use super::Done;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Counts durable entries. A truncation starts a new generation, and completions of older ones no
-/// longer count.
+/// The index after the last durable entry. A truncation starts a new generation, and writes of earlier generations no
+/// longer advance the index.
 #[derive(Clone)]
 pub struct Durable(Arc<DurableState>);
 
@@ -27,7 +27,7 @@ impl Durable {
         self.0.generation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports `next` once `done` reports success.
+    /// Wraps `done`, so that a successful write advances the durable index to `next`.
     pub fn when_done(&self, next: u64, done: Done) -> Done {
         let (this, issued) = (self.clone(), *self.generation());
         Done::new(move |result| {

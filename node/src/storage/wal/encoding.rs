@@ -34,8 +34,8 @@ impl Encode for Payload {
     fn encode<W: Write>(&self, mut w: W) -> io::Result<usize> {
         let len = u32::try_from(self.0.len()).ok().filter(|len| *len <= MAX_PAYLOAD_BYTES);
         let len = len.ok_or_else(|| invalid("a log entry exceeds 64 MiB"))?;
-        // A flipped bit in a plain length reads as a torn tail and silently cuts off acknowledged
-        // entries; with its complement beside it, it reads as damage.
+        // The length is followed by its complement. Otherwise a flipped bit in it would look like a torn tail, and
+        // acknowledged entries would be cut off silently.
         w.write_all(&len.to_be_bytes())?;
         w.write_all(&(!len).to_be_bytes())?;
         w.write_all(&self.0)?;

@@ -14,7 +14,7 @@ const CHECKSUM_BYTES: usize = 4;
 pub struct KnownEnd(File);
 
 impl KnownEnd {
-    /// With what was written last; 0 if that is not there or cannot be read.
+    /// Opens the file, and returns it with the recorded length. The length is 0 if it is missing or unreadable.
     pub fn open(path: &Path) -> io::Result<(Self, u64)> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = [0; 8 + CHECKSUM_BYTES];
@@ -33,7 +33,7 @@ impl KnownEnd {
         let mut bytes = [0; 8 + CHECKSUM_BYTES];
         bytes[..8].copy_from_slice(&end);
         bytes[8..].copy_from_slice(&checksum(&end));
-        // Without it the log is as good as before, and only damage to its end may go unnoticed.
+        // An error is ignored. It does not harm the log, although a later loss of its tail may go unnoticed.
         let _ = self.0.write_all_at(&bytes, 0);
     }
 

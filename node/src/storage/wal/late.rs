@@ -15,23 +15,23 @@ pub struct LateLog {
 #[derive(Default)]
 struct Held {
     holding: bool,
-    /// A vote is on no disk before its sync; entries are readable at once.
+    /// Writes that wait for their sync. A vote is stored only then, whereas entries are readable at once.
     waiting: Vec<(Option<SavedVote>, Done)>,
 }
 
 impl LateLog {
-    /// Another disk with the same on it.
+    /// Returns an independent copy of the log, like a copied disk.
     #[cfg(test)]
     pub fn copied(&self) -> Self {
         Self { log: self.log.copied(), held: Arc::default() }
     }
 
-    /// From now on syncs do not end.
+    /// Holds back all further syncs.
     pub fn hold(&self) {
         self.held.lock().unwrap().holding = true;
     }
 
-    /// All syncs that wait end, as later ones do at once.
+    /// Completes all waiting syncs with `result`. Later syncs complete at once.
     pub fn end_syncs(&self, result: Result<(), &'static str>) {
         let mut held = self.held.lock().unwrap();
         held.holding = false;

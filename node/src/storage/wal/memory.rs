@@ -14,8 +14,8 @@ struct MemoryState {
     state: LogState,
 }
 
-/// A log in memory whose writes are durable at once. It outlives its replica, so it also plays the
-/// disk of a node that restarts.
+/// An in-memory log whose writes are durable at once. It outlives its replica, so it also acts as the disk of a node
+/// that restarts.
 #[derive(Clone)]
 pub struct MemoryLog {
     inner: Arc<Mutex<MemoryState>>,
@@ -29,7 +29,7 @@ impl Default for MemoryLog {
 }
 
 impl MemoryLog {
-    /// Another disk with the same on it.
+    /// Returns an independent copy of the log, like a copied disk.
     #[cfg(test)]
     pub fn copied(&self) -> Self {
         let inner = self.lock().clone();

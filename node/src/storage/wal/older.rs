@@ -14,22 +14,23 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Their folder is called so before it is removed, since a part of them would look like damage.
+/// The folder of older files is renamed with this extension before its removal, because a partly removed folder would
+/// look like damage.
 const PURGED: &str = "purged";
 
 #[derive(Default)]
 pub struct Older {
     dir: PathBuf,
     files: Vec<OldFile>,
-    /// The last entry of all of them.
+    /// The last entry in the older files.
     pub last: Option<Position>,
-    /// What was read last: mostly the entries after that are wanted next.
+    /// A cache of the file that was read last, because reads are mostly sequential.
     read: Vec<Record>,
 }
 
 struct OldFile {
     path: PathBuf,
-    /// Where it ends in the log, in bytes.
+    /// The byte offset in the log at which this file ends.
     end: u64,
     entries: Range<u64>,
 }
@@ -41,9 +42,9 @@ struct Content {
 }
 
 impl Older {
-    /// Reads all of them, as raft-log reads its own: damage is refused. `None` if the log has none.
+    /// Reads and verifies all older files, and fails on damage. Returns `None` if the log has none.
     pub fn open(dir: PathBuf) -> io::Result<Option<Self>> {
-        // A crash may have left some that were to be removed.
+        // Finish a removal that a crash interrupted.
         let _ = fs::remove_dir_all(dir.with_extension(PURGED));
         if !dir.exists() {
             return Ok(None);
@@ -54,12 +55,13 @@ impl Older {
         Ok(Some(older))
     }
 
-    /// Where they end in the log, in bytes.
+    /// Returns the byte offset in the log at which the older files end.
     pub fn end(&self) -> u64 {
         self.files.last().map_or(0, |file| file.end)
     }
 
-    /// Takes over the next files of the log, which are complete and committed. Once this returns they may be removed there.
+    /// Hard-links the log's next files into `dir`. They must be complete and committed. Once this returns, raft-log may
+    /// remove them.
     pub fn take(&mut self, dir: PathBuf, paths: &[PathBuf]) -> io::Result<()> {
         if paths.is_empty() {
             return Ok(());
@@ -67,7 +69,7 @@ impl Older {
         fs::create_dir_all(&dir)?;
         self.dir = dir;
         for path in paths {
-            // One that is here already was not removed there yet.
+            // Skip a file that was linked earlier and that raft-log has not removed yet.
             if begin(path)? < self.end() {
                 continue;
             }
@@ -87,7 +89,7 @@ impl Older {
             return Err(invalid(&format!("part of the log is missing before {}", path.display())));
         }
         let Content { bytes, entries, last } = read(&path)?;
-        // A new term may have replaced what an earlier file ends with.
+        // A new leader may have replaced the last entries of an earlier file.
         let from = entries.first().map_or(next_index(last), |(first, _)| first.index);
         self.files.iter_mut().for_each(|file| file.entries.end = file.entries.end.min(from));
         self.files.push(OldFile { path, end: begin + bytes, entries: from..next_index(last) });
@@ -96,7 +98,7 @@ impl Older {
         Ok(())
     }
 
-    /// As [`super::Log::read`].
+    /// Returns entries like [`super::Log::read`].
     pub fn entries(&mut self, from: u64, to: u64) -> impl Iterator<Item = io::Result<Record>> {
         (from..to).map(move |index| self.entry(index))
     }
@@ -112,12 +114,12 @@ impl Older {
         entry.cloned().ok_or_else(|| invalid(&format!("{} has changed", file.path.display())))
     }
 
-    /// The last entry that lies before this place in the log.
+    /// Returns the index of the last entry in the files that end at or before byte offset `end`.
     pub fn before(&self, end: u64) -> Option<u64> {
         self.files.iter().rev().find(|file| file.end <= end)?.entries.end.checked_sub(1)
     }
 
-    /// Removes all of them. Only what is gone as a whole was meant to go.
+    /// Removes all older files. The folder is renamed first, so that a crash cannot leave only some of them.
     pub fn remove(&mut self) -> io::Result<()> {
         let purged = self.dir.with_extension(PURGED);
         fs::rename(&self.dir, &purged)?;
@@ -126,7 +128,7 @@ impl Older {
     }
 }
 
-/// The place in the log where a file begins, which is its name.
+/// Returns the byte offset in the log at which a file begins, which is encoded in its name.
 pub fn begin(path: &Path) -> io::Result<u64> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     chunked_wal::Config::parse_chunk_file_name(&name).map_err(|error| invalid(&error.to_string()))

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 /// The bytes at the end of a record that hold its checksum.
 const CHECKSUM_BYTES: u64 = 4;
-/// What a disk writes at once, in bytes.
+/// Size of a disk sector, which is written atomically, in bytes.
 const SECTOR_BYTES: u64 = 512;
 
-/// raft-log 0.4.6 panics over an empty file that is not the last one.
+/// Refuses a log with an empty file that is not the last one. raft-log 0.4.6 would panic on it.
 pub fn check_files(dir: &Path) -> io::Result<()> {
     let files = files(dir)?;
     for path in files.iter().rev().skip(1) {
@@ -26,9 +26,10 @@ pub fn check_files(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Entries of the open file are read from memory alone, but raft-log 0.4.6 lets go of all up to the position that the closed
-/// files end with. Once that entry was truncated, others of earlier terms may follow in the open file. So that one is closed
-/// as well, which takes records that change nothing.
+/// Works around a cache eviction bug in raft-log 0.4.6. It reads the open file's entries only from memory, but evicts
+/// all entries up to the last position of the closed files. If that entry was truncated, the open file may hold entries
+/// of earlier terms, which would be evicted too. In that case the open file is closed, by filling it with records that
+/// change nothing.
 pub fn keep_open_entries(log: &mut RaftLog<LogTypes>) -> io::Result<()> {
     let stat = log.stat();
     let Some(end) = stat.closed_chunks.last().and_then(|file| file.log_state.last().copied()) else { return Ok(()) };
@@ -47,12 +48,12 @@ pub fn keep_open_entries(log: &mut RaftLog<LogTypes>) -> io::Result<()> {
     log.wait_worker_idle()
 }
 
-/// A crash can leave the last record half written with zeros up to the end of the file. Cuts such
-/// a record off; `false` if the damage is of another kind.
+/// Truncates a last record that a crash left half written, with zeros up to the end of the file. Returns false if the
+/// damage is of another kind.
 ///
-/// The record's checksum lies in its last bytes, so a record whose end is zeros was never
-/// acknowledged (but for one in four billion, whose checksum is zero, and only if it is damaged).
-/// If less of it reached the last sector, that sector was never written.
+/// A record ends with its checksum, so one that ends in zeros was never acknowledged. The only exception is a damaged
+/// record whose checksum is zero, one in four billion. If the last sector holds only part of the checksum, zeros in
+/// that whole sector show that it was never written.
 pub fn cut_torn_tail(config: Arc<Config>) -> io::Result<bool> {
     let (mut good_end, mut last_chunk, mut bad) = (0, 0, None);
     Dump::<LogTypes>::new(config.clone())?.write_with(|chunk, _, record| {
