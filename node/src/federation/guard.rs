@@ -11,29 +11,29 @@ use tokio::time::{Instant, sleep};
 
 /// How long a peer that is not signing must keep answering before its answer counts. This is longer than the third
 /// cloud takes to elect a leader, or to dial again.
-const DOUBT: Duration = Duration::from_secs(3);
+const VOUCH_AFTER: Duration = Duration::from_secs(3);
 /// Interval at which a peer is asked for its note of this cloud's log.
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn lead(shared: Arc<Shared>) {
-    let mut calm_since = None;
+    let mut answering_since = None;
     loop {
         sleep(PAUSE).await;
         if shared.peer_status.is_vouched_for() {
             return;
         }
         let Some(link) = shared.peer_status.links().pop() else {
-            calm_since = None;
+            answering_since = None;
             continue;
         };
         let asked = Instant::now();
         let Some(Answer::Note(held)) = link.ask(Question::Note(shared.me.clone())).await else {
-            calm_since = None;
+            answering_since = None;
             continue;
         };
         // The peer may have received more of this cloud's log from the third cloud since its greeting.
         shared.peer_status.shown(&shared, &link.cloud, held.map(|note| *note).as_slice());
-        if asked >= *calm_since.get_or_insert_with(Instant::now) + DOUBT {
+        if asked >= *answering_since.get_or_insert_with(Instant::now) + VOUCH_AFTER {
             shared.peer_status.update(&link.cloud, |peer| peer.vouches = true);
         }
     }

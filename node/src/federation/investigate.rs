@@ -15,7 +15,7 @@ use tercet_core::records::Broken;
 use tercet_core::transparency::SignedNote;
 
 /// Timeout of one investigation, which asks at most about 64 questions.
-const HUNT_TIMEOUT: Duration = Duration::from_secs(60);
+const INVESTIGATION_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Investigates in the background a signed note that does not match the mirror. `link` leads to a cloud that holds the
@@ -48,7 +48,7 @@ fn spawn(shared: &Arc<Shared>, cloud: CloudId, theirs: Option<SignedNote>, link:
         tokio::select! {
             biased;
             () = task.stop.cancelled() => {}
-            ended = tokio::time::timeout(HUNT_TIMEOUT, hunt) => if ended.is_err() {
+            ended = tokio::time::timeout(INVESTIGATION_TIMEOUT, hunt) => if ended.is_err() {
                 tracing::warn!(%cloud, "the search for a fork took too long");
             },
         }

@@ -8,7 +8,7 @@ use tercet_core::ids::Tag;
 use tokio::time::Instant;
 
 /// How long a body may be missing before it is requested. The retry delay then doubles, up to `MAX_PAUSE`.
-const PATIENCE: Duration = Duration::from_millis(300);
+const FIRST_PAUSE: Duration = Duration::from_millis(300);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl MissingBodies {
     pub fn update(&mut self, tags: &[Tag], now: Instant) {
         self.0.retain(|tag, _| tags.binary_search(tag).is_ok());
         for tag in tags {
-            self.0.entry(*tag).or_insert(Missing { since: now, due: now + PATIENCE, pause: PATIENCE, asked: 0 });
+            self.0.entry(*tag).or_insert(Missing { since: now, due: now + FIRST_PAUSE, pause: FIRST_PAUSE, asked: 0 });
         }
     }
 
@@ -38,7 +38,7 @@ impl MissingBodies {
     /// Resets the backoff of all bodies that were requested before, so that they are due now.
     pub fn retry(&mut self, now: Instant) {
         for entry in self.0.values_mut().filter(|entry| entry.asked > 0) {
-            (entry.due, entry.pause) = (now, PATIENCE);
+            (entry.due, entry.pause) = (now, FIRST_PAUSE);
         }
     }
 
@@ -79,7 +79,7 @@ mod tests {
         let tags = Vec::from_iter((0..QUESTIONS * MAX_ASKED_TAGS).map(tag));
         let oldest = tags[tags.len() - 1];
         missing.update(&[oldest], now);
-        now += PATIENCE;
+        now += FIRST_PAUSE;
         missing.update(&tags, now);
         let mut asked = BTreeSet::new();
         for _ in 0..QUESTIONS {

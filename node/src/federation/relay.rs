@@ -19,9 +19,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Minimum interval between two checks.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the direct connection to a cloud may be down or behind before its log is fetched from the third cloud.
-const PATIENCE: Duration = Duration::from_millis(500);
+const RELAY_AFTER: Duration = Duration::from_millis(500);
 /// A connection is dialled again if it delivers nothing for this long although its log has grown.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 /// Delay between two investigations of the same dispute. It doubles up to `MAX_DISPUTE_PAUSE`, because an audit that
@@ -44,7 +44,7 @@ struct Relay {
     watches: BTreeMap<CloudId, Watch>,
     missing: MissingBodies,
     /// The running proposal that works off the state machine's backlog.
-    going_on: Option<JoinHandle<()>>,
+    backlog_task: Option<JoinHandle<()>>,
     tenants: usize,
     epochs: usize,
     /// The lost epoch of this cloud that is being fetched from the others.
@@ -60,11 +60,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         applied.mark_unchanged();
         peer_status.mark_unchanged();
-        if let Err(error) = relay.look(&shared) {
+        if let Err(error) = relay.check(&shared) {
             tracing::error!("relaying stopped: {error}");
             return;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         if !relay.pending {
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
@@ -76,7 +76,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 /// Proposes an empty `Ingest`, so that the state machine continues a backlog of events that was too large for one
 /// command.
-async fn go_on(shared: Arc<Shared>) {
+async fn work_off_backlog(shared: Arc<Shared>) {
     let ingest = Command::Mirrors(mirrors::Command::Ingest { chunks: Vec::new(), bodies: Vec::new() });
     tokio::select! {
         // An error is ignored: the next check proposes again if there is still a backlog.
@@ -86,19 +86,19 @@ async fn go_on(shared: Arc<Shared>) {
 }
 
 impl Relay {
-    fn look(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
+    fn check(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         self.pending = false;
         for cloud in shared.peer_status.clouds() {
-            self.look_at(shared, &cloud)?;
+            self.check_log(shared, &cloud)?;
         }
-        self.look_at_epochs(shared)?;
-        self.look_at_the_past(shared)?;
-        self.look_for_bodies(shared)?;
-        self.look_at_disputes(shared)
+        self.check_epochs(shared)?;
+        self.check_closed_epochs(shared)?;
+        self.request_missing_bodies(shared)?;
+        self.check_disputes(shared)
     }
 
     /// Starts or stops relaying a cloud's log through the third cloud, and restarts a stalled direct connection.
-    fn look_at(&mut self, shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
+    fn check_log(&mut self, shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
         let now = Instant::now();
         let thirds: Vec<CloudId> = shared.peer_status.clouds().into_iter().filter(|other| other != cloud).collect();
         let behind = shared.replica.read(|view| {
@@ -107,23 +107,23 @@ impl Relay {
             // Only audits of the current epoch count. Notes also name closed epochs, whose logs are at first longer
             // than a renewed cloud's.
             let current = |audit: &&Audit| head.as_ref().is_none_or(|head| head.epoch == audit.epoch);
-            let told = |third: &CloudId| {
+            let audited_size = |third: &CloudId| {
                 let note = view.state.note(third)?;
                 let audits = note.body.audits.iter().filter(|audit| audit.cloud == *cloud);
                 audits.filter(current).map(|audit| audit.size).max()
             };
-            Ok(thirds.iter().filter_map(told).any(|size| size > have))
+            Ok(thirds.iter().filter_map(audited_size).any(|size| size > have))
         })?;
         let direct = shared.peer_status.with(cloud, |peer| (peer.link.clone(), peer.progress, peer.misfit));
         let (link, progress, misfit) = direct.unwrap_or_default();
         let watch = self.watches.entry(cloud.clone()).or_default();
-        let poor = link.is_none() || misfit || behind;
-        self.pending |= poor || watch.detour.is_some();
-        watch.behind_since = if poor { watch.behind_since.or(Some(now)) } else { None };
+        let is_degraded = link.is_none() || misfit || behind;
+        self.pending |= is_degraded || watch.detour.is_some();
+        watch.behind_since = if is_degraded { watch.behind_since.or(Some(now)) } else { None };
         let waited = watch.behind_since.map_or(Duration::ZERO, |since| now - since);
 
         if let Some((since, via)) = &watch.detour {
-            let recovered = progress.is_some_and(|at| at > *since) && !poor;
+            let recovered = progress.is_some_and(|at| at > *since) && !is_degraded;
             let via_link = shared.peer_status.link(via);
             if recovered || via_link.is_none() {
                 if let Some(link) = via_link {
@@ -134,7 +134,7 @@ impl Relay {
                 // The connection may be new, so request relaying again. On the same connection, this has no effect.
                 link.wish(Wish::Relay(cloud.clone()));
             }
-        } else if waited >= PATIENCE
+        } else if waited >= RELAY_AFTER
             && let Some(link) = thirds.iter().find_map(|third| shared.peer_status.link(third))
             && link.wish(Wish::Relay(cloud.clone()))
         {
@@ -153,15 +153,15 @@ impl Relay {
 
     /// Makes all connections resubscribe when an epoch begins. A recovering cloud also subscribes to its own lost log
     /// at every peer.
-    fn look_at_epochs(&mut self, shared: &Shared) -> Result<(), Broken> {
+    fn check_epochs(&mut self, shared: &Shared) -> Result<(), Broken> {
         let (epochs, lost) =
             shared.replica.read(|view| Ok((view.state.openings().len(), view.state.lost_epoch(view.records)?)))?;
         self.pending |= lost.is_some();
         let before = std::mem::replace(&mut self.lost, lost);
-        let news = std::mem::replace(&mut self.epochs, epochs) != epochs || before != lost;
+        let has_changed = std::mem::replace(&mut self.epochs, epochs) != epochs || before != lost;
         for link in shared.peer_status.links() {
             let _ = lost.is_some() && link.wish(Wish::Relay(shared.me.clone()));
-            let _ = news && link.wish(Wish::FollowEpochs);
+            let _ = has_changed && link.wish(Wish::FollowEpochs);
             let _ = before.is_some() && lost.is_none() && link.wish(Wish::StopRelay(shared.me.clone()));
         }
         Ok(())
@@ -169,7 +169,7 @@ impl Relay {
 
     /// Fetches from the third cloud the missing leaves of a closed epoch, up to the head that the next epoch continues
     /// from.
-    fn look_at_the_past(&mut self, shared: &Shared) -> Result<(), Broken> {
+    fn check_closed_epochs(&mut self, shared: &Shared) -> Result<(), Broken> {
         for cloud in shared.peer_status.clouds() {
             let past = shared.replica.read(|view| view.state.unfinished_past(view.records, &cloud))?.is_some();
             self.pending |= past;
@@ -184,12 +184,12 @@ impl Relay {
     }
 
     /// Requests bodies that have been missing for a while, from the connected clouds in turn.
-    fn look_for_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
+    fn request_missing_bodies(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let (missing, has_backlog) =
             shared.replica.read(|view| Ok((view.state.missing_bodies(MAX_MISSING), view.state.has_backlog())))?;
-        if has_backlog && self.going_on.as_ref().is_none_or(JoinHandle::is_finished) {
-            self.going_on = Some(shared.tasks.spawn(go_on(shared.clone())));
+        if has_backlog && self.backlog_task.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.backlog_task = Some(shared.tasks.spawn(work_off_backlog(shared.clone())));
         }
         self.pending |= has_backlog || !missing.is_empty();
         self.missing.update(&missing, now);
@@ -224,7 +224,7 @@ impl Relay {
 
     /// Investigates each audit by another cloud that contradicts a local mirror. Either the auditor or the audited
     /// cloud has lied.
-    fn look_at_disputes(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
+    fn check_disputes(&mut self, shared: &Arc<Shared>) -> Result<(), Broken> {
         let now = Instant::now();
         let disputes = shared.replica.read(|view| Ok(view.state.disputes()))?;
         self.pending |= !disputes.is_empty();

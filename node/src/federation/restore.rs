@@ -23,9 +23,9 @@ use tokio::time::sleep;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(200);
-/// How long the third cloud has to supply a closed epoch. The delay doubles without progress, up to `MAX_PATIENCE`.
-const PATIENCE: Duration = Duration::from_millis(500);
-const MAX_PATIENCE: Duration = Duration::from_secs(8);
+/// How long the third cloud has to supply a closed epoch. The delay doubles without progress, up to `MAX_FETCH_DELAY`.
+const FETCH_DELAY: Duration = Duration::from_millis(500);
+const MAX_FETCH_DELAY: Duration = Duration::from_secs(8);
 
 impl Shared {
     /// Whether the state is a backup that has not been checked against the other clouds.
@@ -86,7 +86,7 @@ async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
         if is_usable {
             return Ok(());
         }
-        sleep(MAX_PATIENCE).await;
+        sleep(MAX_FETCH_DELAY).await;
     }
 }
 
@@ -131,22 +131,22 @@ async fn fetch_closed_epochs(shared: &Shared, cloud: &CloudId) -> Result<(), Bro
             Ok(epoch.map(|epoch| (epoch, view.state.log_size(cloud, &epoch).unwrap_or(0))))
         })
     };
-    let (mut applied, mut patience, mut verifier) = (shared.replica.applied(), PATIENCE, Verifier::new());
+    let (mut applied, mut delay, mut verifier) = (shared.replica.applied(), FETCH_DELAY, Verifier::new());
     loop {
         applied.mark_unchanged();
         let before = missing()?;
-        sleep(patience).await;
+        sleep(delay).await;
         if before.is_none() {
-            patience = PATIENCE;
+            delay = FETCH_DELAY;
             if applied.changed().await.is_err() {
                 return Ok(());
             }
         } else if missing()? == before {
-            patience = MAX_PATIENCE.min(2 * patience);
+            delay = MAX_FETCH_DELAY.min(2 * delay);
             while let Some((epoch, from)) = missing()?
                 && fetch_chunk(shared, cloud, ClosedChunk { epoch, from }, &mut verifier).await?
             {
-                patience = PATIENCE;
+                delay = FETCH_DELAY;
             }
         }
     }

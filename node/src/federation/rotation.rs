@@ -195,12 +195,12 @@ pub(crate) fn missing_key(shared: &Shared) -> Option<String> {
 
 /// Switches this node's key to the signer set that it has applied.
 fn switch(shared: &Shared) -> Result<(), KeyError> {
-    let news = shared.replica.read(|view| {
-        let is_news = |set: &&Opening| !set.is_epoch() && set.number != shared.switched_to.load(SeqCst);
-        let Some(set) = view.state.signing_keys().filter(is_news) else { return Ok(None) };
+    let new_set = shared.replica.read(|view| {
+        let is_new = |set: &&Opening| !set.is_epoch() && set.number != shared.switched_to.load(SeqCst);
+        let Some(set) = view.state.signing_keys().filter(is_new) else { return Ok(None) };
         Ok(Some((set.clone(), view.state.trusted_keys())))
     });
-    let Ok(Some((keys, known))) = news else { return Ok(()) };
+    let Ok(Some((keys, known))) = new_set else { return Ok(()) };
     let (set, node, own) = (SignerSet::from(&keys), &shared.node, shared.keys.current().public());
     if shared.keys.switch_to(&set, node)? {
         tracing::info!(serial = set.serial, "switched to a new signing key, and destroyed the old one");

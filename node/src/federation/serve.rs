@@ -174,7 +174,7 @@ impl Stream<'_> {
     }
 
     async fn announce(&mut self, facts: &[Fact]) -> io::Result<()> {
-        let news = |fact: &Fact| {
+        let is_announced = |fact: &Fact| {
             matches!(
                 fact,
                 Fact::Ledger(
@@ -184,7 +184,7 @@ impl Stream<'_> {
                 )
             )
         };
-        if facts.iter().any(news) { self.announce_all().await } else { Ok(()) }
+        if facts.iter().any(is_announced) { self.announce_all().await } else { Ok(()) }
     }
 
     async fn announce_all(&mut self) -> io::Result<()> {

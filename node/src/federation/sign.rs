@@ -168,7 +168,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
 /// Whether a note is worth signing. PROTOCOL.md, "Notes": a note of size 0 is signed only to report closings, which
 /// another cloud that lost its state may be waiting for. It also needs an audit by this or another cloud; otherwise
 /// three empty clouds could start the history over.
-fn says_something(state: &State, body: &NoteBody) -> bool {
+fn is_worth_signing(state: &State, body: &NoteBody) -> bool {
     body.size > 0 || (!body.closings.is_empty() && (!body.audits.is_empty() || state.has_heard_of_history()))
 }
 
@@ -187,7 +187,7 @@ fn due(
     shared.replica.read(|view| {
         let keys = view.state.signing_keys();
         let last = last.filter(|_| keys.map(|keys| keys.number) == signed_by);
-        let is_due = |body: &NoteBody| Some(body) != last && says_something(view.state, body);
+        let is_due = |body: &NoteBody| Some(body) != last && is_worth_signing(view.state, body);
         let Some(body) = view.state.note_body().filter(|body| is_due(body) && !shared.is_unchecked_backup(view.state))
         else {
             return Ok(None);

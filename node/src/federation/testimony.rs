@@ -15,7 +15,7 @@ use tercet_core::transparency::SignedNote;
 use tokio::time::Instant;
 
 /// Interval between checks for needed testimony. Nothing is sent while no cloud is convicted.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before asking for the same testimony again. It doubles each time, up to `MAX_PAUSE`.
 const PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let (mut due, mut pause, mut asked) = (Instant::now(), PAUSE, (0, Vec::new()));
     let (mut applied, mut notes_due, mut seen) = (shared.replica.applied(), Instant::now(), Vec::new());
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         applied.mark_unchanged();
         let read = shared.replica.read(|view| {
             let convictions = view.state.evidence_ids().len();

@@ -137,7 +137,7 @@ impl Verifier {
             if let Some(tenant) = tenant
                 && self.is_validly_signed(shared, tenant, &body, &mut done)
                 && has_admitted_key(shared, tenant, &body)?
-                && admits_own(shared, &body).await?
+                && admits_reserved(shared, &body).await?
             {
                 admitted.push(packed);
             } else {
@@ -211,7 +211,7 @@ fn has_quorum(shared: &Shared, body: &Body) -> Result<bool, Broken> {
 /// A change needs the key of an account, or a Byzantine cloud could submit its own. A link must not be more than five
 /// minutes ahead of this node's clock, or one cloud could move the register's time forward for good. That limit does
 /// not apply if the link has its parent's time, or if a quorum has voted for it: this node's clock may be wrong.
-async fn admits_own(shared: &Shared, body: &Body) -> Result<bool, Broken> {
+async fn admits_reserved(shared: &Shared, body: &Body) -> Result<bool, Broken> {
     if !body.content.tenant.is_reserved() {
         return Ok(true);
     }

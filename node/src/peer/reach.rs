@@ -8,9 +8,9 @@ use tercet_core::ids::NodeId;
 use tokio::time::Instant;
 
 /// An outage is logged only after this time, because nodes start one after the other, and restart.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOG_AFTER: Duration = Duration::from_secs(10);
 /// Interval at which a continuing outage is logged again.
-const AGAIN: Duration = Duration::from_secs(60 * 60);
+const REPEAT_AFTER: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Default)]
 pub struct Reach {
@@ -19,27 +19,27 @@ pub struct Reach {
 
 struct Lost {
     since: Instant,
-    told: Option<(Instant, String)>,
+    logged: Option<(Instant, String)>,
 }
 
 impl Reach {
     /// Records the result of a dial, and returns the message to log, if any.
     fn note(&mut self, node: &NodeId, failure: Option<&io::Error>) -> Option<String> {
         let Some(failure) = failure else {
-            let lost = self.lost.remove(node).filter(|lost| lost.told.is_some())?;
+            let lost = self.lost.remove(node).filter(|lost| lost.logged.is_some())?;
             return Some(format!("{node} can be reached again, after {} s", lost.since.elapsed().as_secs()));
         };
-        let lost = self.lost.entry(node.clone()).or_insert_with(|| Lost { since: Instant::now(), told: None });
+        let lost = self.lost.entry(node.clone()).or_insert_with(|| Lost { since: Instant::now(), logged: None });
         let why = failure.to_string();
-        let is_due = match &lost.told {
-            None => lost.since.elapsed() >= PATIENCE,
-            Some((at, before)) => at.elapsed() >= AGAIN || (*before != why && at.elapsed() >= PATIENCE),
+        let is_due = match &lost.logged {
+            None => lost.since.elapsed() >= LOG_AFTER,
+            Some((at, before)) => at.elapsed() >= REPEAT_AFTER || (*before != why && at.elapsed() >= LOG_AFTER),
         };
         if !is_due {
             return None;
         }
         let text = format!("{node} cannot be reached for {} s: {why}", lost.since.elapsed().as_secs());
-        lost.told = Some((Instant::now(), why));
+        lost.logged = Some((Instant::now(), why));
         Some(text)
     }
 

@@ -51,9 +51,9 @@ impl FlushControl {
     /// Records unflushed changes. It wakes the flush task only if the next flush becomes due earlier.
     pub fn changed(&self, since: Instant, bytes: usize) {
         self.pending.send_if_modified(|pending| {
-            let news = pending.is_none_or(|(_, before)| before < FLUSH_BYTES && bytes >= FLUSH_BYTES);
+            let is_due_earlier = pending.is_none_or(|(_, before)| before < FLUSH_BYTES && bytes >= FLUSH_BYTES);
             *pending = Some((since, bytes));
-            news
+            is_due_earlier
         });
     }
 

@@ -14,14 +14,14 @@ use tokio::time::timeout;
 
 /// Timeout for the leadership transfer at shutdown. The successor needs two round trips and two writes. If the whole
 /// cloud is stopping, no successor takes over.
-const PATIENCE: Duration = Duration::from_millis(500);
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replica {
     /// Transfers leadership, and returns once another member leads or after a short timeout. On a follower it does
     /// nothing.
     pub async fn hand_over(&self) {
         let Some(next) = self.successor(|_| true) else { return };
-        if !matches!(timeout(PATIENCE, self.transfer_to(next)).await, Ok(Some(_))) {
+        if !matches!(timeout(HANDOVER_TIMEOUT, self.transfer_to(next)).await, Ok(Some(_))) {
             tracing::info!("no other node took over leadership; an election will follow");
         }
     }

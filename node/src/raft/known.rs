@@ -124,10 +124,10 @@ fn read_keys(engine: &dyn Engine, from: &[u8]) -> Result<Vec<Vec<u8>>, Broken> {
 pub async fn fill(store: Arc<Store>) {
     loop {
         // The lock keeps a snapshot from being installed during this read.
-        let still = store.flush.exclude().await;
+        let exclusive = store.flush.exclude().await;
         let from = store.read().overlay.known.unread.clone();
         let Some(from) = from else {
-            drop(still);
+            drop(exclusive);
             store.reloaded.notified().await;
             continue;
         };

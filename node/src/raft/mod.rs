@@ -520,12 +520,12 @@ async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
             let leader = leader.and_then(|id| NodeId::new(now.membership_config.get_node(&id)?).ok());
             let leadership = Leadership { term: now.vote.leader_id.term, leader, is_leader };
             shared.leadership.send_if_modified(|known| {
-                let news = *known != leadership;
-                if news {
+                let has_changed = *known != leadership;
+                if has_changed {
                     tracing::info!(term = leadership.term, leader = ?leadership.leader, "leadership");
                 }
                 *known = leadership;
-                news
+                has_changed
             });
         }
         if metrics.changed().await.is_err() {

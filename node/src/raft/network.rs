@@ -119,7 +119,7 @@ impl Member {
         shared.acknowledged.note(self.id, request, &answer);
         match &answer {
             AppendEntriesResponse::HigherVote(vote) => {
-                return Ok(AppendEntriesResponse::HigherVote(self.unremembered(&request.vote, *vote)));
+                return Ok(AppendEntriesResponse::HigherVote(self.without_forgotten_vote(&request.vote, *vote)));
             }
             AppendEntriesResponse::Conflict => {
                 reverted::check_refusal(&shared, self.id, &self.to, request).await.map_err(rpc_error)?;
@@ -137,11 +137,11 @@ impl Member {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let timeout = option.hard_ttl().max(MIN_CALL_TIMEOUT);
         let answer: VoteResponse<TypeConfig> = self.call(method, request, timeout).await?;
-        Ok(VoteResponse { vote: self.unremembered(&request.vote, answer.vote), ..answer })
+        Ok(VoteResponse { vote: self.without_forgotten_vote(&request.vote, answer.vote), ..answer })
     }
 
-    fn unremembered(&self, asked: &Vote, answered: Vote) -> Vote {
-        let taken = unremembered(asked, answered, self.id);
+    fn without_forgotten_vote(&self, asked: &Vote, answered: Vote) -> Vote {
+        let taken = without_forgotten_vote(asked, answered, self.id);
         if taken != answered {
             tracing::warn!(
                 "{} has seen a vote from this node in term {} that this node has no record of; if this node's disk \
@@ -160,7 +160,7 @@ impl Member {
 /// openraft 0.10.0-alpha.37 would adopt such a vote as its own, beside its running campaign, and could then lead in the
 /// lower term, or without the entries of the higher one. So the vote is replaced by one for `from`, and the node learns
 /// only the term.
-fn unremembered(asked: &Vote, answered: Vote, from: u64) -> Vote {
+fn without_forgotten_vote(asked: &Vote, answered: Vote, from: u64) -> Vote {
     let (ours, theirs) = (asked.leader_id, answered.leader_id);
     match theirs.node_id == ours.node_id && theirs.term > ours.term {
         true => Vote::new(theirs.term, from),
@@ -284,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Member {
         let send = snapshot::offer(&self.peers, &self.store.sessions, &self.to, vote, log_after, option.hard_ttl());
         tokio::select! {
             sent = send => match sent {
-                Ok(answer) => Ok(SnapshotResponse { vote: self.unremembered(&vote, answer.vote) }),
+                Ok(answer) => Ok(SnapshotResponse { vote: self.without_forgotten_vote(&vote, answer.vote) }),
                 Err(error) => Err(Unreachable::new(&error).into()),
             },
             closed = cancel => Err(closed.into()),
@@ -299,10 +299,10 @@ mod tests {
     #[test]
     fn a_node_takes_no_leadership_that_it_forgot_from_an_answer() {
         let asked = Vote::new(4, 1);
-        assert_eq!(unremembered(&asked, Vote::new_committed(5, 1), 2), Vote::new(5, 2));
-        assert_eq!(unremembered(&asked, Vote::new(5, 1), 3), Vote::new(5, 3));
+        assert_eq!(without_forgotten_vote(&asked, Vote::new_committed(5, 1), 2), Vote::new(5, 2));
+        assert_eq!(without_forgotten_vote(&asked, Vote::new(5, 1), 3), Vote::new(5, 3));
         for as_it_is in [Vote::new(4, 1), Vote::new_committed(4, 1), Vote::new_committed(9, 3), Vote::new(3, 1)] {
-            assert_eq!(unremembered(&asked, as_it_is, 2), as_it_is);
+            assert_eq!(without_forgotten_vote(&asked, as_it_is, 2), as_it_is);
         }
     }
 }

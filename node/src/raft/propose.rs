@@ -63,14 +63,14 @@ struct Sent(tokio::sync::oneshot::Receiver<Written>);
 pub struct Limits {
     /// Set while this cloud refuses to sign. An event that it accepted now would be lost when the cloud is renewed.
     no_events: AtomicBool,
-    clients: Room,
-    clouds: Room,
-    leases: Room,
+    clients: Budget,
+    clouds: Budget,
+    leases: Budget,
     /// Limits the size of client events inside Raft. Permits are granted in FIFO order.
     turns: Arc<Semaphore>,
 }
 
-struct Room {
+struct Budget {
     commands: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
@@ -79,9 +79,9 @@ impl Limits {
     pub fn new() -> Self {
         Self {
             no_events: AtomicBool::new(false),
-            clients: Room::new(MAX_IN_FLIGHT, MAX_IN_FLIGHT_UNITS),
-            clouds: Room::new(MAX_CLOUDS, MAX_CLOUDS_UNITS),
-            leases: Room::new(MAX_LEASES, MAX_LEASES_UNITS),
+            clients: Budget::new(MAX_IN_FLIGHT, MAX_IN_FLIGHT_UNITS),
+            clouds: Budget::new(MAX_CLOUDS, MAX_CLOUDS_UNITS),
+            leases: Budget::new(MAX_LEASES, MAX_LEASES_UNITS),
             turns: Arc::new(Semaphore::new(MAX_IN_RAFT_UNITS)),
         }
     }
@@ -127,7 +127,7 @@ fn units(len: usize, most: usize) -> u32 {
     (len / BYTE_UNIT + 1).min(most) as u32
 }
 
-impl Room {
+impl Budget {
     fn new(commands: usize, units: usize) -> Self {
         Self { commands: Arc::new(Semaphore::new(commands)), bytes: Arc::new(Semaphore::new(units)) }
     }
@@ -329,14 +329,14 @@ impl Replica {
         let forwarded = Borrowed { request_id, command };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         // Attempts that certainly changed nothing are retried for as long as an election may take.
-        let patience = (Instant::now() + 2 * self.inner.election_max).min(deadline);
+        let retry_until = (Instant::now() + 2 * self.inner.election_max).min(deadline);
         let mut leadership = self.leadership();
         // The leader that the previous attempt's error named.
         let mut hint: Option<NodeId> = None;
         loop {
             self.check_running()?;
             let elected = leadership.wait_for(|now| now.leader.is_some() || now.is_leader);
-            let now = tokio::time::timeout_at(patience, elected).await.map(|now| now.map(|now| now.clone()));
+            let now = tokio::time::timeout_at(retry_until, elected).await.map(|now| now.map(|now| now.clone()));
             let Ok(Ok(now)) = now else { return Err(ProposeError::NoLeader) };
             let result = match hint.take().or(now.leader) {
                 _ if now.is_leader => self.propose_here(request_id, command).await,
@@ -351,7 +351,7 @@ impl Replica {
                 Err(ProposeError::NoLeader) => {}
                 _ => return result,
             }
-            if Instant::now() >= patience {
+            if Instant::now() >= retry_until {
                 return result;
             }
             // The new leader, or this node, may need a moment to learn the election's result.

@@ -51,7 +51,7 @@ const MAX_NOTED_BYTES: usize = 1 << 30;
 type Piece = (Bytes, Option<SnapshotMeta>);
 
 /// A lock that blocks flushes, and the time when it was taken.
-type Still = (OwnedMutexGuard<()>, Instant);
+type FlushLock = (OwnedMutexGuard<()>, Instant);
 
 /// The stage of a snapshot session.
 enum Stage {
@@ -76,7 +76,7 @@ struct Session {
     /// Held while the next piece is read.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Blocks flushes while the last pieces are read.
-    still: Option<Still>,
+    flush_lock: Option<FlushLock>,
 }
 
 /// How long an offered snapshot was not used, and whether it is still being read.
@@ -124,7 +124,7 @@ impl Sessions {
             stage: Stage::Reading,
             last_used: Instant::now(),
             turn: Arc::default(),
-            still: None,
+            flush_lock: None,
         };
         open.insert(id, session);
         self.opened.notify_one();
@@ -162,12 +162,12 @@ impl Sessions {
     /// Closes idle sessions, and releases flush locks that were held too long.
     pub fn sweep(&self) {
         self.lock().retain(|_, session| {
-            session.still = session.still.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
-            let patience = match session.stage {
+            session.flush_lock = session.flush_lock.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
+            let idle_timeout = match session.stage {
                 Stage::Reading | Stage::Installed => READER_IDLE,
                 Stage::Read => INSTALL_TIMEOUT,
             };
-            session.last_used.elapsed() < patience
+            session.last_used.elapsed() < idle_timeout
         });
     }
 
@@ -204,7 +204,7 @@ impl Sessions {
         };
         let _turn = turn.lock().await;
         loop {
-            let still = {
+            let flush_lock = {
                 let mut open = self.lock();
                 let session = open.get_mut(&id).ok_or_else(closed)?;
                 let first = session.next - session.recent.len() as u64;
@@ -215,14 +215,14 @@ impl Sessions {
                 if piece < first || ended || piece >= session.next + PIECES_AHEAD as u64 {
                     return Err(io::Error::other("this snapshot has no such piece; start again"));
                 }
-                session.still.take()
+                session.flush_lock.take()
             };
             // An error loses the rows that were just read, so the session cannot continue.
-            let (read, still) = next_piece(store, &reader, still).await.inspect_err(|_| self.close(id))?;
+            let (read, flush_lock) = next_piece(store, &reader, flush_lock).await.inspect_err(|_| self.close(id))?;
             let mut open = self.lock();
             let session = open.get_mut(&id).ok_or_else(closed)?;
             session.last_used = Instant::now();
-            session.still = still;
+            session.flush_lock = flush_lock;
             if read.1.is_some() && session.log_after.is_some() {
                 session.stage = Stage::Read;
             }
@@ -257,15 +257,15 @@ pub async fn read(store: &Arc<Store>, id: u64, piece: u64) -> io::Result<Piece> 
 async fn next_piece(
     store: &Store,
     reader: &Mutex<Reader>,
-    mut still: Option<Still>,
-) -> io::Result<(Piece, Option<Still>)> {
+    mut flush_lock: Option<FlushLock>,
+) -> io::Result<(Piece, Option<FlushLock>)> {
     let blocks = store.engine.blocks();
     let read = || off_worker(blocks, || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&*store.engine));
     let (mut rows, mut end) = read()?;
     // The last rows must be consistent with one log position. Under load every flush changes more keys, so flushes are
     // blocked until the remaining keys are read.
-    if end && still.is_none() {
-        still = Some((store.flush.exclude().await, Instant::now()));
+    if end && flush_lock.is_none() {
+        flush_lock = Some((store.flush.exclude().await, Instant::now()));
         // The engine is inconsistent if this node has meanwhile failed to install another node's snapshot.
         store.read().check().map_err(io::Error::other)?;
         let (more, nothing_left) = read()?;
@@ -276,7 +276,7 @@ async fn next_piece(
     let rows: BTreeMap<Vec<u8>, Vec<u8>> = rows.into_iter().collect();
     let strings = rows.iter().flat_map(|(key, value)| [key.as_slice(), value.as_slice()]);
     let piece = (off_worker(blocks, || pack(strings)), end.then(|| store.stored().meta()));
-    Ok((piece, still.filter(|(_, since)| !end && since.elapsed() < HOLD_FLUSH)))
+    Ok((piece, flush_lock.filter(|(_, since)| !end && since.elapsed() < HOLD_FLUSH)))
 }
 
 /// A cursor over the rows of an engine that keeps changing.

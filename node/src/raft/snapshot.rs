@@ -153,7 +153,7 @@ pub async fn offer(
     to: &NodeId,
     vote: Vote,
     log_after: u64,
-    patience: Duration,
+    idle_timeout: Duration,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
     let session = sessions.open(Some(log_after))?;
     let mut close = CloseOnDrop { sessions, session, armed: true };
@@ -176,7 +176,7 @@ pub async fn offer(
         }
         match sessions.idle(session) {
             None => return Err(io::Error::other("the snapshot was closed before the member had fetched it")),
-            Some(Idle { since, reading: true }) if since > patience => {
+            Some(Idle { since, reading: true }) if since > idle_timeout => {
                 let text = format!("{to} stopped reading the snapshot {since:?} ago");
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));
             }

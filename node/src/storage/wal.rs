@@ -242,7 +242,7 @@ impl Wal {
         let older = Older::open(dir.with_extension(OLDER))?;
         let is_whole = older.is_some() || log.log_state().purged().is_none();
         if let Some(older) = &older {
-            go_on_after(older, &mut log)?;
+            purge_older_entries(older, &mut log)?;
         }
         let state = log.log_state();
         let first = next_index(state.purged().copied());
@@ -262,7 +262,7 @@ impl Wal {
     }
 
     /// Wraps `done`, so that the log's synced length is recorded before `done` is called.
-    fn noting(&self, last: Segment, done: Done) -> Done {
+    fn recording_end(&self, last: Segment, done: Done) -> Done {
         let known_end = self.known_end.clone();
         Done::new(move |result| {
             if result.is_ok() {
@@ -327,19 +327,19 @@ impl Log for Wal {
         let done = self.durable.when_done(last.index + 1, done);
         let mut log = self.write();
         let last = log.append(records.into_iter().map(|(position, bytes)| (position, Payload(bytes))))?;
-        log.flush(true, Some(self.noting(last, done)))
+        log.flush(true, Some(self.recording_end(last, done)))
     }
 
     fn save_vote(&self, vote: SavedVote, done: Done) -> io::Result<()> {
         let mut log = self.write();
         let last = log.save_vote(vote)?;
-        log.flush(true, Some(self.noting(last, done)))
+        log.flush(true, Some(self.recording_end(last, done)))
     }
 
     fn save_mark(&self, mark: Option<Position>, done: Done) -> io::Result<()> {
         let mut log = self.write();
         let last = log.save_user_data(mark)?;
-        log.flush(true, Some(self.noting(last, done)))
+        log.flush(true, Some(self.recording_end(last, done)))
     }
 
     fn save_committed(&self, position: Position) -> io::Result<()> {
@@ -458,12 +458,12 @@ impl Log for Wal {
         let paths: Vec<_> = done.map(|file| dir.join(WalConfig::chunk_file_name(file.chunk_id))).collect();
         let mut older = self.older();
         older.take(dir.with_extension(OLDER), &paths)?;
-        go_on_after(&older, &mut self.write())
+        purge_older_entries(&older, &mut self.write())
     }
 }
 
 /// Purges from `log` the entries that the older files hold. It fails if there is a gap between the two.
-fn go_on_after(older: &Older, log: &mut RaftLog<LogTypes>) -> io::Result<()> {
+fn purge_older_entries(older: &Older, log: &mut RaftLog<LogTypes>) -> io::Result<()> {
     let stat = log.stat();
     let begin = stat.closed_chunks.first().unwrap_or(&stat.open_chunk).global_start;
     if older.end() < begin {

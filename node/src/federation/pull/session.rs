@@ -30,17 +30,17 @@ use tokio::time::Instant;
 
 /// Maximum queued requests to this connection's task.
 const MAX_WISHES: usize = 16;
-/// How long a subscription pauses after a rejected chunk. The pause doubles each time, up to `MAX_REST`.
-const REST: Duration = Duration::from_millis(500);
-const MAX_REST: Duration = Duration::from_secs(30);
+/// How long a subscription pauses after a rejected chunk. The pause doubles each time, up to `MAX_BACKOFF`.
+const BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// A subscription to one log on this connection.
 struct Subscription {
     serial: u64,
     epoch: Option<EpochId>,
     /// While the subscription is paused, the time at which it resumes.
-    resting: Option<Instant>,
-    rest: Duration,
+    paused_until: Option<Instant>,
+    backoff: Duration,
 }
 
 struct Session<'a> {
@@ -105,7 +105,7 @@ impl Session<'_> {
     async fn begin(&mut self, welcome: Welcome) -> io::Result<()> {
         self.sender.send(Request::Ack { cloud: self.cloud.clone(), serial: ASK_VERSION }).await?;
         self.ask(Question::Bodies(Vec::new()), Waiter::Version).await?;
-        self.news(&welcome.openings, &welcome.evidence).await?;
+        self.handle_news(&welcome.openings, &welcome.evidence).await?;
         for note in welcome.notes.iter().take(CLOUDS) {
             self.examine(note).map_err(io::Error::other)?;
         }
@@ -120,7 +120,7 @@ impl Session<'_> {
         ingesting.spawn(ingest::run(self.shared.clone(), queued, results));
         let mut room = None;
         loop {
-            let rested = self.subscriptions.values().filter_map(|subscription| subscription.resting).min();
+            let next_resume = self.subscriptions.values().filter_map(|subscription| subscription.paused_until).min();
             tokio::select! {
                 biased;
                 outcome = outcomes.recv() => match outcome {
@@ -147,8 +147,8 @@ impl Session<'_> {
                         }
                     }
                 },
-                () = tokio::time::sleep_until(rested.unwrap_or_else(Instant::now)), if rested.is_some() => {
-                    self.wake_rested().await?;
+                () = tokio::time::sleep_until(next_resume.unwrap_or_else(Instant::now)), if next_resume.is_some() => {
+                    self.resume_paused().await?;
                 }
             }
         }
@@ -163,7 +163,7 @@ impl Session<'_> {
         match reply {
             Reply::Welcome { .. } => Err(io::Error::other("a second greeting")),
             Reply::Redirect { .. } => Err(io::Error::other("this node no longer leads its cloud")),
-            Reply::News { openings, evidence } => self.news(&openings, &evidence).await.map(|()| None),
+            Reply::News { openings, evidence } => self.handle_news(&openings, &evidence).await.map(|()| None),
             Reply::Chunk { serial, chunk } => self.chunk(serial, *chunk).await,
             Reply::Answer { id, answer } => self.answered(id, answer).await,
         }
@@ -197,10 +197,10 @@ impl Session<'_> {
         let from = epoch.map_or(Ok(0), size).map_err(io::Error::other)?;
         self.serials += 1;
         let serial = self.serials;
-        let rest = self.subscriptions.get(&cloud).map_or(REST, |subscription| subscription.rest);
+        let backoff = self.subscriptions.get(&cloud).map_or(BACKOFF, |subscription| subscription.backoff);
         // If no epoch is known, ask for the openings, and subscribe again after a pause.
-        let resting = epoch.is_none().then(|| Instant::now() + rest);
-        self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, resting, rest });
+        let paused_until = epoch.is_none().then(|| Instant::now() + backoff);
+        self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, paused_until, backoff });
         match epoch {
             Some(epoch) => self.sender.send(Request::Subscribe { cloud, epoch, from, serial }).await,
             None => self.ask(Question::Openings, Waiter::Openings).await,
@@ -225,10 +225,10 @@ impl Session<'_> {
     }
 
     /// Pauses a subscription whose chunk was rejected, with exponential backoff.
-    async fn rest(&mut self, cloud: &CloudId) -> io::Result<()> {
+    async fn pause(&mut self, cloud: &CloudId) -> io::Result<()> {
         let Some(subscription) = self.subscriptions.get_mut(cloud) else { return Ok(()) };
-        subscription.resting = Some(Instant::now() + subscription.rest);
-        subscription.rest = (subscription.rest * 2).min(MAX_REST);
+        subscription.paused_until = Some(Instant::now() + subscription.backoff);
+        subscription.backoff = (subscription.backoff * 2).min(MAX_BACKOFF);
         self.serials += 1;
         subscription.serial = self.serials;
         if *cloud == self.cloud {
@@ -237,9 +237,9 @@ impl Session<'_> {
         self.sender.send(Request::Unsubscribe { cloud: cloud.clone() }).await
     }
 
-    async fn wake_rested(&mut self) -> io::Result<()> {
+    async fn resume_paused(&mut self) -> io::Result<()> {
         let now = Instant::now();
-        let due = |s: &Subscription| s.resting.is_some_and(|until| until <= now);
+        let due = |s: &Subscription| s.paused_until.is_some_and(|until| until <= now);
         let clouds: Vec<CloudId> = self.subscriptions.iter().filter(|(_, s)| due(s)).map(|(c, _)| c.clone()).collect();
         for cloud in clouds {
             self.subscribe(cloud).await?;
@@ -249,7 +249,7 @@ impl Session<'_> {
 
     async fn chunk(&mut self, serial: u64, chunk: LogChunk) -> io::Result<Option<Piece>> {
         let cloud = chunk.cloud.clone();
-        let current = |s: &Subscription| s.serial == serial && s.epoch == Some(chunk.epoch) && s.resting.is_none();
+        let current = |s: &Subscription| s.serial == serial && s.epoch == Some(chunk.epoch) && s.paused_until.is_none();
         if !self.subscriptions.get(&cloud).is_some_and(current) {
             return Ok(None);
         }
@@ -264,9 +264,9 @@ impl Session<'_> {
             Checked::UnknownSigners(reason) => {
                 self.ask(Question::Openings, Waiter::Openings).await?;
                 // The first note of a new signer set usually overtakes the set.
-                if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.rest == REST) {
+                if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.backoff == BACKOFF) {
                     Stats::add(&self.shared.peer_status.stats.chunks_dropped);
-                    self.rest(&cloud).await?;
+                    self.pause(&cloud).await?;
                 } else {
                     self.dropped(&cloud, &reason).await?;
                 }
@@ -288,11 +288,11 @@ impl Session<'_> {
             tracing::warn!(log = %cloud, from = %self.cloud, "a chunk was dropped: {reason}");
         }
         if *cloud == self.cloud {
-            let alerts = self.shared.replica.local_alerts().while_leading().after(MAX_REST);
+            let alerts = self.shared.replica.local_alerts().while_leading().after(MAX_BACKOFF);
             let message = format!("the log of cloud {cloud} keeps being rejected: {reason}; see `tercet status`");
             alerts.raise(cloud.as_str(), LOG_REJECTED, Severity::High, message);
         }
-        self.rest(cloud).await
+        self.pause(cloud).await
     }
 
     async fn settle(&mut self, outcome: Settled) -> io::Result<()> {
@@ -324,7 +324,7 @@ impl Session<'_> {
     /// Acknowledges a chunk that was applied or already known, and resets the subscription's backoff.
     async fn fits(&mut self, cloud: &CloudId, serial: u64) -> io::Result<()> {
         if let Some(subscription) = self.subscriptions.get_mut(cloud) {
-            subscription.rest = REST;
+            subscription.backoff = BACKOFF;
         }
         if *cloud == self.cloud {
             let now = Some(Instant::now());
@@ -411,7 +411,7 @@ impl Session<'_> {
         Ok(None)
     }
 
-    async fn news(&mut self, openings: &[EpochId], evidence: &[Hash]) -> io::Result<()> {
+    async fn handle_news(&mut self, openings: &[EpochId], evidence: &[Hash]) -> io::Result<()> {
         let known = epochs::known(self.shared);
         if self.unverified.is_some() || openings.iter().any(|epoch| !known.contains(epoch)) {
             self.ask(Question::Openings, Waiter::Openings).await?;
@@ -446,8 +446,8 @@ impl Session<'_> {
     async fn follow_signers(&mut self) -> io::Result<()> {
         let known = self.shared.replica.read(|view| Ok(view.state.signer_sets().len())).map_err(io::Error::other)?;
         if std::mem::replace(&mut self.signer_sets, known) != known {
-            let resting = self.subscriptions.values_mut().filter_map(|subscription| subscription.resting.as_mut());
-            resting.for_each(|until| *until = Instant::now());
+            let paused = self.subscriptions.values_mut().filter_map(|subscription| subscription.paused_until.as_mut());
+            paused.for_each(|until| *until = Instant::now());
         }
         Ok(())
     }
