@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 const MAX_PATH_BYTES: usize = 255;
 
-/// Addresses that begin alike: `10.1.0.0/16`.
+/// An IP address range in CIDR notation, such as `10.1.0.0/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Range {
@@ -22,12 +22,12 @@ impl Range {
         self.bits as u8
     }
 
-    /// All that hold this one, the widest first.
+    /// All ranges that contain this range, including itself, widest first.
     pub fn and_wider(self) -> impl Iterator<Item = Self> {
         Self::around(self.first).take(self.bits as usize + 1)
     }
 
-    /// All that hold an address, the widest first.
+    /// All ranges that contain the address, widest first.
     pub fn around(address: IpAddr) -> impl Iterator<Item = Self> {
         let address = address.to_canonical();
         (0..=if address.is_ipv4() { 32 } else { 128 }).map(move |bits| {
@@ -57,12 +57,13 @@ impl From<Range> for String {
     }
 }
 
-/// A port and a path of a container or an endpoint itself, written `http://:8080/health`. It never leads anywhere else.
+/// The port and path of a health probe, written `http://:8080/health`. It has no host, so it can only reach the
+/// container or endpoint that is being probed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Probe {
     pub port: u16,
-    /// Begins with a slash.
+    /// The path, which begins with a slash.
     pub path: String,
 }
 

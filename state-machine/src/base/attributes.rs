@@ -7,7 +7,7 @@
 use crate::base::quote::shown;
 use crate::base::time::Timestamp;
 
-/// An attribute that breaks its rule, and what to write.
+/// An invalid attribute value. Each message says how to correct it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadAttribute {
     #[error("{name} is empty; omit it, or send a value")]
@@ -20,7 +20,7 @@ pub enum BadAttribute {
     Uri { name: String, value: String, what: &'static str, spelling: String },
 }
 
-/// Checks one attribute of a CloudEvent. Those that the specification does not name may be any text.
+/// Validates one attribute of a CloudEvent. An extension attribute may be any text without control characters.
 pub fn check(name: &str, value: &str) -> Result<(), BadAttribute> {
     let owned = || name.to_owned();
     if value.is_empty() && matches!(name, "subject" | "dataschema") {
@@ -35,8 +35,8 @@ pub fn check(name: &str, value: &str) -> Result<(), BadAttribute> {
     Ok(())
 }
 
-/// Checks an attribute that is a URI as its sender wrote it: headers are percent-decoded, and what they name no longer
-/// looks like one. Letters beyond ASCII are let in (RFC 3987), as people write them.
+/// Validates a URI attribute as its sender wrote it, because a percent-decoded header may no longer be a valid URI.
+/// Non-ASCII letters are allowed (RFC 3987).
 pub fn check_uri(name: &str, written: &str) -> Result<(), BadAttribute> {
     let (what, example) = match name {
         "source" => ("URI reference", "/shop or https://example.com/shop"),
@@ -61,13 +61,14 @@ fn is_noncharacter(char: char) -> bool {
 
 // ---- times ----
 
-/// The spelling of an instant that all its others lead to: in UTC, with `Z`, and no more digits than it needs. `None` for
-/// what is no timestamp, or lies outside the years 0 to 9999 in UTC.
+/// Normalises an RFC 3339 timestamp: UTC, with `Z`, and without trailing zeros in the fraction. Returns `None` for an
+/// invalid timestamp, or one outside the years 0 to 9999 in UTC.
 pub fn settled_time(text: &str) -> Option<String> {
     Timestamp::parse(text)?.spelled()
 }
 
-/// What somebody who wrote this may have meant: only what is certain is put right, never a zone or the order of a date.
+/// Suggests a correction for an invalid timestamp. It fixes only unambiguous mistakes, and never guesses a time zone or
+/// the order of day and month.
 fn nearest_time(text: &str) -> String {
     let with_t = text.trim().replacen(' ', "T", 1).replace(' ', "");
     let colon = with_t.len().checked_sub(2).filter(|at| with_t.is_char_boundary(*at));
@@ -117,7 +118,7 @@ fn has_uri_characters(text: &str) -> bool {
     text.bytes().enumerate().all(|(at, byte)| is_uri_character(byte) || byte == b'%' && is_escape(text, at))
 }
 
-/// Whether two hexadecimal digits follow the `%` at this place.
+/// Whether two hexadecimal digits follow the `%` at byte `at`.
 fn is_escape(text: &str, at: usize) -> bool {
     text.as_bytes().get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
 }
@@ -126,7 +127,7 @@ fn is_uri_character(byte: u8) -> bool {
     !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-._~:/?#[]@!$&'()*+,;=".contains(&byte)
 }
 
-/// Escapes what a URI cannot hold; what is an escape already stays one.
+/// Percent-encodes the characters that a URI cannot contain, and keeps existing escapes.
 fn percent_encoded(text: &str) -> String {
     let encode = |(at, char): (usize, char)| match u8::try_from(char) {
         Ok(byte) if byte.is_ascii() && !is_uri_character(byte) && !(byte == b'%' && is_escape(text, at)) => {

@@ -32,7 +32,7 @@ pub enum Json<'a> {
     Object(Vec<(Cow<'a, str>, Json<'a>)>),
 }
 
-/// Why bytes have no canonical form, and where.
+/// The reason why a JSON text has no canonical form, and the byte offset of the problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("JSON at byte {at}: {problem}")]
 pub struct JsonError {
@@ -60,7 +60,7 @@ pub enum Problem {
     IntegerTooLarge,
     #[error("this number is not finite as a double; send it as a string")]
     NotFinite,
-    /// With what it would turn into.
+    /// A number that a double cannot represent. The field is the value that it would be rounded to.
     #[error("a double cannot represent this number, so readers would see {0}; send it as a string")]
     Inexact(String),
     #[error("this number has more than {MAX_NUMBER_BYTES} characters")]
@@ -137,7 +137,7 @@ impl<'a> Json<'a> {
         Self::Object(members)
     }
 
-    /// What kind of value this is, for messages.
+    /// The name of the value's JSON type, for error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -373,7 +373,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The one text of a number: as ECMAScript prints the double.
+/// The canonical text of a number, which is the way ECMAScript prints its double (RFC 8785).
 fn canonical_number(token: &str, is_integer: bool) -> Result<Cow<'_, str>, Problem> {
     if token.len() > MAX_NUMBER_BYTES {
         return Err(Problem::NumberTooLong);
@@ -391,8 +391,8 @@ fn canonical_number(token: &str, is_integer: bool) -> Result<Cow<'_, str>, Probl
         return Err(Problem::NotFinite);
     }
     let text = ryu_js::Buffer::new().format_finite(double).to_owned();
-    // Up to 1e21 a double is printed as an integer: then the rule for integers holds, so that the
-    // canonical form is itself accepted.
+    // A double below 1e21 may print as an integer. The limit for integers must then apply too, or this parser would
+    // reject its own canonical output.
     let prints_as_integer = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     if prints_as_integer && !exact(&text) {
         return Err(Problem::IntegerTooLarge);
@@ -403,10 +403,10 @@ fn canonical_number(token: &str, is_integer: bool) -> Result<Cow<'_, str>, Probl
     Ok(Cow::Owned(text))
 }
 
-/// Whether this is how the double prints with as many digits as the token has, which may be more than it needs: programs
-/// write 0.1 as 0.1000 or as 0.10000000000000001. What was rounded on its way into the double is not.
+/// Whether `token` is `double` printed with that many digits. This accepts 0.1000 and 0.10000000000000001 for 0.1, and
+/// rejects a number that lost digits when it was parsed.
 fn is_printed(token: &str, double: f64) -> bool {
-    /// So many zeros behind a 5 are a tie.
+    /// A 5 followed by this many zeros counts as an exact rounding tie.
     const TIE_ZEROS: usize = 24;
     let (digits, exponent) = significant(token);
     let Some(last) = digits.len().checked_sub(1) else { return true };
@@ -417,7 +417,7 @@ fn is_printed(token: &str, double: f64) -> bool {
     is_tied || significant(&format!("{double:.last$e}")) == (digits, exponent)
 }
 
-/// The number of these digits and one more, without the zeros at its end.
+/// Adds one to a string of decimal digits, and drops the trailing zeros.
 fn one_more(digits: &str) -> String {
     let mut digits = digits.trim_end_matches('9').to_owned();
     let last = digits.pop().map_or('1', |last| char::from(last as u8 + 1));
@@ -425,14 +425,14 @@ fn one_more(digits: &str) -> String {
     digits
 }
 
-/// The digits of a number without zeros around them, and the power of ten of the first; none for zero.
+/// Splits a number into its significant digits and the decimal exponent of the first one. Zero has no digits.
 fn significant(number: &str) -> (String, i64) {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let mantissa = mantissa.trim_start_matches('-');
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{whole}{fraction}");
     let begin = digits.bytes().take_while(|digit| *digit == b'0').count();
-    // An exponent that is beyond all bounds belongs to zero, or to what became zero.
+    // An exponent that overflows `i64` can only belong to zero or to a number that underflowed to zero.
     let exponent = exponent.parse().unwrap_or(i64::from(i32::MIN));
     (digits[begin..].trim_end_matches('0').to_owned(), exponent + whole.len() as i64 - 1 - begin as i64)
 }

@@ -20,11 +20,11 @@ use std::collections::BTreeMap;
 /// The only version of CloudEvents.
 pub const SPEC_VERSION: &str = "1.0";
 pub const JSON_TYPE: &str = "application/json";
-/// Attributes that name the event which this one appeals; they become `supersedes`.
+/// The attributes that name the event which this event supersedes. They become `Content::supersedes`.
 pub const SUPERSEDES_ID: &str = "supersedesid";
 pub const SUPERSEDES_SOURCE: &str = "supersedessource";
 
-/// Why bytes are not an event. Every text says what to change.
+/// The reason why a request is not a valid event. Each message says what to change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
     #[error(transparent)]
@@ -64,7 +64,7 @@ pub enum EventError {
     Signature(String),
 }
 
-/// A payload on its way in.
+/// A payload as it was received, before normalisation.
 enum Payload<'a> {
     None,
     Json(Json<'a>),
@@ -78,14 +78,14 @@ pub fn from_structured(tenant: &TenantId, bytes: &[u8]) -> Result<Content, Event
     from_structured_json(tenant, canonical::parse(bytes)?)
 }
 
-/// The same from a value that was already parsed, as inside a batch.
+/// Parses a structured-mode event from a JSON value, such as an item of a batch.
 pub fn from_structured_json(tenant: &TenantId, event: Json<'_>) -> Result<Content, EventError> {
     let (mut data, mut base64) = (None, None);
     let mut attributes = Attributes::default();
     for (name, value) in members(event)? {
         match (name.as_ref(), value) {
             ("data", value) => data = Some(value),
-            // Only attributes are absent when null, but no base64 text is null either.
+            // A null attribute counts as absent, and so does a null `data_base64`. Null `data` is a payload.
             (_, Json::Null) => {}
             ("data_base64", value) => base64 = Some(decode_base64("data_base64", value)?),
             (_, Json::String(text)) => attributes.add(&name, text.into_owned()),
@@ -142,7 +142,7 @@ pub fn from_binary<'h>(
         let name = name.to_ascii_lowercase();
         let written = String::from_utf8_lossy(value).trim().trim_matches('"').to_owned();
         let value = header_text(value).ok_or_else(|| EventError::Header(name.clone()))?;
-        // In binary mode these two travel as Content-Type and as the body.
+        // In binary mode, `datacontenttype` is the Content-Type header and `data` is the body.
         if name == "datacontenttype" || name == "data" || attributes.known(&name) {
             return Err(EventError::Header(name));
         }
@@ -196,12 +196,12 @@ pub fn to_header(value: &str) -> String {
 
 // ---- plain form ----
 
-/// The plain form and the signature inside it.
+/// Parses an event in the plain JSON form, and the tenant signature that it may contain.
 pub fn from_plain(tenant: &TenantId, bytes: &[u8]) -> Result<(Content, Option<TenantSignature>), EventError> {
     from_plain_json(tenant, canonical::parse(bytes)?)
 }
 
-/// The same from a value that was already parsed, as inside a batch.
+/// Parses a plain-form event from a JSON value, such as an item of a batch.
 pub fn from_plain_json(tenant: &TenantId, event: Json<'_>) -> Result<(Content, Option<TenantSignature>), EventError> {
     let (mut id, mut source, mut content_type) = (None, None, None);
     let (mut payload, mut base64, mut supersedes, mut signature) = (None, None, None, None);
@@ -255,7 +255,7 @@ pub fn to_plain(content: &Content, signature: Option<&TenantSignature>) -> Optio
 /// A tenant signature, from a JSON value.
 pub fn signature_from_json(value: &Json<'_>) -> Result<TenantSignature, EventError> {
     serde_json::from_slice(&value.canonical()).map_err(|error| {
-        // The position is one in the canonical form, which the sender never saw.
+        // Drop serde's line and column: they refer to the canonical form, which the sender never saw.
         let text = error.to_string();
         EventError::Signature(text.split(" at line ").next().unwrap_or_default().to_owned())
     })
@@ -278,14 +278,14 @@ fn key_from_json(value: Json<'_>) -> Result<EventKey, EventError> {
     Ok(EventKey::new(source.unwrap_or_default(), id.ok_or(EventError::Missing("id"))?)?)
 }
 
-// ---- what the forms share ----
+// ---- shared by all forms ----
 
-/// CloudEvents attributes while they are collected.
+/// The CloudEvents attributes collected so far while an event is parsed.
 #[derive(Default)]
 struct Attributes {
     content_type: Option<String>,
     others: BTreeMap<String, String>,
-    /// How headers had it, before they were percent-decoded.
+    /// The header values before percent-decoding, which URI validation needs.
     written: BTreeMap<String, String>,
 }
 
@@ -366,8 +366,8 @@ pub fn is_json(content_type: &str) -> bool {
     essence == JSON_TYPE || essence == "text/json" || essence.ends_with("+json")
 }
 
-/// `type/subtype` in lower case, parameters without spaces. JSON is always UTF-8, so saying so
-/// makes no other type, and saying otherwise is refused.
+/// Normalises a content type: `type/subtype` in lower case, and parameters without spaces. JSON is always UTF-8, so its
+/// `charset=utf-8` is dropped and any other charset is refused (PROTOCOL.md section 4).
 fn normal_type(given: &str) -> Option<String> {
     let mut parts = given.split(';').map(str::trim);
     let mut out = parts.next()?.to_ascii_lowercase();

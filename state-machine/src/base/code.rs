@@ -4,15 +4,15 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Whether the same request may succeed later.
+/// Values of the table's `retry` column: whether the same request may succeed later.
 const AGAIN: bool = true;
 const FINAL: bool = false;
 
-/// Whether the request certainly changed nothing. If not, it may still take effect.
+/// Values of the table's `changed` column: the request certainly changed nothing, or it may still take effect.
 const NOTHING: bool = true;
 const UNKNOWN: bool = false;
 
-/// Exit codes of the command line for what a server refuses.
+/// The command line's exit codes for errors that a server returns.
 const REFUSED: u8 = 3;
 const NO_QUORUM: u8 = 4;
 const NOT_LEADER: u8 = 5;
@@ -110,7 +110,7 @@ impl Code {
         self.row().text
     }
 
-    /// For people.
+    /// A short human-readable description of the error.
     pub fn title(self) -> &'static str {
         self.row().title
     }
@@ -120,7 +120,7 @@ impl Code {
         self.row().status
     }
 
-    /// What the command line ends with.
+    /// The command line's exit code for this error.
     pub fn exit(self) -> u8 {
         self.row().exit
     }
@@ -151,7 +151,8 @@ impl std::str::FromStr for Code {
     }
 }
 
-/// By name, also in bytes between nodes: codes are added in alphabetical order.
+/// A code is serialized by name, even between nodes, because new codes are inserted alphabetically and shift the
+/// variant numbers.
 impl Serialize for Code {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         s.serialize_str(self.as_str())

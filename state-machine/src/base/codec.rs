@@ -28,13 +28,13 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Encodes into a buffer that has grown before, and copies what there is: growing a new one each time took a twentieth of a
-/// busy node's time.
+/// Encodes a value behind the version byte. It reuses a thread-local buffer and copies the result, because growing a
+/// new buffer for each value costs about 5 % of a busy node's time.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     encode_as(VERSION, value)
 }
 
-/// The same behind another first byte.
+/// Encodes a value with `format` as its first byte, in place of the default version.
 pub(crate) fn encode_as<T: Serialize + ?Sized>(format: u8, value: &T) -> Vec<u8> {
     let mut buffer = BUFFER.take();
     buffer.clear();
@@ -52,7 +52,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_body(after_version(bytes)?)
 }
 
-/// What stands behind the first byte.
+/// Decodes a value whose version byte has already been removed. Trailing bytes are an error.
 pub(crate) fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
     let (value, left) = decode_some(body)?;
     if left > 0 { Err(CodecError(format!("{left} bytes left over"))) } else { Ok(value) }
@@ -70,7 +70,7 @@ fn decode_some<T: DeserializeOwned>(body: &[u8]) -> Result<(T, usize), CodecErro
     Ok((value, body.len() - used))
 }
 
-/// The first field of what was encoded, whatever comes after it.
+/// Decodes only the first field of an encoded value, and ignores the rest.
 pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, _) = decode_some(after_version(bytes)?)?;
     Ok(value)

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// The most events that one batch signature covers.
 pub const MAX_BATCH: u64 = 1 << 20;
 
-/// The tenant's proof that it wants a content: one signature for it alone, or one over the Merkle
-/// root of a batch and the path to it.
+/// A tenant's authorization of a content: a signature of that content alone, or a signature of a batch's Merkle root
+/// with the content's inclusion path (PROTOCOL.md section 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TenantSignature {
@@ -20,12 +20,12 @@ pub enum TenantSignature {
     Batch { key: PublicKey, signature: Signature, index: u64, size: u64, path: Vec<Hash> },
 }
 
-/// What is signed for one content.
+/// The bytes that a tenant signs for a single content.
 pub fn single_message(fed: &FedId, content: &Hash) -> Vec<u8> {
     Writer::new(domain::SUBMIT).raw(&fed.0).raw(&content.0).finish()
 }
 
-/// What is signed for a batch: the RFC 6962 root over the content hashes as leaves.
+/// The bytes that a tenant signs for a batch. `root` is the RFC 6962 root over the content hashes.
 pub fn batch_message(fed: &FedId, size: u64, root: &Hash) -> Vec<u8> {
     Writer::new(domain::SUBMIT_BATCH).raw(&fed.0).u64(size).raw(&root.0).finish()
 }
@@ -35,7 +35,7 @@ impl TenantSignature {
         Self::Single { key: key.public(), signature: key.sign(&single_message(fed, content)) }
     }
 
-    /// The signature of each content of a batch: the batch's, and the path to its root.
+    /// Expands a batch's signature into one `TenantSignature` per content, each with its inclusion path.
     pub fn of_batch(contents: &[Hash], key: &PublicKey, signature: &Signature) -> impl Iterator<Item = Self> {
         let (mut frontier, mut tree) = (Frontier::default(), Tree::default());
         for content in contents {
@@ -68,7 +68,7 @@ impl TenantSignature {
         self.message_along(&mut Paths::default(), fed, content)
     }
 
-    /// The same, and faster for the items of a batch in their order.
+    /// Like `message`, but caches inner hashes in `paths`, which is faster for the items of a batch in order.
     pub fn message_along(&self, paths: &mut Paths, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
         match self {
             Self::Single { .. } => Some(single_message(fed, content)),

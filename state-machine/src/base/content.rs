@@ -19,10 +19,10 @@ pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
 pub const MAX_ATTRIBUTE_BYTES: usize = 1024;
 /// The longest name of a region, in bytes.
 pub const MAX_REGION_BYTES: usize = 1024;
-/// Where logical clocks end: up to here a number is exact in JSON.
+/// The maximum logical clock. Larger integers are not exact in JSON.
 pub const MAX_LOGICAL_CLOCK: u64 = 1 << 53;
 
-/// What the client fixed, in canonical form (see [`crate::base::canonical`]).
+/// The part of an event that the client determines, in canonical form (see [`crate::base::canonical`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     pub tenant: TenantId,
@@ -34,11 +34,11 @@ pub struct Content {
     pub content_type: String,
     #[serde(with = "payload_bytes")]
     pub payload: Vec<u8>,
-    /// The key of the event that this one appeals, if it is an appeal.
+    /// The key of the earlier event that this event supersedes, if any.
     pub supersedes: Option<EventKey>,
 }
 
-/// What the origin cloud assigned when it accepted the content.
+/// The metadata that the origin cloud adds to a content when it accepts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     pub origin_cloud: CloudId,
@@ -97,7 +97,8 @@ impl Content {
         Ok(())
     }
 
-    /// The same event with its time in the spelling that all spellings of an instant lead to; `None` if it has that, or no time.
+    /// A copy of the content with its `time` attribute normalised. Returns `None` if it has no valid time, or if the
+    /// time is already normalised.
     pub fn settled(&self) -> Option<Self> {
         let at = self.attributes.iter().position(|(name, _)| name == "time")?;
         let time = settled_time(&self.attributes[at].1).filter(|time| *time != self.attributes[at].1)?;
@@ -106,12 +107,12 @@ impl Content {
         Some(settled)
     }
 
-    /// What contents have in common that differ only in how their time is spelled.
+    /// The content hash after normalising `time`. Contents that differ only in the spelling of their time share it.
     pub fn settled_hash(&self) -> Hash {
         self.settled().as_ref().unwrap_or(self).hash()
     }
 
-    /// The plain content hash: what the client signs.
+    /// The unsalted content hash, which the tenant signs (PROTOCOL.md section 4).
     pub fn hash(&self) -> Hash {
         let mut out = Writer::new(domain::CONTENT)
             .lp(self.tenant.as_bytes())
@@ -131,8 +132,9 @@ impl Content {
 }
 
 impl Envelope {
-    /// No tenant signs an envelope, so a lying cloud may write anything into it. One that is too large would travel on in
-    /// the logs of honest clouds, until their messages exceed the limit.
+    /// Whether the region and the logical clock are within their limits. No tenant signs an envelope, so a Byzantine
+    /// cloud can put anything into it. Honest clouds would relay an oversized one until their messages exceeded the
+    /// size limit.
     pub fn is_within_limits(&self) -> bool {
         self.region.len() <= MAX_REGION_BYTES && self.logical_clock <= MAX_LOGICAL_CLOCK
     }
@@ -173,7 +175,8 @@ impl TenantSecret {
         self.salt(Writer::new("e").raw(&envelope.0))
     }
 
-    /// HMAC-SHA-256 under this secret. Half of its work depends on the key alone, so each thread keeps that half for the latest key.
+    /// Computes HMAC-SHA-256 under this secret. Half of the work depends only on the key, so each thread caches that
+    /// state for the most recent key.
     fn salt(&self, message: Writer) -> Hash {
         thread_local!(static KEYED: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) });
         let mac = KEYED.with_borrow_mut(|keyed| {
@@ -188,18 +191,19 @@ impl TenantSecret {
         tag(fed, tenant, key, &self.key_salt(key))
     }
 
-    /// What a vote's leaf holds in place of the plain content hash.
+    /// The salted content hash, which a vote's leaf stores so that it reveals nothing about the content.
     pub fn salted_content(&self, content: &Hash) -> Hash {
         salted(content, &self.content_salt(content))
     }
 
-    /// What a vote's leaf holds in place of the plain envelope hash.
+    /// The salted envelope hash, which a vote's leaf stores so that it reveals nothing about the envelope.
     pub fn salted_envelope(&self, envelope: &Hash) -> Hash {
         salted(envelope, &self.envelope_salt(envelope))
     }
 }
 
-/// The tag of a key, from its disclosed salt: what an outsider recomputes.
+/// Computes an event's tag from its key and key salt. A verifier does this with the salt that a certificate discloses
+/// (PROTOCOL.md section 5).
 pub fn tag(fed: &FedId, tenant: &TenantId, key: &EventKey, salt: &Hash) -> Tag {
     let bytes = Writer::new(domain::TAG)
         .raw(&fed.0)

@@ -13,7 +13,7 @@ const CONTENT_TYPE: &str = "application/json";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The event that is decided on.
+    /// The key of the event that the decision is about.
     pub of: EventKey,
     /// The hash of the content that counts.
     pub content: Hash,
@@ -21,13 +21,14 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// The key under which the decision on an event stands. There is one for each, as each key has one answer of a cloud.
+    /// The event key of the decision on the event `of` (PROTOCOL.md section 16). A cloud votes once per key, so an
+    /// event can have only one decision.
     pub fn key(of: &EventKey) -> EventKey {
         let name = Writer::new(domain::DECISION).lp(of.source().as_bytes()).lp(of.id().as_bytes()).hash();
         EventKey::new(SOURCE, name.to_string()).expect("a hash is an id")
     }
 
-    /// The event that says it, for its tenant to sign and submit.
+    /// Builds the event that records this decision, for the tenant to sign and submit.
     pub fn content(&self, tenant: &TenantId) -> Content {
         let text = |text: String| Json::String(text.into());
         let payload = [("content".into(), text(self.content.to_string())), ("why".into(), text(self.why.clone()))];
@@ -41,7 +42,7 @@ impl Decision {
         }
     }
 
-    /// What an event decides; `None` if it is no decision, and says exactly that.
+    /// Parses a decision from an event. Returns `None` unless the event is exactly the canonical form of a decision.
     pub fn read(event: &Content) -> Option<Self> {
         let of = event.supersedes.clone()?;
         let Json::Object(members) = canonical::parse(&event.payload).ok()? else { return None };

@@ -25,7 +25,7 @@ impl ObjectId {
         Self { kind: kind.into(), name: name.into() }
     }
 
-    /// Tenant and name of what belongs to a tenant.
+    /// Splits the name of a tenant's object into the tenant and the name within that tenant.
     pub fn in_tenant(&self) -> Result<(TenantId, &str), String> {
         let (tenant, name) = self.name.split_once('/').ok_or_else(|| {
             format!("a {kind} belongs to a tenant; name it `TENANT/{name}`", kind = self.kind, name = self.name)
@@ -40,52 +40,52 @@ impl fmt::Display for ObjectId {
     }
 }
 
-/// What an object rests on.
+/// An object's owner, dependencies and permitted writers, as derived from its spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// Whose it is: who administers that tenant may change it. Without one it is the cluster's.
+    /// The owning tenant, whose administrators may change the object. `None` means that the cluster owns it.
     pub tenant: Option<TenantId>,
-    /// Objects that must be there as long as it is.
+    /// The objects that must exist as long as this object does.
     pub objects: Vec<ObjectId>,
-    /// The cloud that it is in.
+    /// The cloud in which the object is located.
     pub cloud: Option<CloudId>,
-    /// Further clouds that it names.
+    /// The other clouds that the object refers to.
     pub other_clouds: Vec<CloudId>,
-    /// Secrets that it names by their hashes.
+    /// The hashes of the secrets that the object refers to.
     pub secrets: Vec<Hash>,
-    /// Tenants, of those objects, in which clouds write events because of it.
+    /// The tenants, among `objects`, in which the clouds write events on behalf of this object.
     pub ledgers: Vec<TenantId>,
     pub writers: Writers,
-    /// The version of the register's rules, where a field of it came later than its kind.
+    /// The minimum version of the register's rules, if the spec uses a field that is newer than its kind.
     pub since: u32,
 }
 
-/// Who may change an object.
+/// The principals that may change an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Writers {
-    /// Those of the cluster, and of its tenant.
+    /// Administrators of the cluster or of the object's tenant.
     #[default]
     Administrators,
-    /// These, and operators of its tenant.
+    /// Administrators, and operators of the object's tenant.
     Operators,
-    /// Administrators, and whom this object names as its `account`.
+    /// Administrators, and the account that the given object names in its `account` field.
     Delegate(ObjectId),
     AdministratorsOrClouds,
-    /// Clouds that reach the quorum, and no person: it says what they found.
+    /// Only a quorum of clouds, never an account, because the object records the clouds' own findings.
     Clouds,
 }
 
-/// Who declared an object as it is, when, and what they said about it: for a domain that keeps a history.
+/// The author, time and reason of the change that declared an object, for a domain that keeps a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Declarer {
-    /// The account; `None` for root keys.
+    /// The author's account, or `None` if root keys signed the change.
     pub account: Option<String>,
     pub at: WallMillis,
-    /// Empty if nothing was said.
+    /// The reason for the change, or empty if none was given.
     pub why: String,
 }
 
-/// The other objects, as they stand where a change is executed.
+/// The other objects, as they are at the point where a change is executed.
 pub(crate) type Others<'a> = &'a dyn Objects;
 
 /// One object of a change, before and after it. `None` where it does not exist.
@@ -117,42 +117,44 @@ pub(crate) trait Objects {
     /// The records before the change, for a check that needs an object's history.
     fn stored(&self) -> &dyn Records;
 
-    /// The rules under which the change is executed. A check that came with later rules must not run.
+    /// The version of the register's rules under which the change is executed. A check that later rules introduced must
+    /// not run, or replaying a stored change could give another result.
     fn rules(&self) -> u32;
 
     /// The time of the change's link. It is the same on every cloud, and never goes backwards.
     fn time(&self) -> WallMillis;
 
-    /// Whether the clouds make the change, and not an account.
+    /// Whether the change is a motion, which the clouds propose, and not a change by an account.
     fn is_motion(&self) -> bool;
 }
 
-/// A kind of objects.
+/// A kind of declared object, implemented by the type of its spec.
 pub(crate) trait Declared: DeserializeOwned {
     const KIND: &'static str;
-    /// Since which version of the register's rules there are such objects.
+    /// The version of the register's rules that introduced this kind.
     const SINCE: u32 = 1;
 
-    /// The rules that this spelling of a spec needs. A field that came later than its kind needs the later rules even if it is empty,
-    /// because older programs refuse it.
+    /// The minimum rules version for this encoded spec. A field that is newer than its kind needs the later rules even
+    /// if it is empty, because older programs refuse it.
     fn since(_spec: &[u8]) -> u32 {
         0
     }
 
-    /// Refuses what can never be.
+    /// Validates the spec on its own, without other objects, and returns its dependencies.
     fn needs(&self, id: &ObjectId) -> Result<Needs, String>;
 
-    /// Whether it takes events that nobody signs but the clouds.
+    /// Whether the object is a tenant whose events need no tenant signature, because only the clouds write them.
     fn is_unsigned(&self) -> bool {
         false
     }
 
-    /// Refuses to change what never changes, or to delete what stays.
+    /// Validates an update, or a deletion if the argument is `None`. It refuses to change an immutable field or to
+    /// delete a permanent object.
     fn may_become(&self, _: Option<&Self>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Refuses a decision that does not follow from the other objects.
+    /// Refuses an object, such as a controller's decision, that is inconsistent with the other objects.
     fn follows(&self, _: &ObjectId, _: Others<'_>) -> Answer {
         Ok(())
     }
@@ -174,19 +176,20 @@ pub(crate) trait Declared: DeserializeOwned {
 pub(crate) trait Materialized: Declared {
     type Command;
 
-    /// Puts an object into force that was checked, with the secrets that it names.
+    /// Returns the command that applies a validated object to the domain's tables, given the secrets that it names.
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command;
 
-    /// The same for a domain that tells who it was.
+    /// Like `put`, but also passes the change's author, for a domain that records it.
     fn put_by(self, id: &ObjectId, secrets: &[[u8; 32]], _: &Declarer) -> Self::Command {
         self.put(id, secrets)
     }
 
-    /// `None` if there is nothing to do.
+    /// Returns the command that removes a deleted object from the domain's tables, or `None` if none is needed.
     fn remove(id: &ObjectId) -> Option<Self::Command>;
 }
 
-/// `since`, unless the type that older programs have for this kind can read the spec.
+/// Returns 0 if `Older`, the spec type of older programs, can parse the spec. Otherwise returns the rules version
+/// `since`.
 pub(crate) fn since_unless<Older: DeserializeOwned>(spec: &[u8], since: u32) -> u32 {
     if serde_json::from_slice::<Older>(spec).is_ok() { 0 } else { since }
 }
@@ -197,12 +200,12 @@ pub(crate) fn has_any_field(spec: &[u8], fields: &[&str]) -> bool {
     members.is_ok_and(|members| fields.iter().any(|field| members.contains_key(*field)))
 }
 
-/// `None` for what is deleted.
+/// Parses a JSON spec. A deleted object has no spec, and gives `None`.
 pub(crate) fn read_spec<T: DeserializeOwned>(spec: Option<&[u8]>) -> Result<Option<T>, String> {
     spec.map(serde_json::from_slice).transpose().map_err(|error| error.to_string())
 }
 
-/// Puts what an object says into a map of its kind, or takes it out.
+/// Inserts `value` into the map, or removes the key if `value` is `None`.
 pub(crate) fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) => map.insert(key, value),

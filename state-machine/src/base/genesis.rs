@@ -18,19 +18,20 @@ pub struct Voter {
     pub root_key: PublicKey,
 }
 
-/// What fixes a federation for ever. Voters are sorted by name.
+/// The immutable configuration of a federation (PROTOCOL.md section 2). Voters are sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
     pub voters: Vec<Voter>,
-    /// Weight that a content needs to be FINAL.
+    /// The total weight of votes that a content needs to become FINAL.
     pub quorum: u32,
-    /// 32 random bytes, so that two federations never share a name.
+    /// 32 random bytes, so that two federations never share an ID.
     #[serde(with = "hex::serde")]
     pub nonce: [u8; 32],
 }
 
-/// Some of the voters, as bits: the rule of finality is computed for each event several times.
+/// A set of voters, as a bit mask of their positions. It must be cheap, because finality is evaluated several times per
+/// event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloudSet(u8);
 
@@ -40,7 +41,6 @@ impl CloudSet {
         Self(self.0 | 1 << at)
     }
 
-    /// Those of either.
     #[must_use]
     pub fn union(self, others: Self) -> Self {
         Self(self.0 | others.0)
@@ -63,7 +63,7 @@ impl CloudSet {
         (0..CLOUDS).filter(move |at| self.contains(*at))
     }
 
-    /// Every set of at least one of its members.
+    /// All non-empty subsets of this set.
     pub fn subsets(self) -> impl Iterator<Item = Self> {
         (1..=self.0).map(Self).filter(move |set| self.holds_all(*set))
     }
@@ -96,7 +96,9 @@ pub enum GenesisError {
 }
 
 impl Genesis {
-    /// Refuses what could not be both live and unambiguous: 2Q > W, Q <= W, every weight < Q.
+    /// Enforces PROTOCOL.md section 2, for quorum Q and total weight W. Without 2Q > W, two disjoint quorums could
+    /// finalize different contents. Without Q <= W, nothing could become FINAL. Every weight must be below Q, or one
+    /// cloud could decide alone.
     pub fn check(&self) -> Result<(), GenesisError> {
         if self.voters.len() != CLOUDS {
             return Err(GenesisError::NotThree(self.voters.len()));
@@ -141,7 +143,7 @@ impl Genesis {
         self.voters.iter().map(|voter| &voter.cloud)
     }
 
-    /// Where a cloud stands in the order of the voters.
+    /// The cloud's index in the sorted list of voters.
     pub fn position(&self, cloud: &CloudId) -> Option<usize> {
         self.clouds().position(|known| known == cloud)
     }
@@ -150,32 +152,33 @@ impl Genesis {
         (0..self.voters.len()).collect()
     }
 
-    /// These clouds, as far as they are voters.
+    /// The set of these clouds. Clouds that are not voters are ignored.
     pub fn set<'c>(&self, clouds: impl IntoIterator<Item = &'c CloudId>) -> CloudSet {
         clouds.into_iter().filter_map(|cloud| self.position(cloud)).collect()
     }
 
-    /// The names of a set, in order.
+    /// The names of the clouds in a set, sorted.
     pub fn names(&self, set: CloudSet) -> impl Iterator<Item = &CloudId> {
         set.iter().map(|at| &self.voters[at].cloud)
     }
 
-    /// The weight of a set together.
+    /// The total weight of the clouds in a set.
     pub fn weight_of(&self, set: CloudSet) -> u64 {
         set.iter().map(|at| u64::from(self.voters[at].weight)).sum()
     }
 
-    /// Whether these clouds together decide.
+    /// Whether the total weight of these clouds reaches the quorum.
     pub fn is_quorum(&self, set: CloudSet) -> bool {
         self.weight_of(set) >= u64::from(self.quorum)
     }
 
-    /// Whether the federation goes on without this cloud.
+    /// Whether the other clouds reach the quorum without this one.
     pub fn lives_without(&self, cloud: &CloudId) -> bool {
         self.total_weight() - self.weight(cloud) >= u64::from(self.quorum)
     }
 
-    /// Whether two contents cannot both be FINAL though this cloud votes for both.
+    /// Whether any two quorums share an honest cloud if this one is Byzantine, so that two contents of one event cannot
+    /// both become FINAL.
     pub fn safe_if_it_lies(&self, cloud: &CloudId) -> bool {
         self.total_weight() + self.weight(cloud) < 2 * u64::from(self.quorum)
     }

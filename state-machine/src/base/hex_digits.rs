@@ -1,4 +1,5 @@
-//! Lower-case hexadecimal for hashes, without allocation. Every receipt has three, and the `hex` crate goes character by character.
+//! Lower-case hexadecimal for hashes, without allocation. Every receipt has three hashes, and the `hex` crate is slower
+//! because it works character by character.
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 const NO_DIGIT: u8 = 0xff;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
 
-/// Why a text is not an identifier: what it is called, and the rule that it broke.
+/// An invalid identifier: its kind (`what`), the rejected text, and the rule that the text breaks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {} is not valid: {rule}", shown(value))]
 pub struct InvalidId {
@@ -26,12 +26,12 @@ pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Orderin
     one.as_chunks().0.iter().map(word).cmp(other.as_chunks().0.iter().map(word))
 }
 
-/// The name of something that people name: `name_id!(/** What it is. */ QueueId, "queue", 64)` in its domain.
+/// Defines a validated type for a human-chosen name. A domain writes `name_id!(/** Its doc. */ QueueId, "queue", 64)`.
 macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
-        // In place, since ids are copied and compared all the time. The rest is zero, which is below every letter, so the
-        // order of the arrays is that of the texts.
+        // The bytes are stored inline, because ids are copied and compared constantly. The zero padding sorts below
+        // every character, so the arrays sort like the texts.
         #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name {
             bytes: [u8; $max],
@@ -125,11 +125,11 @@ macro_rules! name_id {
 }
 
 name_id!(
-    /// A voter: `gcp`, `aws`, `azure`. Inside, a Raft group of nodes.
+    /// The name of a cloud, such as `gcp`, `aws` or `azure`. A cloud is one voter, and runs its own Raft group.
     CloudId, "cloud", 32
 );
 name_id!(
-    /// One process, a replica of its cloud's Raft group: `gcp-1`.
+    /// The name of a node, such as `gcp-1`: one process, and one replica of its cloud's Raft group.
     NodeId, "node", 48
 );
 name_id!(
@@ -137,23 +137,23 @@ name_id!(
     TenantId, "tenant", 64
 );
 impl TenantId {
-    /// Names of Tercet's own tenants, which nobody else creates.
+    /// Whether the name is reserved for Tercet's own tenants, so that users cannot create it.
     pub fn is_reserved(&self) -> bool {
         self.as_bytes() == b"system" || self.as_bytes().starts_with(b"system-")
     }
 }
 
 name_id!(
-    /// A lease of a tenant: what one holder has at a time.
+    /// The name of a lease within its tenant. A lease has at most one holder at a time.
     LeaseId, "lease", 64
 );
 name_id!(
-    /// Who holds a lease, or wants it: an agent, a process, a person.
+    /// The name of a lease's holder or candidate: an agent, a process or a person.
     HolderId, "holder", 64
 );
 
-/// What names an event inside its tenant: the CloudEvents pair (source, id). The plain JSON form
-/// has an empty source.
+/// The key of an event within its tenant: the CloudEvents pair (source, id). In the plain JSON form the source may be
+/// empty.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "RawKey")]
 pub struct EventKey {
@@ -176,7 +176,7 @@ impl EventKey {
         // Without an early exit, the compiler checks many bytes at once.
         let is_plain = |s: &str| s.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
         let printable = |s: &str| s.len() <= Self::MAX_BYTES && (is_plain(s) || !s.chars().any(char::is_control));
-        // URLs cannot name the last two.
+        // The ids `.` and `..` are refused because a URL path cannot name them (PROTOCOL.md section 1).
         if id.is_empty() || !printable(&id) || [".", ".."].contains(&id.as_str()) {
             return Err(InvalidId {
                 what: "event id",
@@ -288,14 +288,14 @@ hash_id!(
     FedId, 32
 );
 hash_id!(
-    /// Names an epoch of a cloud's log: the first half of a hash over its fresh keys.
+    /// Names an epoch of a cloud's log: the first 16 bytes of the hash of its opening, which contains new keys.
     EpochId, 16
 );
 hash_id!(
-    /// What a leaf names an event by: a salted hash of tenant and key.
+    /// Identifies an event in a log leaf without revealing it: a salted hash of its tenant and key.
     Tag, 32
 );
 hash_id!(
-    /// A client's name for one command, so that a retry is answered and not repeated.
+    /// A client's idempotency key for one command, so that a retry gets the earlier reply and is not executed again.
     RequestId, 16
 );

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 /// The most nodes that a cloud may have.
 pub const MAX_NODES_PER_CLOUD: usize = 9;
 
-/// The most epochs that a cloud may have. Every note names all epochs of both other clouds, and is bounded.
+/// The maximum number of epochs of one cloud. A note names all epochs of both other clouds, so this bounds its size.
 pub const MAX_EPOCHS: u32 = 60;
 
-/// The signed birth of an epoch. Its id is a hash of the fresh keys, so it cannot be reused.
+/// The root-signed record that starts an epoch (PROTOCOL.md section 3). The epoch's id is a hash over its new keys, so
+/// it cannot be reused.
 ///
 /// The lists that verifiers take also hold later signer sets in this form; [`Opening::is_epoch`] tells them apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +26,7 @@ pub struct Opening {
     pub number: u32,
     /// Keys of the nodes that sign notes in this epoch, sorted by node id.
     pub keys: Vec<(NodeId, PublicKey)>,
-    /// How many node signatures a note carries: exactly this many.
+    /// The exact number of node signatures that a note must carry.
     pub threshold: u32,
     pub root_signature: Signature,
 }
@@ -45,7 +46,7 @@ pub enum OpeningError {
 }
 
 impl Opening {
-    /// What the root key signs, and whose hash is the epoch's id.
+    /// The bytes that the root key signs. The epoch's id is derived from their hash.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         let start =
             |domain| Writer::new(domain).raw(&fed.0).lp(self.cloud.as_str().as_bytes()).u32(self.epoch_number());
@@ -80,6 +81,8 @@ impl Opening {
             return Err(OpeningError::BadKeys);
         }
         let threshold = self.threshold;
+        // The threshold must be a majority (PROTOCOL.md section 3), or two disjoint groups of nodes could sign
+        // conflicting notes for the cloud.
         if 2 * threshold as usize <= nodes || threshold as usize > nodes {
             return Err(OpeningError::BadThreshold { threshold, nodes });
         }
@@ -88,8 +91,8 @@ impl Opening {
     }
 }
 
-/// A voter's signed promise about a closed epoch of another cloud: "I hold your epoch at this size
-/// and root, and will take no more of it than your next epoch adopts." A line of the voter's note.
+/// A voter's signed promise about a closed epoch of another cloud: it holds that epoch at this size and root, and
+/// accepts no more of it than the next epoch adopts. It is a `closed` line of the voter's note (PROTOCOL.md section 9).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closing {
     pub cloud: CloudId,

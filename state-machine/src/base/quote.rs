@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ffi::OsStr;
 
-/// One word for a shell: pasted, it is this text again, whatever it holds. Plain names stay as they are.
+/// Quotes a text as one shell word that expands to exactly that text. Plain names stay unquoted.
 pub fn word(text: impl AsRef<OsStr>) -> String {
     let text = text.as_ref();
     let bytes = text.as_encoded_bytes();
@@ -17,14 +17,16 @@ pub fn word(text: impl AsRef<OsStr>) -> String {
     }
 }
 
-/// An option with its value: `--id order-17`. A value that itself looks like an option is tied to the name.
+/// Formats an option and its quoted value for a shell: `--id order-17`. A value that starts with a dash is joined with
+/// `=`, so that it is not read as another option.
 pub fn option(name: &str, value: impl AsRef<OsStr>) -> String {
     let value = value.as_ref();
     let tie = if value.as_encoded_bytes().starts_with(b"-") { '=' } else { ' ' };
     format!("{name}{tie}{}", word(value))
 }
 
-/// A text in double quotes for a sentence: accents and emoji as they are, only what cannot be seen as an escape.
+/// Puts a text in double quotes for a message. Invisible characters, quotes and backslashes are escaped; accents and
+/// emoji are kept.
 pub fn shown(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -39,7 +41,7 @@ pub fn shown(text: &str) -> String {
     out
 }
 
-/// The most bytes of a refusal's text, however much input it quotes.
+/// The maximum length of an error message in bytes, however much input it quotes.
 pub const MAX_REFUSAL_BYTES: usize = 2_048;
 
 /// Cuts the middle out of a refusal's text if it is longer than [`MAX_REFUSAL_BYTES`]. Its start names the fault, and its end the remedy.
@@ -82,13 +84,14 @@ fn escape_except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     Cow::Owned(out)
 }
 
-/// Control characters, and those that turn the direction of what follows.
+/// Whether a character is invisible or changes the layout: a control character, a line or paragraph separator, a
+/// bidirectional control or a byte-order mark.
 fn is_hidden(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// The form in which a shell knows escapes (bash, zsh, ksh, and POSIX since 2024).
+/// Quotes bytes in the `$'...'` form, which supports escapes (bash, zsh, ksh, and POSIX since 2024).
 fn escaped(bytes: &[u8]) -> String {
     let mut out = String::from("$'");
     for &byte in bytes {

@@ -21,21 +21,23 @@ impl From<crate::base::codec::CodecError> for Broken {
 
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// The first bytes of the keys of leaves, hashes and listings: rows that come in order and do not change once they are full.
+/// The key prefixes of leaves, Merkle hashes and listings. These rows are written in key order, and never change once
+/// they are full.
 pub const LEDGER: [u8; 3] = *b"lns";
 
-/// The first byte of the keys of bodies: each new one comes behind all others.
+/// The key prefix of event bodies. Each new body's key sorts after all earlier ones.
 pub const BODIES: u8 = b'b';
 
-/// The first byte of the keys of events' records: a tag follows, so nobody lists them in order.
+/// The key prefix of event records. The rest of the key is a tag (a hash), so these rows are never scanned in order.
 pub const EVENTS: u8 = b'e';
 
-/// Hashes of tags, and of keys that end with one. A lying cloud may choose tags that look alike, so all of their bytes are mixed
-/// with a number that each process draws; nothing but the speed of a lookup depends on it.
+/// A fast hasher for tags and for keys that end with one. A Byzantine cloud could choose colliding tags, so all bytes
+/// are mixed with a random per-process seed. The seed affects only the speed of lookups.
 pub struct TagHasher(u64);
 pub type TagHashes = BuildHasherDefault<TagHasher>;
 
-/// Found by a key that is a hash. Whoever goes through it must not depend on the order.
+/// A hash map whose keys are already hashes. Its iteration order differs between replicas, so no result may depend on
+/// it.
 #[allow(clippy::disallowed_types, reason = "only for what is found by its tag, and never gone through in order")]
 pub(crate) type ByHash<K, T> = HashMap<K, T, TagHashes>;
 pub(crate) type ByTag<T> = ByHash<Tag, T>;
@@ -56,17 +58,18 @@ impl Hasher for TagHasher {
         let (words, rest) = bytes.as_chunks();
         let rest = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
         for word in words.iter().map(|word| u64::from_le_bytes(*word)).chain([rest]) {
-            // Both halves of a product with 2^64 divided by the golden ratio: each bit of the word moves many.
+            // Multiply by 2^64 divided by the golden ratio and fold the two halves, so that each input bit affects many
+            // output bits.
             let product = u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15;
             self.0 = (product >> 64) as u64 ^ product as u64;
         }
     }
 
-    /// Lengths are all the same.
+    /// Ignores length prefixes, because all keys of a map have the same length.
     fn write_usize(&mut self, _: usize) {}
 }
 
-/// Rows that a range deletion reads at once.
+/// The number of rows that a range deletion reads per scan.
 const DELETE_ROWS: usize = 256;
 
 /// Read access to ordered records. A row with an empty value is a tombstone: readers treat it as absent.
@@ -77,7 +80,7 @@ pub trait Records {
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken>;
 }
 
-/// Write access: what `apply` uses.
+/// Write access to the records, as `apply` uses it.
 pub trait RecordsMut: Records {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>);
 
@@ -102,7 +105,7 @@ pub trait RecordsMut: Records {
         Ok(deleted)
     }
 
-    /// Adds to the end of a row, which is empty if there is none.
+    /// Appends bytes to a row's value. A missing row counts as empty.
     fn append(&mut self, key: Vec<u8>, more: &[u8]) -> Result<(), Broken> {
         let mut value = self.get(&key)?.unwrap_or_default();
         value.extend_from_slice(more);

@@ -8,8 +8,8 @@ use crate::base::limits::{MAX_AGENTS, MAX_KEYS, MAX_LEASES, MAX_TENANTS};
 use crate::base::records::Broken;
 use serde::{Deserialize, Serialize};
 
-/// Variants are added at the end: nodes tell them to each other by number. A domain needs none of its own; it says
-/// [`Rejection::Refused`].
+/// The reason why a command was refused. Add variants only at the end, because nodes exchange them by index. A new
+/// domain needs no variant of its own; it uses [`Rejection::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     #[error("tenant {0} is unknown here; create it on every cloud with `tercet tenant create {0}`")]
@@ -97,7 +97,8 @@ pub enum Rejection {
     Refused { code: Code, detail: String },
 }
 
-/// What ends a command early: an answer on which all replicas agree, or what stops this one. `?` takes both.
+/// The error of a command: a rejection, on which all replicas agree, or a local failure that stops this node. `?`
+/// converts both.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
@@ -108,7 +109,8 @@ pub(crate) enum Error {
 
 pub(crate) type Answer<T = ()> = Result<T, Error>;
 
-/// Tells a refusal, which is a reply, from what stops the node.
+/// Separates a rejection, which is returned to the client (inner result), from a failure that stops the node (outer
+/// result).
 pub(crate) fn reply<T>(answer: Answer<T>) -> Result<Result<T, Rejection>, Broken> {
     match answer {
         Ok(done) => Ok(Ok(done)),

@@ -1,7 +1,7 @@
 //! The permission check for files that hold secrets, shared by node and client. A key that other users can read must be
 //! considered compromised.
 
-/// What a file says about itself, as `stat` shows it.
+/// A file's permissions and ownership, as `stat` reports them.
 #[derive(Debug, Clone, Copy)]
 pub struct File {
     /// The permission bits.
@@ -13,8 +13,9 @@ pub struct File {
 const ROOT: u32 = 0;
 
 impl File {
-    /// Whether it is a secret to the process of this user with these groups: only its owner may do anything with it. Its group may
-    /// read it if root gave it so, as Kubernetes mounts secrets, or if it is this user's own file for a group of its own.
+    /// Whether the file is private enough to hold a secret, for a process with this user and these groups. Other users
+    /// must have no access. The group may have read access only if root owns the file, as with Kubernetes secret
+    /// mounts, or if the user owns it and belongs to that group.
     pub fn is_secret(&self, user: u32, groups: &[u32]) -> bool {
         let (others, group) = (self.mode & 0o007, self.mode >> 3 & 0o007);
         let is_own = self.owner == user && groups.contains(&self.group);

@@ -8,19 +8,19 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::LazyLock;
 
-/// Keys that each thread keeps decoded.
+/// The number of decoded public keys that each thread caches.
 const DECODED: usize = 16;
 
 thread_local! {
-    /// Decoding a key takes a fifth of a verification, and few keys sign most of what arrives.
+    /// A cache of decoded public keys. Decoding takes a fifth of a verification, and a few keys sign most messages.
     static KEYS: RefCell<[Option<VerifyingKey>; DECODED]> = const { RefCell::new([None; DECODED]) };
 }
 
-/// The points of small order, as signatures hold them.
+/// The points of small order, in the compressed encoding that signatures use.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().to_bytes()));
 
-/// A public key. What a person or the API gives is checked to be a point of the curve; what is decoded from internal
-/// bytes is not, since that costs as much as a tenth of a verification: a key that is none verifies nothing.
+/// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A key from the internal encoding
+/// is not, to save time; this is safe because an invalid key verifies no signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 
@@ -58,8 +58,9 @@ impl PublicKey {
 
     pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), SignatureError> {
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        // Refuses what `verify_strict` refuses. That decodes the first half of the signature, a fifth of its time, only to see
-        // whether it is of small order; but a signature verifies with its one canonical encoding alone, so the bytes tell.
+        // Strict verification rejects an `R` of small order (PROTOCOL.md section 1); without this check, Tercet would
+        // accept signatures that other verifiers reject. `verify_strict` spends a fifth of its time decoding `R` for
+        // this. Comparing bytes is equivalent, because only the canonical encoding of `R` can verify.
         if SMALL_ORDER.contains(signature.r_bytes()) {
             return Err(SignatureError::BadSignature);
         }
@@ -90,7 +91,7 @@ impl<'de> Deserialize<'de> for PublicKey {
     }
 }
 
-/// 64 bytes that may or may not be a signature of something.
+/// The 64 bytes of an Ed25519 signature, not yet verified.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Signature(pub [u8; 64]);
 
@@ -122,7 +123,7 @@ impl<'de> Deserialize<'de> for Signature {
 pub struct SigningKey(DalekSigningKey);
 
 impl SigningKey {
-    /// From 32 bytes of a cryptographic random source, which this crate does not have.
+    /// Derives a key from a seed. The caller must take it from a cryptographic random source; this crate has none.
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(DalekSigningKey::from_bytes(seed))
     }

@@ -26,7 +26,7 @@ pub struct SignerSet {
     pub epoch: u32,
     /// 0 for the epoch's opening, then one more for each set.
     pub serial: u32,
-    /// Sorted by node.
+    /// The nodes' public keys, sorted by node.
     pub keys: Vec<(NodeId, PublicKey)>,
     /// The exact number of node signatures on a note or a role vote.
     pub threshold: u32,
@@ -81,7 +81,7 @@ impl From<&Opening> for SignerSet {
 }
 
 impl Opening {
-    /// Whether it opens an epoch. Otherwise it is a later [`SignerSet`] of one.
+    /// Whether this value opens an epoch. Otherwise it is a later [`SignerSet`] of an epoch.
     pub fn is_epoch(&self) -> bool {
         self.serial() == 0
     }

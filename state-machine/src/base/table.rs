@@ -11,12 +11,12 @@ use std::marker::PhantomData;
 /// The first format of every table.
 pub(crate) const FIRST: u8 = codec::VERSION;
 
-/// What a table holds.
+/// A type of record that a table stores.
 pub(crate) trait Record: Serialize + DeserializeOwned {
     /// The format that is written: the first byte of each row.
     const FORMAT: u8 = FIRST;
 
-    /// Reads a row of an earlier format: its fields of then, and what they are now.
+    /// Decodes a row that was written in an earlier format, and converts it to the current type.
     fn read_earlier(format: u8, _fields: &[u8]) -> Result<Self, CodecError> {
         Err(CodecError(format!(
             "format {format}, this build reads {}; it may have been written by a newer version",
@@ -25,7 +25,8 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
     }
 }
 
-/// A table. No two have the same byte (`tests/house.rs`).
+/// A table of records whose keys start with one prefix byte. No two tables share a prefix (`tests/house.rs` checks
+/// this).
 pub(crate) struct Table<R> {
     byte: u8,
     records: PhantomData<fn() -> R>,
@@ -71,7 +72,7 @@ impl<R: Record> Table<R> {
         records.put(key, row);
     }
 
-    /// The row of a record, or of what looks like it in bytes.
+    /// Encodes the key and value of a row. `record` may be any type that serializes exactly like `R`.
     pub fn row(&self, key: &[u8], record: &impl Serialize) -> Row {
         (self.key(key), codec::encode_as(R::FORMAT, record))
     }
@@ -81,9 +82,9 @@ impl<R: Record> Table<R> {
         self.between(records, &[self.byte], &[self.byte + 1], limit)
     }
 
-    /// What a tenant has in a table whose keys are made by [`named`].
+    /// A tenant's records, at most `limit`, in a table whose keys are made by [`named`].
     pub fn of(&self, records: &dyn Records, tenant: &TenantId, limit: usize) -> Result<Vec<R>, Broken> {
-        // Beyond every letter that a name may have.
+        // `~` sorts after every character that a name may contain.
         self.between(records, &self.key(&named(tenant, "")), &self.key(&named(tenant, "~")), limit)
     }
 
@@ -91,7 +92,8 @@ impl<R: Record> Table<R> {
         Ok(self.rows(records, from, to, limit)?.into_iter().map(|(_, record)| record).collect())
     }
 
-    /// Records with what stands behind the table's byte in their keys: those that begin with `prefix`, behind `after`.
+    /// One page of the records whose keys begin with `prefix` and sort after `after`. Each comes with its key, without
+    /// the table's prefix byte.
     pub fn starting(
         &self,
         records: &dyn Records,
@@ -101,14 +103,14 @@ impl<R: Record> Table<R> {
     ) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let from = after.map_or_else(|| self.key(prefix), |after| [&self.key(after), &[0][..]].concat());
         let mut to = self.key(prefix);
-        // Texts have no such byte, and numbers do not begin with it.
+        // 0xff is a safe upper bound: UTF-8 never contains it, and the numbers in keys never begin with it.
         to.push(u8::MAX);
         self.rows(records, &from, &to, limit)
     }
 
     fn rows(&self, records: &dyn Records, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let (mut found, mut from) = (Vec::new(), from.to_vec());
-        // Tombstones are skipped.
+        // Tombstones are skipped, so it may take several scans to collect `limit` records.
         loop {
             let wanted = limit - found.len();
             let page = records.scan(&from, to, wanted)?;
@@ -130,7 +132,7 @@ impl<R: Record> Table<R> {
     }
 }
 
-/// The key of what has a name in a tenant.
+/// The key of a named record within a tenant: the tenant's length, the tenant, and the name.
 pub(crate) fn named(tenant: &TenantId, name: &str) -> Vec<u8> {
     let of = tenant.as_str().as_bytes();
     [&[of.len() as u8], of, name.as_bytes()].concat()

@@ -3,10 +3,10 @@
 
 use std::borrow::Cow;
 
-/// How many bytes show how a file is encoded.
+/// The number of leading bytes needed to detect a file's encoding.
 pub const HEAD_BYTES: usize = 4;
 
-/// Why bytes are no text, and where.
+/// A decoding error: the line that is not valid text, and its likely encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is not UTF-8 (it looks like {looks_like}); save the file as UTF-8")]
 pub struct NotText {
@@ -35,7 +35,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     }
 }
 
-/// How a file is encoded, from its first bytes, and how many of them are its mark.
+/// Detects a file's encoding from its first bytes. Also returns the length of the byte-order mark.
 pub fn encoding(head: &[u8]) -> Result<(Encoding, usize), NotText> {
     let refused = |looks_like| Err(NotText { line: 1, looks_like });
     match head {
@@ -43,13 +43,13 @@ pub fn encoding(head: &[u8]) -> Result<(Encoding, usize), NotText> {
         [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => refused("UTF-32"),
         [0xff, 0xfe, ..] => Ok((Encoding::Utf16 { big_endian: false }, 2)),
         [0xfe, 0xff, ..] => Ok((Encoding::Utf16 { big_endian: true }, 2)),
-        // Without a mark it would be a guess.
+        // A zero byte suggests UTF-16, but without a byte-order mark the encoding would be a guess.
         [0, 1..=0xff, ..] | [1..=0xff, 0, ..] => refused("UTF-16 without a byte-order mark"),
         _ => Ok((Encoding::Utf8, 0)),
     }
 }
 
-/// Checks text that begins in this line.
+/// Validates UTF-8. `line` is the number of the line at which `bytes` begin, for the error.
 pub fn utf8(bytes: &[u8], line: usize) -> Result<&str, NotText> {
     std::str::from_utf8(bytes).map_err(|error| {
         let looks_like = "Windows-1252 or another code page";
@@ -57,8 +57,8 @@ pub fn utf8(bytes: &[u8], line: usize) -> Result<&str, NotText> {
     })
 }
 
-/// Appends the text of these bytes and tells how many were used: half a character at their end waits for the rest. `None` if
-/// they are no UTF-16.
+/// Decodes UTF-16 and appends it to `out`. Returns the number of bytes consumed, which excludes an incomplete character
+/// at the end, or `None` for invalid UTF-16.
 pub fn decode_utf16(bytes: &[u8], big_endian: bool, out: &mut String) -> Option<usize> {
     let unit = |pair: &[u8]| {
         let pair = [pair[0], pair[1]];

@@ -14,7 +14,7 @@ pub struct Millis(pub u64);
 pub struct WallMillis(pub u64);
 
 impl WallMillis {
-    /// In UTC with milliseconds, as RFC 3339 writes it; a time beyond the year 9999 stays a number.
+    /// Formats the time as RFC 3339 in UTC, with milliseconds. A time beyond the year 9999 is printed as a number.
     pub fn to_rfc3339(self) -> String {
         let seconds = self.0 / 1000;
         let (minutes, second) = ((seconds / 60) as i64, format!("{:02}", seconds % 60));
@@ -24,7 +24,7 @@ impl WallMillis {
         time.spelled().unwrap_or_else(|| self.0.to_string())
     }
 
-    /// Any spelling that RFC 3339 allows, cut to milliseconds; `None` for another text, and before 1970.
+    /// Parses an RFC 3339 timestamp, truncated to milliseconds. Returns `None` if it is invalid or before 1970.
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         let Timestamp { minutes, seconds, fraction } = Timestamp::parse(text)?;
         let minutes = u64::try_from(minutes - days_before(1970, 1, 1) * DAY).ok()?;
@@ -33,21 +33,21 @@ impl WallMillis {
     }
 }
 
-/// A timestamp as RFC 3339 writes it. Offsets are whole minutes, so seconds never change.
+/// A parsed RFC 3339 timestamp. Offsets are whole minutes, so converting to UTC never changes the seconds.
 pub(crate) struct Timestamp<'a> {
-    /// Minutes since 0000-03-01T00:00Z, of the instant.
+    /// The instant in whole minutes since 0000-03-01T00:00Z.
     minutes: i64,
     seconds: &'a str,
-    /// With its dot and without zeros at its end.
+    /// The fraction of a second, with its dot and without trailing zeros. It is empty for zero.
     fraction: &'a str,
 }
 
-/// Minutes of a day.
+/// The number of minutes in a day.
 const DAY: i64 = 24 * 60;
 
 impl<'a> Timestamp<'a> {
     pub fn parse(text: &'a str) -> Option<Self> {
-        // All positions below are those of ASCII.
+        // A valid timestamp is ASCII, so the byte offsets below are also character positions.
         let bytes = text.as_bytes();
         let number = |from: usize, to: usize| {
             let digits = bytes.get(from..to).filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
@@ -59,7 +59,7 @@ impl<'a> Timestamp<'a> {
         }
         let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
         let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-        // 60 is a leap second.
+        // Second 60 is allowed, for leap seconds.
         let in_range = (1..=12).contains(&month) && (1..=days_of(year, month)).contains(&day);
         if !in_range || hour > 23 || minute > 59 || second > 60 {
             return None;
@@ -86,7 +86,7 @@ impl<'a> Timestamp<'a> {
         Some(Self { minutes, seconds: &text[17..19], fraction })
     }
 
-    /// In UTC; `None` outside of the years 0 to 9999.
+    /// Formats the timestamp in UTC. Returns `None` outside the years 0 to 9999.
     pub fn spelled(&self) -> Option<String> {
         let Self { minutes, seconds, fraction } = self;
         let (year, month, day) = date(minutes.div_euclid(DAY));
@@ -112,7 +112,7 @@ pub(crate) fn days_before(year: i64, month: i64, day: i64) -> i64 {
 }
 
 pub(crate) fn date(days: i64) -> (i64, i64, i64) {
-    /// Days of 400 years.
+    /// The number of days in 400 years, the cycle of the Gregorian calendar.
     const ERA: i64 = 146_097;
     let (era, of_era) = (days.div_euclid(ERA), days.rem_euclid(ERA));
     let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;

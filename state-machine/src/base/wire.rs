@@ -51,7 +51,8 @@ pub mod domain {
 const KEPT_BYTES: usize = 4 << 10;
 
 thread_local! {
-    /// An event needs eight writers on each node, most of them only for a hash.
+    /// A reusable buffer for `Writer`. It saves allocations: each event needs eight writers per node, mostly only to
+    /// compute a hash.
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -65,7 +66,7 @@ impl Writer {
             return Self::default();
         }
         let mut buffer = BUFFER.take();
-        // Most objects fit, and need not grow.
+        // Most objects fit in 256 bytes, which avoids reallocation.
         buffer.reserve(256);
         Self(buffer).lp(domain.as_bytes())
     }
@@ -118,7 +119,7 @@ impl Writer {
     }
 }
 
-/// Why bytes are not the object they should be.
+/// The reason why bytes could not be decoded as the expected object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WireError(pub String);
@@ -179,7 +180,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    /// A count of at most `max`, and then so many items.
+    /// Reads a count of at most `max`, and then that many items.
     pub(crate) fn list<T>(
         &mut self,
         what: &str,
@@ -205,7 +206,7 @@ pub fn sha256(bytes: &[u8]) -> Hash {
     Hash(Sha256::digest(bytes).into())
 }
 
-/// The hash of these pieces one after the other.
+/// The SHA-256 of the concatenation of these pieces.
 pub fn sha256_of(pieces: &[&[u8]]) -> Hash {
     let mut hasher = Sha256::new();
     pieces.iter().for_each(|piece| hasher.update(piece));
@@ -218,7 +219,7 @@ pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Hash {
     Hash(mac.finalize().into_bytes().into())
 }
 
-/// Whether this is the HMAC of the bytes; takes as long for every wrong one.
+/// Whether `expected` is the HMAC of the bytes. The comparison takes constant time.
 pub fn hmac_sha256_verifies(key: &[u8], bytes: &[u8], expected: &Hash) -> bool {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
     mac.update(bytes);

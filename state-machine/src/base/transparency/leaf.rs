@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 pub enum Leaf {
     Open(Open),
     Vote(Vote),
-    /// The cloud accepted a content for this tag and waits for its operator: no answer, but the
-    /// others learn that there is something to answer, and fetch the body.
+    /// The cloud accepted a content for this tag, and awaits manual confirmation. This is not a vote, but it tells the
+    /// other clouds to fetch the event's body.
     Held {
         config: u32,
         tag: Tag,
     },
 }
 
-/// Leaf 0 of every epoch: under which rules this cloud speaks, and where its last epoch ended.
+/// Leaf 0 of every epoch. It names the cloud's keys and configuration, and the point at which its previous log ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
     /// Hash over the epoch's opening: keys, threshold, number.
@@ -26,12 +26,12 @@ pub struct Open {
     pub config: u32,
     /// Hash of the genesis (weights, quorum, root keys).
     pub config_hash: Hash,
-    /// Where the cloud's log ended before, if it had one.
+    /// The head at which the cloud's previous log was closed. It is absent only in epoch 0.
     pub predecessor: Option<Predecessor>,
 }
 
-/// The closed head that an epoch goes on from: of the latest epoch before it of which any voter holds
-/// leaves, or else of the one just before. Leaves beyond it are void.
+/// The closed head from which an epoch continues (PROTOCOL.md section 7). It belongs to the latest earlier epoch of
+/// which any voter holds leaves, or else to the previous epoch. Leaves beyond it are void.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub epoch: EpochId,
@@ -39,13 +39,13 @@ pub struct Predecessor {
     pub root: Hash,
 }
 
-/// A cloud's one and only answer for a key.
+/// A cloud's vote on an event. A cloud votes once per tag, across all its epochs (PROTOCOL.md section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     pub config: u32,
     pub tag: Tag,
     pub verdict: Verdict,
-    /// The salted hash of the content that was answered.
+    /// The salted hash of the content that the vote is about.
     pub content: Hash,
     /// The salted hash of the envelope that this cloud saw first.
     pub envelope: Hash,
@@ -76,7 +76,7 @@ impl Leaf {
         }
     }
 
-    /// What is hashed into the log, and what other clouds are sent.
+    /// The leaf's encoding, which is hashed into the log and sent to the other clouds.
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::LEAF);
         match self {

@@ -10,7 +10,7 @@ pub trait Nodes {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken>;
 }
 
-/// What is needed to append to a log and to name its root: one hash per set bit of the size.
+/// The state needed to append to a log and to compute its root: one hash per set bit of the size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontier {
     size: u64,
@@ -34,8 +34,8 @@ impl Frontier {
         self.append_to(leaf, |_, _, _| {});
     }
 
-    /// Appends a leaf hash. Every subtree that it completed is named, `(level, index, hash)`, the leaf itself
-    /// (level 0) first.
+    /// Appends a leaf hash, and calls `completed(level, index, hash)` for each subtree that it completes, starting with
+    /// the leaf itself (level 0).
     pub fn append_to(&mut self, leaf: Hash, mut completed: impl FnMut(u8, u64, Hash)) {
         let (mut level, mut index, mut hash) = (0_u8, self.size, leaf);
         completed(level, index, hash);
@@ -80,7 +80,7 @@ pub fn root_at(nodes: &dyn Nodes, size: u64) -> Result<Hash, Broken> {
     if size == 0 { Ok(empty_root()) } else { range_root(nodes, 0, size) }
 }
 
-/// Proof that leaf `index` is in the tree of `size` leaves. `index < size`, else broken.
+/// The proof that leaf `index` is in the tree of `size` leaves. Fails with `Broken` unless `index < size`.
 pub fn inclusion_proof(nodes: &dyn Nodes, index: u64, size: u64) -> Result<Vec<Hash>, Broken> {
     if index >= size {
         return Err(Broken(format!("there is no leaf {index} in a log of {size} leaves")));
@@ -131,7 +131,7 @@ impl Paths {
     }
 }
 
-/// `parent` hashes two children at the given step of the proof.
+/// Computes the root from an inclusion proof. `parent` hashes two children at the given step of the proof.
 fn climb(
     leaf: Hash,
     index: u64,

@@ -11,7 +11,7 @@ pub use merkle::{Frontier, Nodes, consistency_proof, empty_root, inclusion_proof
 pub use merkle::{Paths, root_from_inclusion, verify_consistency};
 pub use note::{Audit, MAX_NOTE_BYTES, NodeSignature, NoteBody, NoteError, Origin, SignedNote};
 
-/// The longest inclusion proof: one hash a level of the largest log.
+/// The maximum length of an inclusion proof: one hash per level of the largest possible log.
 pub const MAX_PATH: usize = 64;
 
 /// The longest leaf in bytes, with room to spare.

@@ -16,7 +16,7 @@ pub const MAX_NOTE_BYTES: usize = 64 << 10;
 /// The C2SP signature type of Ed25519.
 const ED25519: u8 = 1;
 
-/// What a signature line begins with: an em dash and a space.
+/// The prefix of a signature line: an em dash and a space.
 const SIGNATURE_PREFIX: &str = "\u{2014} ";
 
 /// Names a log: `fed_id/cloud/epoch`, the first line of its checkpoints.
@@ -33,7 +33,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// "I recomputed that root from the leaves and found no double vote."
+/// A cloud's statement that it recomputed this root of another cloud's log from the leaves, and found no double vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     pub cloud: CloudId,
@@ -42,8 +42,8 @@ pub struct Audit {
     pub root: Hash,
 }
 
-/// What the nodes sign: the cloud's own checkpoint, its audits sorted by cloud and epoch, its
-/// closings in the order in which it promised them.
+/// The signed part of a note: the cloud's own checkpoint, its audits sorted by cloud and epoch, and its closings in the
+/// order in which it promised them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteBody {
     pub origin: Origin,
@@ -87,7 +87,7 @@ pub enum NoteError {
 }
 
 impl Origin {
-    /// The log of an epoch.
+    /// The origin of the log that this opening starts.
     pub fn of(fed: &FedId, opening: &Opening) -> Self {
         Self { fed: *fed, cloud: opening.cloud.clone(), epoch: opening.id(fed) }
     }
@@ -97,7 +97,7 @@ impl Origin {
         format!("{self}/{node}")
     }
 
-    /// The C2SP verifier key of a node: what standard signed-note tools are given to check it.
+    /// A node's C2SP verifier key, with which standard signed-note tools check its signatures.
     pub fn vkey(&self, node: &NodeId, key: &PublicKey) -> String {
         let name = self.key_name(node);
         let mut typed = vec![ED25519];
@@ -105,7 +105,8 @@ impl Origin {
         format!("{name}+{}+{}", hex::encode(key_id(&name, key)), BASE64.encode(typed))
     }
 
-    /// Whether these keys are of this log. A signer set names its epoch by number, so the caller has matched that.
+    /// Checks that `keys` belong to this log's federation, cloud and epoch. A signer set names its epoch only by
+    /// number, so for a set the caller must have matched the epoch.
     fn check(&self, fed: &FedId, keys: &Opening) -> Result<(), NoteError> {
         let epoch = if keys.is_epoch() { keys.id(fed) } else { self.epoch };
         let expected = Self { fed: *fed, cloud: keys.cloud.clone(), epoch };
@@ -147,8 +148,8 @@ impl NoteBody {
         out
     }
 
-    /// Whether an honest cloud that said `before` may say this later: within an epoch its log, its
-    /// audits and its closings only grow.
+    /// Whether this note extends `before`, as PROTOCOL.md section 12 defines it. Within an epoch, an honest cloud's
+    /// log, audits and closings only grow.
     pub fn grew_from(&self, before: &Self) -> bool {
         let grew = |is: (u64, &Hash), was: (u64, &Hash)| is.0 > was.0 || is == was;
         let audited = before.audits.iter().all(|was| {
@@ -161,7 +162,8 @@ impl NoteBody {
             && self.closings.starts_with(&before.closings)
     }
 
-    /// Whether no honest cloud signs both: of one epoch, and neither grew from the other.
+    /// Whether the two notes contradict each other: they have the same origin, and neither extends the other. No honest
+    /// cloud signs both (PROTOCOL.md section 12).
     pub fn diverges_from(&self, other: &Self) -> bool {
         self.origin == other.origin && !self.grew_from(other) && !other.grew_from(self)
     }
@@ -218,8 +220,8 @@ impl NoteBody {
         Ok(())
     }
 
-    /// Audits are sorted, closings stand in the order in which they were promised, each log is
-    /// named once, and none is the note's own.
+    /// Checks the form that PROTOCOL.md section 9 requires: audits are sorted, no log is audited twice or closed twice,
+    /// and no line names the note's own cloud. Otherwise one note could state two heads for the same log.
     fn check_form(&self) -> Result<(), NoteError> {
         let audits: Vec<_> = self.audits.iter().map(|audit| (&audit.cloud, &audit.epoch)).collect();
         let mut closings: Vec<_> = self.closings.iter().map(|closing| (&closing.cloud, &closing.epoch)).collect();
@@ -280,8 +282,9 @@ impl SignedNote {
         Ok(note)
     }
 
-    /// Exactly `threshold` distinct, known, valid signatures of one signer set, and the origin. `opening` is the note's epoch, or a
-    /// later set of that epoch.
+    /// Verifies the note's origin, and that it has exactly `threshold` valid signatures by distinct nodes of one signer
+    /// set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for it. `opening` is the
+    /// note's epoch or a later signer set of that epoch, and must already be trusted.
     pub fn verify(&self, fed: &FedId, opening: &Opening) -> Result<(), NoteError> {
         self.body.origin.check(fed, opening)?;
         self.body.check_form()?;
@@ -294,8 +297,9 @@ impl SignedNote {
         self.signatures.iter().try_for_each(|signed| self.body.check_signature(&text, signed, opening))
     }
 
-    /// The same for a verifier that starts from the genesis: it finds the epoch and the signer set among those it was
-    /// given, and believes them only if the cloud's root key signed them.
+    /// Verifies the note starting from the genesis. It finds the note's epoch and signer set in `openings`, and trusts
+    /// them only if the cloud's root key signed them (PROTOCOL.md section 3). Otherwise anyone could supply keys and
+    /// forge a note.
     pub fn verify_among(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NoteError> {
         let fed = genesis.fed_id();
         let origin = &self.body.origin;
