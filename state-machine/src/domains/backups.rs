@@ -1,5 +1,5 @@
-//! Backup policies, which let an account take backups that it cannot read, and the record of this cloud's latest backup. The record is
-//! local to each cloud, and only shown.
+//! Backup policies, which let an account take backups that it cannot read, and the record of this cloud's latest
+//! backup. The record is local to each cloud, and only informational.
 
 use crate::base::declared::{Declared, Needs, ObjectId};
 use crate::base::ids::{HolderId, TenantId};
@@ -10,7 +10,7 @@ use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-/// The register rules that came with backups.
+/// The version of the register's rules that introduced backups.
 pub const SINCE: u32 = 8;
 
 pub const BACKUP_POLICY: &str = "backup-policy";
@@ -24,9 +24,9 @@ const MIN_MAX_AGE_MS: u64 = 60_000;
 #[non_exhaustive]
 pub struct PolicySpec {
     pub account: String,
-    /// Public keys of `age`.
+    /// The `age` public keys to which backups are encrypted.
     pub recipients: Vec<String>,
-    /// If the latest backup of any cloud is older, that raises an alert.
+    /// An alert fires if the latest backup of any cloud is older than this.
     pub max_age_ms: u64,
 }
 
@@ -51,7 +51,7 @@ impl Declared for PolicySpec {
 pub fn recipient(text: &str) -> Result<[u8; 32], String> {
     let decoded = bech32::primitives::decode::CheckedHrpstring::new::<bech32::Bech32>(text).ok();
     let key = decoded.filter(|it| it.hrp().to_lowercase() == "age").map(|it| it.byte_iter().collect::<Vec<u8>>());
-    // Every shared secret with a point of small order is zero.
+    // Refuse a point of small order: every shared secret with it is zero, so anyone could decrypt the backup.
     let is_usable = |key: &[u8; 32]| curve25519_dalek::MontgomeryPoint(*key).mul_clamped([1; 32]).0 != [0; 32];
     let key = key.and_then(|key| key.try_into().ok()).filter(is_usable);
     key.ok_or_else(|| {
@@ -84,7 +84,7 @@ pub enum Command {
     Record(Backup),
 }
 
-/// Watchers are not told of backups.
+/// Backups emit no facts, so watchers are not notified of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 
@@ -94,7 +94,8 @@ impl Fact {
     }
 }
 
-/// The last one recorded counts, even if it is dated earlier: a clock that was ahead must not hide all later backups.
+/// Records the latest backup. It replaces the stored one even if it is dated earlier, because a clock that was ahead
+/// must not hide all later backups.
 pub(crate) fn apply(scope: Scope<'_, Fact>, Command::Record(backup): &Command) -> Answer {
     LATEST.put(scope.records, &[], backup);
     Ok(())

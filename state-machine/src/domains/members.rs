@@ -1,7 +1,8 @@
-//! A cloud's nodes and their addresses. The cloud's root key signs each version of the list, so nodes and clients can take it from anybody.
+//! A cloud's nodes and their addresses. The cloud's root key signs each version of the list, so nodes and clients can
+//! accept it from any source.
 //!
-//! This domain stores the latest change that an administrator requested of this cloud. The node's leader carries it out; nothing here
-//! changes a Raft group or a signer set.
+//! This domain stores the latest change that an administrator requested of this cloud. The cloud's Raft leader carries
+//! it out; nothing here changes a Raft group or a signer set.
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, NodeId, TenantId};
@@ -22,7 +23,7 @@ pub const SINCE: u32 = 8;
 pub const MAX_LISTED_NODES: usize = 500;
 /// The most versions of a list in one epoch.
 pub const MAX_SERIAL: u32 = 2_000;
-/// A host name, a colon and a port.
+/// The maximum length of an address: a host name, a colon and a port.
 const MAX_ADDRESS_BYTES: usize = 260;
 
 const CHANGE: Table<Change> = Table::new(b'5');
@@ -125,7 +126,7 @@ impl MemberList {
                 "a cloud can have {MAX_LISTED_NODES} nodes in its lifetime, and {MAX_SERIAL} member lists in one epoch"
             ));
         }
-        // One more, for the learner that replaces a node of a full cloud.
+        // Allow one extra member, for the learner that replaces a node of a full cloud.
         if !(1..=MAX_NODES_PER_CLOUD + 1).contains(&self.members().count()) {
             return Err(format!("a cloud has 1 to {MAX_NODES_PER_CLOUD} nodes"));
         }
@@ -143,8 +144,9 @@ impl MemberList {
     }
 }
 
-/// The cloud that may give this name to a new node: the one whose name and a hyphen begin it, or the longest of those. Certificates name
-/// only the node, so without this rule a Byzantine cloud could claim another cloud's next node.
+/// The cloud that may give this name to a new node. The name must begin with the cloud's name and a hyphen, and the
+/// longest match wins (PROTOCOL.md section 23). Certificates name only the node, so without this rule a Byzantine cloud
+/// could claim another cloud's next node.
 pub fn owner_of_name<'a>(node: &NodeId, clouds: impl IntoIterator<Item = &'a CloudId>) -> Option<&'a CloudId> {
     let begins =
         |cloud: &&CloudId| node.as_str().strip_prefix(cloud.as_str()).is_some_and(|rest| rest.starts_with('-'));
@@ -195,7 +197,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, Command::Request(change): &Command) 
     Ok(())
 }
 
-/// The latest change, complete or not. After a restore from a backup it may belong to an earlier epoch.
+/// The latest requested membership change, whether or not it has finished. After a restore from a backup it may belong
+/// to an earlier epoch.
 pub fn requested(records: &dyn Records) -> Result<Option<Change>, Broken> {
     CHANGE.get(records, &[])
 }

@@ -1,6 +1,6 @@
-//! Domains: what tenants own besides events. A domain is a directory here with a `Command`, a `Fact` and an `apply`
-//! function, registered in `parts.rs`. Domains never import each other: each reads the rest of the state through its
-//! [`Scope`](scope::Scope), and `state.rs` derives effects on other parts from its facts.
+//! Domains: the resources that tenants own besides events. A domain is a directory here with a `Command`, a `Fact` and
+//! an `apply` function, registered in `parts.rs`. Domains never import each other: each reads the rest of the state
+//! through its [`Scope`](scope::Scope), and `state.rs` derives effects on other parts from its facts.
 
 pub mod agents;
 pub mod alerts;

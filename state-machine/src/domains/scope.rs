@@ -9,7 +9,7 @@ use crate::base::time::Millis;
 use std::collections::BTreeMap;
 
 pub(crate) struct Scope<'a, F> {
-    /// The time of this command, in the cloud's log.
+    /// The logged time of the command that is being applied.
     pub now: Millis,
     pub cloud: Cloud<'a>,
     pub records: &'a mut dyn RecordsMut,
@@ -17,36 +17,36 @@ pub(crate) struct Scope<'a, F> {
     pub facts: &'a mut dyn Facts<F>,
 }
 
-/// This cloud among the others.
+/// This cloud's identity, and its knowledge of all clouds' epochs and keys.
 #[derive(Clone, Copy)]
 pub struct Cloud<'a> {
     pub id: &'a CloudId,
     pub fed: &'a FedId,
     pub genesis: &'a Genesis,
-    /// Whether it may answer anybody: its epoch is open, and it does not wait for closing statements.
+    /// Whether this cloud may vote: its epoch is open, and it is not waiting for closing statements.
     pub may_vote: bool,
-    /// Every epoch known.
+    /// The openings of all known epochs of all clouds.
     pub openings: &'a [Opening],
-    /// Their names, in the same order.
+    /// The cloud and epoch id of each entry of `openings`, in the same order.
     pub(crate) epochs: &'a [(CloudId, EpochId)],
-    /// The later signer sets of those epochs.
+    /// The signer sets that were added to the known epochs after their openings.
     pub(crate) signer_sets: &'a [Opening],
-    /// The epoch in which each cloud speaks now.
+    /// The current epoch of each cloud.
     pub(crate) current: &'a BTreeMap<CloudId, EpochId>,
 }
 
-/// Who may what.
+/// The queries on tenants and agents that a domain needs to authorize a command.
 pub(crate) trait Rights {
-    /// How many tenants there are.
+    /// The number of tenants.
     fn tenants(&self) -> usize;
 
     fn is_tenant(&self, tenant: &TenantId) -> bool;
 
-    /// Whether this one only watches, and never holds anything.
+    /// Whether the holder is a witness: an agent that reports, but may never hold a lease.
     fn is_witness(&self, records: &dyn Records, tenant: &TenantId, holder: &HolderId) -> Result<bool, Broken>;
 }
 
-/// Where a domain's facts go.
+/// The sink for the facts that a domain emits.
 pub(crate) trait Facts<F> {
     fn tell(&mut self, fact: F);
 }
@@ -56,25 +56,26 @@ impl<F> Scope<'_, F> {
         self.facts.tell(fact);
     }
 
-    /// Refuses what is for a tenant that was never created here.
+    /// Rejects the command if the tenant does not exist on this cloud.
     pub fn expect_tenant(&self, tenant: &TenantId) -> Answer {
         if self.rights.is_tenant(tenant) { Ok(()) } else { Err(Rejection::UnknownTenant(tenant.clone()).into()) }
     }
 }
 
 impl<'a> Cloud<'a> {
-    /// Numbers beyond it were never used, whatever a cloud forgot that was renewed.
+    /// The sum of all clouds' epoch numbers, times 2^32. Each renewal of a cloud raises it, so a counter that continues
+    /// above it cannot repeat a value that the renewed cloud has forgotten.
     pub(crate) fn renewals_floor(&self) -> u64 {
         let renewals = self.genesis.clouds().filter_map(|cloud| self.opening(cloud)).map(|opening| opening.number);
         renewals.map(u64::from).sum::<u64>() << 32
     }
 
-    /// The current epoch of a cloud.
+    /// The opening of a cloud's current epoch.
     pub fn opening(&self, cloud: &CloudId) -> Option<&'a Opening> {
         self.opening_of(self.current.get(cloud)?)
     }
 
-    /// Any epoch known, by its name.
+    /// The opening of any known epoch, by its id.
     pub fn opening_of(&self, epoch: &EpochId) -> Option<&'a Opening> {
         let at = self.epochs.iter().position(|(_, known)| known == epoch)?;
         self.openings.get(at)

@@ -27,7 +27,7 @@ impl Record for AgentRecord {}
 impl Record for SignedMark {}
 
 impl SignedMark {
-    /// `None` if this cloud has no report of the agent under this key.
+    /// The counters of the agent's latest report signed with this key, or `None` if this cloud has no such report.
     pub fn of(
         records: &dyn Records,
         tenant: &TenantId,
@@ -67,7 +67,7 @@ fn put(mut scope: Scope<'_, Fact>, agent: &Agent) -> Answer {
     if known.is_none() && all(scope.records, &agent.tenant)?.len() >= MAX_AGENTS {
         return Err(Rejection::TooManyAgents(agent.tenant.clone()).into());
     }
-    // A new key starts over: its reports cannot be replays of the old one's.
+    // A new secret resets the replay counters, because reports made with the old secret no longer verify.
     let heard = known.filter(|known| known.agent.secret == agent.secret).and_then(|known| known.heard);
     keep(scope.records, &AgentRecord { agent: agent.clone(), heard });
     scope.tell(Fact::AgentPut { tenant: agent.tenant.clone(), agent: agent.agent.clone() });
@@ -79,6 +79,7 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) ->
     let Some(mut record) = find(scope.records, &tenant, &agent)? else {
         return Err(Rejection::UnknownAgent { tenant, agent }.into());
     };
+    // An unsigned report needs a valid MAC (PROTOCOL.md section 15), or anyone could change an agent's rank.
     if key.is_none() && !report.verifies(scope.cloud.fed, &record.agent.secret) && !mutant!(ReportMacNotChecked) {
         return Err(Rejection::ForgedReport(agent).into());
     }
@@ -94,6 +95,7 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) ->
         Some(key) => SignedMark::of(scope.records, &tenant, &agent, key)?.map(|mark| (mark.boot, mark.sequence)),
         None => record.heard.as_ref().map(|heard| (heard.boot, heard.sequence)),
     };
+    // (boot, sequence) must increase (PROTOCOL.md section 15), or a replayed report could make a dead agent look alive.
     if mark.is_some_and(|mark| (boot, sequence) <= mark) && !mutant!(ReportsReplayed) {
         let (boot, sequence) = mark.unwrap_or_default();
         return Err(Rejection::ReplayedReport { agent, boot, sequence }.into());
@@ -124,7 +126,7 @@ pub(crate) fn find(records: &dyn Records, tenant: &TenantId, agent: &HolderId) -
     AGENTS.get(records, &named(tenant, agent.as_str()))
 }
 
-/// A tenant's agents by id.
+/// A tenant's agents, sorted by name.
 pub(crate) fn all(records: &dyn Records, tenant: &TenantId) -> Result<Vec<AgentRecord>, Broken> {
     AGENTS.of(records, tenant, MAX_AGENTS)
 }

@@ -9,19 +9,20 @@ use serde::{Deserialize, Serialize};
 pub const AGENT: &str = "agent";
 pub const SIGNING: &str = "signing";
 
-/// An agent without a key, as rules before 9 have it. [`AgentDefinition`] reads every agent.
+/// The spec of an agent without a signing key, as rules before version 9 define it. [`AgentDefinition`] reads the specs
+/// of all versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentSpec {
-    /// The id of the event that tells what it signs its reports with.
+    /// The id of the event that holds the agent's HMAC secret.
     pub secret: Hash,
-    /// Without a report for so long it is stale, and no candidate.
+    /// After this many milliseconds without a report, the agent is stale and no longer a candidate.
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,
-    /// Of two candidates that are equally far, the heavier one leads.
+    /// Breaks ties in an election: of two candidates with the same epoch, the one with the higher weight ranks first.
     #[serde(default)]
     pub weight: u32,
-    /// Reports, and never leads.
+    /// A witness sends reports, but never holds a lease.
     #[serde(default)]
     pub witness: bool,
 }
@@ -31,7 +32,7 @@ pub struct AgentSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AgentDefinition {
-    /// The id of the event that holds its HMAC secret.
+    /// The id of the event that holds the agent's HMAC secret.
     pub secret: Hash,
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,
@@ -39,12 +40,14 @@ pub struct AgentDefinition {
     pub weight: u32,
     #[serde(default)]
     pub witness: bool,
-    /// Verifies its signatures. Without one, every cloud can speak for the agent.
+    /// The public key that verifies the agent's signatures. Without one, any cloud can impersonate the agent, because
+    /// all clouds know its HMAC secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PublicKey>,
 }
 
-/// Two clouds have received a report that the agent of the same name signed. While it has this key, its HMAC is refused.
+/// Records that two clouds have received a signed report from the agent of the same name. While the agent has this key,
+/// its HMAC is refused (PROTOCOL.md section 15), so a cloud cannot impersonate it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -62,7 +65,7 @@ impl Declared for SigningSpec {
     const KIND: &'static str = SIGNING;
     const SINCE: u32 = KEYS_SINCE;
 
-    /// It does not refer to its agent, which may be deleted first.
+    /// A `signing` object does not depend on its agent, so that the agent can be deleted first.
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         Ok(Needs { tenant: Some(id.in_tenant()?.0), writers: Writers::Clouds, ..Needs::default() })
     }

@@ -15,12 +15,13 @@ const SIGNATURES: Table<DeploymentSignature> = Table::new(b'^');
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Deployment {
-    /// The fencing token of the leader that deployed it.
+    /// The fencing token of the leader that deployed the image.
     pub token: u64,
     /// Orders the deployments of one tenure.
     pub sequence: u64,
     pub image: String,
-    /// The image in the leader's configuration. An agent that is configured with another one ignores the deployment.
+    /// The image in the leader's configuration, which this deployment replaces. An agent that is configured with
+    /// another image ignores the deployment.
     pub replaces: String,
 }
 
@@ -36,7 +37,8 @@ impl Record for Deployment {}
 impl Record for DeploymentSignature {}
 
 impl DeploymentSignature {
-    /// Carries `signature` in hexadecimal, because older nodes refuse an unknown field.
+    /// The HTTP header that carries `signature` in hexadecimal. It is not in the body, because older nodes refuse
+    /// unknown fields.
     pub const HEADER: &str = "tercet-deployment-signature";
 
     pub fn new(agent: HolderId, signature: Signature) -> Self {
@@ -50,7 +52,7 @@ impl DeploymentSignature {
 }
 
 impl Deployment {
-    /// The register rules of the first program that can store one.
+    /// The version of the register's rules from which nodes can store a deployment.
     pub const SINCE: u32 = 6;
     pub const MAX_IMAGE_BYTES: usize = 255;
 
@@ -67,7 +69,7 @@ impl Deployment {
         other.is_none_or(|other| (other.token, other.sequence) < (self.token, self.sequence))
     }
 
-    /// Proves that an agent of the tenant sent it.
+    /// The MAC that proves that an agent of the tenant sent this deployment.
     pub fn mac(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, secret: &AgentSecret) -> Hash {
         hmac_sha256(&secret.0, &self.message(fed, tenant, lease))
     }

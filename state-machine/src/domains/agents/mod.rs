@@ -21,16 +21,16 @@ use crate::base::signature::PublicKey;
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
-/// The most leases that one agent stands for.
+/// The maximum number of leases for which one agent can be a candidate.
 pub const MAX_STANDING: usize = 64;
 /// The longest name of a container, in bytes.
 pub const MAX_CONTAINER_BYTES: usize = 128;
-/// How long an agent without a report still counts, unless it was created with another time.
+/// The default time without a report after which an agent is stale.
 pub const DEFAULT_STALE_MS: u64 = 300_000;
-/// How far the time in a report may be off when it arrives, in either direction.
+/// The maximum difference, in either direction, between a report's timestamp and the receiving node's clock.
 pub const REPORT_WINDOW_MS: u64 = 300_000;
 
-/// The 32 random bytes of an agent's HMAC. Every cloud knows them.
+/// The 32 random bytes that key an agent's HMAC. Every cloud knows them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 
@@ -40,17 +40,17 @@ impl std::fmt::Debug for AgentSecret {
     }
 }
 
-/// An agent as an operator puts it on a cloud.
+/// An agent's settings on one cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     pub tenant: TenantId,
     pub agent: HolderId,
     pub secret: AgentSecret,
-    /// Of two candidates that are equally far, the heavier one leads.
+    /// Breaks ties in an election: of two candidates with the same epoch, the one with the higher weight ranks first.
     pub weight: u32,
-    /// Reports, and never leads.
+    /// A witness sends reports, but never holds a lease.
     pub witness: bool,
-    /// Without a report for so long it is stale, and no candidate.
+    /// After this many milliseconds without a report, the agent is stale and no longer a candidate.
     pub stale_ms: u64,
 }
 
@@ -61,34 +61,35 @@ pub struct AgentRecord {
     pub heard: Option<Heard>,
 }
 
-/// The latest report of an agent. (boot, sequence) is a high-water mark: nothing at or below it is taken again.
+/// An agent's latest accepted report. Its (boot, sequence) is a high-water mark: a report at or below it is rejected as
+/// a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     pub boot: u64,
     pub sequence: u64,
-    /// By the agent's wall clock.
+    /// The time of sending, by the agent's wall clock.
     pub sent_at: WallMillis,
-    /// By this cloud's logged time.
+    /// The logged time at which this cloud applied the report.
     pub at: Millis,
     pub standing: Vec<Standing>,
 }
 
-/// Whether an agent counts.
+/// An agent's liveness, judged by the age of its latest report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
-    /// Its latest report is not old.
+    /// The agent reported within its `stale_ms`.
     Alive,
     Stale,
-    /// It never reported.
+    /// The agent has never reported.
     Silent,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates an agent, or changes its key, weight, role and patience.
+    /// Creates an agent, or changes its secret, weight, witness flag and stale time.
     Put(Agent),
-    /// A report whose time the leader has checked. Apply verifies its MAC.
+    /// A report whose timestamp the leader has checked. `apply` verifies its MAC.
     Report(Report),
     Remove {
         tenant: TenantId,
@@ -121,7 +122,7 @@ pub enum Fact {
         tenant: TenantId,
         agent: HolderId,
     },
-    /// An agent is alive again, or stands for other leases. Reports without news are not told.
+    /// An agent became alive, or its state for some lease changed. A report that changes neither emits no fact.
     AgentHeard {
         tenant: TenantId,
         agent: HolderId,
@@ -129,7 +130,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that owns the agent.
     pub fn tenant(&self) -> Option<&TenantId> {
         match self {
             Self::AgentPut { tenant, .. } | Self::AgentHeard { tenant, .. } => Some(tenant),
@@ -138,7 +139,7 @@ impl Fact {
 }
 
 impl AgentRecord {
-    /// By logged time `now`.
+    /// The agent's liveness at the logged time `now`.
     pub fn status(&self, now: Millis) -> Status {
         match &self.heard {
             None => Status::Silent,

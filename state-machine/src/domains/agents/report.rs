@@ -7,23 +7,23 @@ use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// "I want this lease, and am so far."
+/// An agent's candidacy for one lease, as it reports it: its progress, its readiness, and the tenure that it holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Standing {
     pub lease: LeaseId,
-    /// How far the service behind the agent is, in its own count (a replication term, say): who is behind does not
-    /// lead.
+    /// The progress of the agent's service, in the service's own unit (such as a replication term). A candidate with a
+    /// higher epoch ranks first.
     pub epoch: u64,
-    /// Whether it could take over now.
+    /// Whether the agent could take over the lease now.
     pub ready: bool,
-    /// The fencing token that it holds, and the container that it runs under it: ownership is what is written
-    /// here, since the labels of a container never change.
+    /// The fencing token that the agent holds, and the container that it runs under that token. Ownership is recorded
+    /// here because a container's labels cannot be changed.
     #[serde(default)]
     pub owns: Option<Owned>,
 }
 
-/// What an agent runs while it holds a lease.
+/// The tenure that an agent holds, and the container that it runs for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Owned {
@@ -32,28 +32,28 @@ pub struct Owned {
     pub container: Option<String>,
 }
 
-/// No tenure has this token: the first one has 1. Who names it owns nothing, and says in the container's place why it is
-/// not ready. So every node that ever took reports takes these too, and stores them alike.
+/// A token that no tenure has, since tokens start at 1. A report with it owns nothing, and its container field holds
+/// the reason why the agent is not ready. This reuses the existing format, so older nodes accept such reports.
 const NO_TENURE: u64 = 0;
 
-/// A signed report.
+/// An agent's heartbeat, authenticated by its MAC.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Report {
     pub tenant: TenantId,
     pub agent: HolderId,
-    /// Grows with each start of the agent.
+    /// A counter that increases with each start of the agent.
     pub boot: u64,
-    /// Grows with each report of a start.
+    /// A counter that increases with each report since the agent started.
     pub sequence: u64,
     pub sent_at: WallMillis,
-    /// Sorted by lease, each once.
+    /// The agent's candidacies, sorted by lease, with each lease at most once.
     pub standing: Vec<Standing>,
     pub mac: Hash,
 }
 
 impl Standing {
-    /// Says why this agent could not take over now, as far as there is room for it.
+    /// Marks the agent as not ready, with a reason that is truncated to `MAX_CONTAINER_BYTES`.
     #[must_use]
     pub fn because(mut self, why: &str) -> Self {
         let mut why: String = why.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
@@ -63,7 +63,8 @@ impl Standing {
         self
     }
 
-    /// Takes out why an agent could not take over, by lease, so that `owns` says only what it owns.
+    /// Removes the reasons for not being ready from `owns`, and returns them by lease. Afterwards `owns` holds only
+    /// real tenures.
     pub fn take_reasons(standing: &mut [Self]) -> BTreeMap<LeaseId, String> {
         let reason = |standing: &mut Self| standing.owns.take_if(|owned| owned.token == NO_TENURE)?.container;
         standing.iter_mut().filter_map(|standing| Some((standing.lease.clone(), reason(standing)?))).collect()
@@ -80,7 +81,7 @@ impl Standing {
 }
 
 impl Report {
-    /// What the MAC covers.
+    /// The bytes that the MAC covers (PROTOCOL.md section 15).
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         let out = Writer::new(domain::AGENT_REPORT)
             .raw(&fed.0)
@@ -93,7 +94,7 @@ impl Report {
         self.standing.iter().fold(out, |out, standing| standing.write(out)).finish()
     }
 
-    /// Computes the MAC over everything else.
+    /// Sets `mac` to the MAC over all other fields.
     #[must_use]
     pub fn sign(mut self, fed: &FedId, secret: &AgentSecret) -> Self {
         self.mac = hmac_sha256(&secret.0, &self.message(fed));

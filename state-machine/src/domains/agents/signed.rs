@@ -8,7 +8,7 @@ use crate::base::wire::{Writer, domain, sha256};
 use std::fmt;
 use std::str::FromStr;
 
-/// The register rules that brought the keys of agents.
+/// The version of the register's rules that introduced agents' signing keys.
 pub const KEYS_SINCE: u32 = 9;
 
 /// A POST request of an agent or a device to one cloud.
@@ -16,7 +16,7 @@ pub const KEYS_SINCE: u32 = 9;
 pub struct Request<'a> {
     pub fed: &'a FedId,
     pub cloud: &'a CloudId,
-    /// Such as `/v1/devices/nyc-1/secrets`.
+    /// The URL path, such as `/v1/devices/nyc-1/secrets`.
     pub path: &'a str,
     pub body: &'a [u8],
 }
@@ -34,7 +34,7 @@ impl Request<'_> {
         RequestSignature { sent_at, signature: key.sign(&self.message(sent_at)) }
     }
 
-    /// The caller checks `sent_at` against its clock.
+    /// Verifies the request's signature. The caller must also check `sent_at` against its clock, to limit replays.
     pub fn is_signed_by(&self, key: &PublicKey, signed: &RequestSignature) -> bool {
         key.verify(&self.message(signed.sent_at), &signed.signature).is_ok()
     }

@@ -20,16 +20,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-/// The kind.
+/// The object kind of secrets.
 pub const SECRET: &str = "secret";
-/// The largest value.
+/// The maximum size of a secret's value, in bytes.
 pub const MAX_VALUE_BYTES: usize = 64 << 10;
 /// The most secrets of one tenant.
 pub const MAX_SECRETS: usize = 1_000;
 const SALT_BYTES: usize = 32;
-/// An encrypted value has these bytes and its tag in place of a salt, so it is stored and copied as a whole one is.
+/// The marker of an encrypted value. With the authentication tag it takes the place of the salt, so encrypted and
+/// unencrypted values have the same layout.
 const ENCRYPTED: &[u8; 16] = b"tercet/encrypted";
-/// The register rules that brought secrets.
+/// The version of the register's rules that introduced secrets.
 pub(crate) const SINCE: u32 = 6;
 
 /// The spec of a secret.
@@ -39,7 +40,8 @@ pub(crate) const SINCE: u32 = 6;
 pub struct SecretSpec {
     /// The id of the event that holds the value.
     pub value_id: Hash,
-    /// Empty if the value is stored whole, so that every cloud can read it.
+    /// The sealed shares of the value's key. Empty if the value is stored unencrypted, in which case every cloud can
+    /// read it.
     #[serde(default, skip_serializing_if = "Shares::is_empty")]
     pub shares: Shares,
 }
@@ -84,14 +86,14 @@ impl Declared for SecretSpec {
     }
 }
 
-/// A secret's value as clouds store it: encrypted, or whole behind 32 random bytes. Either way, no hash of it lets anyone test a guess.
-/// In JSON it is one base64 string.
+/// A secret's value as the clouds store it: either encrypted, or in plain text after 32 random bytes. In both cases its
+/// hash does not let anyone test a guess. In JSON it is one base64 string.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct SaltedValue(Vec<u8>);
 
 impl SaltedValue {
-    /// `salt` must be random, and new for each value.
+    /// Wraps a value with a salt, which must be random and new for each value.
     pub fn new(salt: [u8; SALT_BYTES], value: &[u8]) -> Result<Self, String> {
         match value.len() {
             0 => Err("the value is empty; check the file, or the command that should have printed it".into()),
@@ -104,12 +106,12 @@ impl SaltedValue {
         Self::new([*ENCRYPTED, tag].as_flattened().try_into().expect("32 bytes"), ciphertext)
     }
 
-    /// The authentication tag of an encrypted value; `None` for a whole one.
+    /// The authentication tag of an encrypted value, or `None` for an unencrypted one.
     pub fn tag(&self) -> Option<&[u8]> {
         self.0[..SALT_BYTES].strip_prefix(ENCRYPTED)
     }
 
-    /// The ciphertext, if the value is encrypted.
+    /// The value without its salt or tag. It is the ciphertext if the value is encrypted.
     pub fn value(&self) -> &[u8] {
         &self.0[SALT_BYTES..]
     }
@@ -119,7 +121,7 @@ impl TryFrom<String> for SaltedValue {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        // The decoder's own error would quote a byte of the value.
+        // Discard the decoder's error, because it would quote a byte of the secret.
         let bytes = STANDARD.decode(text).unwrap_or_default();
         let (salt, value) = bytes
             .split_first_chunk::<SALT_BYTES>()

@@ -6,7 +6,7 @@ use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 
-/// What a proof allows. It is valid for nothing else.
+/// The action that a proof authorizes. The MAC covers it, so the proof is valid for nothing else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose<'a> {
@@ -30,7 +30,7 @@ impl Proof {
         Self { sent_at, mac: hmac_sha256(key, &message(fed, device, purpose, sent_at)) }
     }
 
-    /// The caller checks `sent_at` against its clock.
+    /// Verifies the MAC. The caller must also check `sent_at` against its clock, to limit replays.
     pub fn verifies(&self, fed: &FedId, device: &str, purpose: Purpose<'_>, key: &[u8; 32]) -> bool {
         hmac_sha256_verifies(key, &message(fed, device, purpose, self.sent_at), &self.mac)
     }

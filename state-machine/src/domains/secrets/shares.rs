@@ -1,4 +1,5 @@
-//! The objects that keep a secret from each single cloud: the sealed shares of a value's key, and the clouds' public keys.
+//! The objects that prevent any single cloud from reading a secret: the sealed shares of a value's key, and the clouds'
+//! public keys.
 //!
 //! All of them are public. This module only checks their form; `tercet-sealing` splits, seals and opens.
 
@@ -13,10 +14,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The kinds.
+/// The object kinds of the clouds' sealing keys and of reshared values.
 pub const SEALING_KEY: &str = "sealing-key";
 pub const RESHARE: &str = "reshare";
-/// The register rules that brought shares.
+/// The version of the register's rules that introduced secret sharing.
 pub const SHARED_SINCE: u32 = 9;
 /// The most keys of one cloud that are in use at once. Each unfinished rotation adds one.
 pub const MAX_SEALING_KEYS: usize = 8;
@@ -24,7 +25,7 @@ pub const MAX_SEALING_KEYS: usize = 8;
 pub const MAX_SERIAL: u32 = 1_000;
 /// The most values in one `reshare` object.
 pub const MAX_RESHARED: usize = 64;
-/// HPKE's encapsulated key, the share with its index, and the tag.
+/// The size of a sealed share: HPKE's encapsulated key, the share with its index, and the authentication tag.
 const SEALED_BYTES: usize = 32 + 33 + 16;
 
 /// One share for each cloud. Any two give the key of a value.
@@ -35,7 +36,7 @@ pub type Shares = BTreeMap<CloudId, SealedShare>;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SealedShare {
-    /// The serial of the cloud's key.
+    /// The serial of the cloud's sealing key to which the share is sealed.
     pub serial: u32,
     #[serde(with = "hex::serde")]
     pub sealed: Vec<u8>,
@@ -77,7 +78,7 @@ impl SealingKey {
         Self { signature: root.sign(&unsigned.message(fed)), ..unsigned }
     }
 
-    /// Whether it is well-formed, and signed by the root key of its cloud.
+    /// Whether the key list is well-formed and signed by its cloud's root key.
     pub fn verifies(&self, genesis: &Genesis) -> bool {
         let Some(voter) = genesis.voter(&self.cloud).filter(|_| self.is_well_formed()) else { return false };
         voter.root_key.verify(&self.message(&genesis.fed_id()), &self.signature).is_ok()
@@ -88,7 +89,7 @@ impl SealingKey {
         self.first.saturating_add(self.keys.len() as u32).saturating_sub(1)
     }
 
-    /// Grows with each step of a rotation.
+    /// A sort key that increases with each step of a key rotation.
     pub fn order(&self) -> (u32, u32) {
         (self.serial(), self.first)
     }
@@ -104,7 +105,7 @@ impl SealingKey {
     }
 }
 
-/// Whoever seals to a key verifies its signature, so the register does not.
+/// The register does not verify the root signature, because each client does so before it seals to a key.
 impl Declared for SealingKey {
     const KIND: &'static str = SEALING_KEY;
     const SINCE: u32 = SHARED_SINCE;
@@ -144,7 +145,7 @@ impl Declared for ReshareSpec {
             return Err(format!("it may have at most {MAX_RESHARED} values"));
         }
         self.values.iter().try_for_each(|value| check_form(&value.shares))?;
-        // It does not need its secret, which could not be deleted then.
+        // A `reshare` object does not depend on its secret, because that would block the secret's deletion.
         Ok(Needs { tenant: Some(id.in_tenant()?.0), ..Needs::default() })
     }
 
@@ -154,7 +155,8 @@ impl Declared for ReshareSpec {
 }
 
 impl SecretSpec {
-    /// The shares that are in use for this value. They are empty if it is stored whole.
+    /// The shares currently in use for this value: those of `reshare` if it has any for it, or else its own. They are
+    /// empty for an unencrypted value.
     pub fn shares_in_use<'a>(&'a self, reshare: Option<&'a ReshareSpec>) -> &'a Shares {
         let newer = reshare.and_then(|reshare| reshare.values.iter().find(|it| it.value_id == self.value_id));
         &newer.unwrap_or(self).shares
