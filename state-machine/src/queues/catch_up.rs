@@ -17,17 +17,19 @@ use std::collections::BTreeMap;
 
 type Lines = BTreeMap<QueueName, Line>;
 
-/// Where the next parcel starts.
+/// The scan position at which the next catch-up parcel starts.
 #[derive(Clone, Copy, Default)]
 struct Cursor {
-    /// There are two parts per queue: the held messages of all queues come first, then their tombstones.
+    /// The index of the part being scanned. Each queue has two parts: first come the held messages of all queues, then
+    /// their tombstones.
     part: usize,
-    /// A sequence number of a held message, or the upper half of a tombstone's key.
+    /// The position within the part: a held message's sequence number, or the upper half of a tombstone's key.
     from: u64,
 }
 
 impl Cursor {
-    /// In place of a session, the mark has a hash of what the position depends on. If any of that changes, the scan starts over.
+    /// Encodes the cursor as a `Mark`. Its `session` is a hash of the state that the position depends on, so the scan
+    /// restarts if that state changes.
     fn mark(self, journal: &Journal, lines: &Lines) -> Mark {
         let hash = sha256(&codec::encode(&(journal.trimmed, lines.len(), lines.keys().nth(self.part % lines.len()))));
         let session = u64::from_be_bytes(*hash.0.first_chunk().expect("a hash is longer"));
@@ -67,13 +69,13 @@ pub(super) fn pack(
     Ok(parcel)
 }
 
-/// What a parcel can still take.
+/// The remaining capacity of a parcel.
 struct Room {
     messages: usize,
     bytes: u64,
 }
 
-/// Copies of one part, and where the rest begins if it did not fit.
+/// The copies taken from one part, and the position of the remainder if the parcel filled up.
 type Taken = (Vec<Copied>, Option<u64>);
 
 fn held(
@@ -97,7 +99,7 @@ fn held(
 
 fn tombstones(records: &dyn Records, queue: &QueueName, from: u64, room: &mut Room) -> Result<Taken, Broken> {
     let (prefix, mut copies) = (queue.row(&[]), Vec::new());
-    // Every key with this upper half is longer than the half, and so comes after it.
+    // The 8-byte prefix sorts before every full key that begins with it, so the range includes them all.
     let (first, last) = (queue.row(&from.to_be_bytes()), queue.row(&[u8::MAX; size_of::<Key>() + 1]));
     for (row, ended) in ENDED.range(records, &first, &last, room.messages + 1)? {
         let key = row[prefix.len()..].try_into().map(u128::from_be_bytes);

@@ -12,12 +12,12 @@ use crate::base::table::{Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
-/// A shorter gap is measurement noise.
+/// A gap in logged time that is shorter than this is ignored as measurement noise.
 const MIN_GAP_MS: u64 = 100;
 /// The most messages that one command rewrites in order to count a gap. If it would take more, the gap is not counted.
 pub(super) const MAX_POSTPONED: usize = 131_072;
 
-/// The row exists from [`Step::Upgrade`](super::Step::Upgrade) on.
+/// The queue clock. Its single row exists once [`Step::Upgrade`](super::Step::Upgrade) has been applied.
 pub(super) const CLOCK: Table<Clock> = Table::new(b'K');
 
 impl Record for Clock {}
@@ -28,8 +28,8 @@ pub(super) struct Clock {
     pub downtime_ms: u64,
     /// Each cloud's wall clock minus queue time, at the last comparison.
     origins: [Option<i128>; CLOUDS],
-    /// The queue time at which the next gap is assumed to be: the first leader change since the last comparison, or else that
-    /// comparison. Deadlines that were set later did not live through the gap.
+    /// The queue time at which the next gap is assumed to have occurred: the first leader change since the last
+    /// comparison, or else that comparison. A deadline that was set later is not affected by the gap.
     pub gap_at: Millis,
     /// Whether the leader has changed since the last comparison.
     pub is_interrupted: bool,
@@ -50,10 +50,10 @@ impl Clock {
         }
     }
 
-    /// The gap according to one cloud's clock; `None` if there is no earlier reading of that clock.
+    /// The uncounted downtime according to one cloud's wall clock; `None` if there is no earlier reading of that clock.
     pub fn gap_by(&self, cloud: usize, wall: WallMillis, logged: Millis) -> Option<u64> {
         let gap = i128::from(wall.0) - i128::from(self.time(logged).0) - self.origins[cloud]?;
-        // No deadline is further away than `MAX_TIME_MS`.
+        // A longer gap would change nothing, because no deadline is more than `MAX_TIME_MS` away.
         let gap = gap.clamp(0, MAX_TIME_MS.into()) as u64;
         Some(if gap < MIN_GAP_MS { 0 } else { gap })
     }
@@ -79,7 +79,8 @@ impl Clock {
 }
 
 impl Held {
-    /// Whether it has a deadline that a gap at this time must not bring closer.
+    /// Whether the message has a deadline that downtime at `gap_at` must not bring closer: it entered its stage after
+    /// the gap, or has a lease or a quorum timeout running.
     pub fn is_exempt_from(&self, gap_at: Millis) -> bool {
         self.since >= gap_at || matches!(self.stage, Stage::Voting | Stage::InFlight)
     }

@@ -20,16 +20,17 @@ use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A page or a parcel that has so many bytes of messages takes no more.
+/// A journal page or a parcel is full once its messages reach this many bytes.
 pub(super) const FULL_BYTES: u64 = 512 << 10;
-/// What came from one cloud is passed on after so long: by then the third has it too, unless those two are cut.
+/// The delay before changes received from one cloud are relayed. By then the third cloud normally has them directly,
+/// unless those two are partitioned.
 const PASS_ON_MS: u64 = 500;
-/// A retry backoff up to this long is not replicated: it is over before another cloud could become the home.
+/// A retry backoff up to this long is not replicated, because it ends before another cloud could become the home.
 pub(super) const LOCAL_BACKOFF_MS: u64 = 1_000;
 
 pub(super) const JOURNAL: Table<Journal> = Table::new(b'I');
 const PAGES: Table<Page> = Table::new(b'J');
-/// The last page that was deleted. The row exists once there is one.
+/// The last journal page that was trimmed. The row does not exist before the first trim.
 const TRIMMED: Table<Mark> = Table::new(b'P');
 /// The most pages that one command deletes.
 const MAX_TRIMMED: u64 = 1_024;
@@ -38,7 +39,8 @@ impl Record for Mark {}
 impl Record for Journal {}
 impl Record for Page {}
 
-/// Names a page of a journal. A cloud that was put back from a backup, or renewed, uses its number again, but not the rest.
+/// Identifies a journal page. A cloud that was restored from a backup or renewed reuses page numbers, so the mark also
+/// has the leader's session and the time of writing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub page: u64,
@@ -50,11 +52,11 @@ pub struct Mark {
 pub(super) struct Journal {
     pub session: u64,
     pub end: Mark,
-    /// The last page with news of this cloud's own.
+    /// The last page that records changes made by this cloud, as opposed to relayed ones.
     pub own: u64,
-    /// How far the other clouds' journals were read.
+    /// This cloud's read position in each other cloud's journal.
     pub read: [Mark; CLOUDS],
-    /// The last page that was deleted. It is stored in its own table.
+    /// The last page that was trimmed. It is stored in its own table.
     #[serde(skip)]
     pub trimmed: Mark,
 }
@@ -64,11 +66,13 @@ struct Page {
     mark: Mark,
     queue: QueueName,
     keys: Vec<Key>,
-    /// Of news from another cloud: whoever has read that one's journal so far knows it all.
+    /// For a page of relayed changes, the end of the source cloud's journal when it sent them. A receiver that has read
+    /// that journal this far does not need the page.
     known_by: Option<Mark>,
 }
 
-/// What a receiver has. It holds for that leadership alone: the next one may begin from a backup.
+/// A receiver's read positions in the clouds' journals. They are valid only for the leader with this session, because
+/// the next leader may start from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Has {
     pub session: u64,
@@ -77,9 +81,9 @@ pub struct Has {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {
-    /// The session of the receiver that it was packed for.
+    /// The session of the receiving leader for which the parcel was packed.
     pub session: u64,
-    /// The last page that it covers, and the last one that there was.
+    /// `upto` is the last journal page that the parcel covers, and `end` the last page of the sender's journal.
     pub upto: Mark,
     pub(super) end: Mark,
     #[serde(deserialize_with = "list::<MAX_BATCH, _, _>")]
@@ -95,7 +99,7 @@ pub(super) struct Copies {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
-    /// Times are what is left of them: clouds share no clock.
+    /// A message that has not ended. Its delay and TTL are the remaining durations, because clouds share no clock.
     Held {
         message: Box<Content>,
         turns: u32,
@@ -117,7 +121,7 @@ impl Copied {
     pub fn held(message: Content, held: &Held, queue_time: Millis) -> Self {
         Self::Held {
             message: Box::new(message),
-            // Dead letters of a broadcast are each cloud's own.
+            // A message with targets becomes a dead letter in each cloud separately, so that state is not replicated.
             turns: if held.targets.is_empty() { held.turns } else { 0 },
             targets: held.targets,
             done: held.done,
@@ -133,7 +137,8 @@ impl Journal {
         Ok(Self { trimmed, ..JOURNAL.get(records, &[])?.unwrap_or_default() })
     }
 
-    /// An empty parcel that ends with the next pages to trim, at most at page `upto`; `None` if there are none.
+    /// An empty parcel whose `upto` marks the next batch of pages to trim, not beyond page `upto`; `None` if there are
+    /// none.
     pub fn next_trim(&self, records: &dyn Records, upto: u64) -> Result<Option<Parcel>, Broken> {
         let last = PAGES.get(records, &upto.min(self.trimmed.page + MAX_TRIMMED).to_be_bytes())?;
         Ok(last.map(|last| Parcel { session: self.session, upto: last.mark, end: self.end, queues: Vec::new() }))
@@ -150,7 +155,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes news down, in the order of the queue.
+    /// Appends pages with the keys of the changed messages (`news`) to the journal, in queue order.
     pub fn write(
         &mut self,
         records: &mut dyn RecordsMut,
@@ -177,21 +182,22 @@ impl Journal {
         }
     }
 
-    /// How many pages somebody has who has read up to a mark: none, if that is of another journal or before the last trimmed page.
+    /// The number of journal pages covered by a reader's mark. It is 0 if the mark belongs to another journal, such as
+    /// one from before a restore, or lies before the last trimmed page.
     pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
         let is_ours = [self.end, self.trimmed].contains(mark)
             || PAGES.get(records, &mark.page.to_be_bytes())?.is_some_and(|it| it.mark == *mark);
         Ok(if is_ours || mutant!(QueueOldMarksCount) { mark.page } else { 0 })
     }
 
-    /// Whether the page behind `after` has waited long enough to go, whatever it tells of. It is twice what is asked of the last page
-    /// of a parcel, so that parcels of what is only passed on are few.
+    /// Whether the page following `after` is due to be sent, even if it holds only relayed changes. The wait is twice
+    /// the minimum age of such a page in a parcel, so that relayed pages are batched into few parcels.
     pub fn is_overdue(&self, records: &dyn Records, after: u64, now: Millis) -> Result<bool, Broken> {
         let next = if after < self.end.page { PAGES.get(records, &(after + 1).to_be_bytes())? } else { None };
         Ok(after < self.trimmed.page || next.is_some_and(|page| page.mark.at.0 + 2 * PASS_ON_MS <= now.0))
     }
 
-    /// The pages behind `after`; `None` if none is due.
+    /// Packs the messages on the pages following `after` into a parcel; `None` if no page is due.
     pub fn pack(
         &self,
         records: &dyn Records,
@@ -232,8 +238,8 @@ impl Journal {
 }
 
 impl Work<'_, '_> {
-    /// Takes what is further than what is known here. A timeout is the least of all: it ends one request at one home, and the sender
-    /// may have been told of success at another one.
+    /// Merges another cloud's copy of a message, keeping the more advanced state. A quorum timeout ranks lowest: it
+    /// ends one request at one home, and the publisher's retry may have succeeded at another home.
     pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
         match copied {
             Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.outlives(*key, ended)? => {}
@@ -241,7 +247,8 @@ impl Work<'_, '_> {
             Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
                 Some(seq) => {
                     let held = self.line.remove(seq);
-                    // Who acknowledged a broadcast here may say so again.
+                    // A message with targets keeps its local receipt, so that this cloud's consumer can repeat its
+                    // acknowledgement.
                     let receipt = if held.targets.is_empty() { ended.receipt } else { held.receipt };
                     if ended.stage == Stage::Expired {
                         self.tell(&held, Stage::Expired)?;
@@ -302,12 +309,13 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Whether this cloud knows another message under an id, in a queue whose ids can be used again.
+    /// Whether the queue forgets ids, and this cloud knows a message with different content under this id.
     fn is_reused(&self, key: Key, content: impl FnOnce() -> Hash) -> Result<bool, Broken> {
         Ok(self.forgets_ids && self.known(key)?.is_some_and(|(_, known)| known != content()))
     }
 
-    /// What a consumer works on here does not expire by another cloud's clock either.
+    /// Whether the local state overrides another cloud's tombstone. A quorum timeout never replaces a known message,
+    /// and a message that is in flight here does not expire by another cloud's clock.
     fn outlives(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
         Ok(match ended.stage {
             Stage::TimeoutExceeded => self.known(key)?.is_some(),
@@ -316,7 +324,8 @@ impl Work<'_, '_> {
         })
     }
 
-    /// Whether a message that is not held has not ended, or by a timeout alone, which is then forgotten.
+    /// Whether a copy may be stored under a key that is not held: the key has no tombstone, or only that of a quorum
+    /// timeout, which this deletes.
     fn make_way(&mut self, key: Key) -> Result<bool, Broken> {
         match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
             Some(Stage::TimeoutExceeded) => {

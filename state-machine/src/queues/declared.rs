@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 
 pub const QUEUE: &str = "queue";
 pub const HOME: &str = "home";
-/// The version of the register's rules that brought these kinds.
+/// The version of the register's rules that introduced the `queue` and `home` kinds.
 const SINCE: u32 = 4;
-/// The version that allowed `targets` on a `global-quorum` queue.
+/// The version of the register's rules that allowed `targets` on a `global-quorum` queue.
 const QUORUM_TARGETS_SINCE: u32 = 5;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,16 +42,17 @@ pub struct QueueSpec {
     pub max_in_flight: u64,
     #[serde(default = "usually::<1_000_000>")]
     pub max_messages: u64,
-    /// For so long a message waits for one that does not come.
+    /// The time for which a message waits for a missing cause (a message in its `after`) before it becomes a dead
+    /// letter.
     #[serde(default = "usually::<3_600_000>")]
     pub max_wait_ms: u64,
     /// The clouds that each deliver every message. If empty: all clouds for a broadcast, only the home for a `global-quorum` queue.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub targets: BTreeSet<CloudId>,
-    /// How long a quorum may take, if that is not to follow what is measured.
+    /// A fixed quorum timeout. If absent, the timeout adapts to the measured quorum latency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The life of messages that name none.
+    /// The TTL of messages that set none themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
@@ -60,19 +61,20 @@ fn usually<const N: u64>() -> u64 {
     N
 }
 
-/// Where the queue of the same name lives for now.
+/// The temporary home of the queue of the same name, which overrides its declared home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HomeSpec {
     pub cloud: CloudId,
 }
 
-/// A queue as the register has it.
+/// A queue's spec and its current home, as read from the register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declaration {
     pub spec: QueueSpec,
     pub home: CloudId,
-    /// The height of the link that changed either last, so it grows with each new home.
+    /// The queue's fencing token: the height of the register link that last changed its `queue` or `home` object. It
+    /// increases with each new home.
     pub fencing: u64,
 }
 
@@ -83,7 +85,7 @@ impl Guarantee {
 }
 
 impl QueueSpec {
-    /// The longest time that a quorum may take.
+    /// The maximum quorum timeout.
     pub const MAX_TIMEOUT_MS: u64 = 20_000;
     /// The default TTL in a queue with targets, so that no message waits for a cloud forever.
     const FAN_OUT_TTL_MS: u64 = DAY_MS;
@@ -116,7 +118,7 @@ impl Declaration {
         Ok(Some(Self { home: moved.map_or_else(|| spec.home.clone(), |moved| moved.cloud), spec, fencing }))
     }
 
-    /// Whether a cloud delivers its messages: each target does, or the home if there are no targets.
+    /// Whether the cloud delivers this queue's messages: each target does, or the home if there are no targets.
     pub fn delivers_at(&self, cloud: &CloudId) -> bool {
         if self.spec.fans_out() { self.spec.is_target(cloud) } else { self.home == *cloud }
     }

@@ -21,15 +21,15 @@ use serde::{Deserialize, Serialize};
 pub const QUEUE_RETENTION: &str = "queue-retention";
 const MIN_IDS_MS: u64 = 1_000;
 
-/// By queue and key.
+/// The stamps of tombstones, by queue and message key.
 const STAMPS: Table<Stamp> = Table::new(b'#');
 
-/// When a sweep first saw a tombstone.
+/// The moment at which a sweep first saw a tombstone.
 #[derive(Serialize, Deserialize)]
 struct Stamp {
-    /// In queue time.
+    /// The queue time of the sweep.
     at: Millis,
-    /// The end of this cloud's journal at that time.
+    /// The last page of this cloud's journal at the time of the sweep. The tombstone stays until that page is trimmed.
     page: u64,
 }
 
@@ -56,7 +56,7 @@ impl Declared for QueueRetentionSpec {
     }
 }
 
-/// The queues that forget ids, and after how many milliseconds.
+/// The queues that forget ids, each with its retention in milliseconds.
 pub fn declared(records: &dyn Records) -> Result<Vec<(QueueName, u64)>, Broken> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -75,7 +75,7 @@ pub(super) fn has_ever_forgotten(records: &dyn Records, queue: &QueueName) -> Re
     Ok(register::object(records, &ObjectId::new(QUEUE_RETENTION, queue.to_string()))?.is_some())
 }
 
-/// One page of a sweep.
+/// One page of a sweep over a queue's tombstones: those to stamp, and those to delete.
 #[derive(Default)]
 pub struct Sweep {
     unstamped: Vec<Key>,

@@ -11,24 +11,25 @@ use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An empty queue keeps room for this many keys. A hash table does not shrink by itself.
+/// The capacity that an empty queue's key index keeps. It is shrunk explicitly, because a hash table never shrinks by
+/// itself.
 const KEPT_KEYS: usize = 1024;
 
-/// Where a message is on its way.
+/// A message's stage in its life cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// It waits for its quorum.
+    /// The message waits for its event to reach the quorum.
     Voting,
-    /// It waits for messages that come first.
+    /// The message waits for its causes, the messages named in its `after`.
     Waiting,
     Delayed,
     Ready,
     InFlight,
     Dead,
-    /// A broadcast that only other clouds have yet to deliver.
+    /// This cloud has no delivery left to make, but other targets of the message still do.
     Elsewhere,
-    // From here on it has ended.
+    // The remaining stages are terminal: the message has ended.
     Acknowledged,
     Expired,
     Purged,
@@ -36,11 +37,11 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Those of a message that is held.
+    /// The stages of a message that is still held, that is, has not ended.
     pub const HELD: [Self; 7] =
         [Self::Voting, Self::Waiting, Self::Delayed, Self::Ready, Self::InFlight, Self::Dead, Self::Elsewhere];
 
-    /// Whether what comes after it may go.
+    /// Whether a message in this stage no longer blocks its dependents or the rest of its group.
     pub fn is_done(self) -> bool {
         self >= Self::Dead
     }
@@ -57,33 +58,33 @@ pub(super) struct Held {
     pub key: Key,
     pub content: Hash,
     pub bytes: u64,
-    /// Its place in this cloud's order.
+    /// The message's position in this cloud's order of the queue.
     pub seq: u64,
-    /// Where it is stored. Free slots are used again.
+    /// The storage slot that keys the message's rows. Free slots are reused.
     pub slot: u32,
     pub stage: Stage,
-    /// When that stage began, and when it is over by itself.
+    /// `since` is the time at which the current stage began, and `until` the time at which it times out.
     pub since: Millis,
     pub until: Option<Millis>,
     pub not_before: Millis,
     pub expires: Option<Millis>,
-    /// Messages that come first and are not done.
+    /// The message's causes that are not done yet.
     pub after: Vec<Key>,
     pub group: Option<Key>,
-    /// Of its latest delivery.
+    /// The receipt of the message's latest delivery.
     pub receipt: Option<Receipt>,
-    /// Deliveries since it was published, or sent again.
+    /// The number of deliveries since the message was published or redriven.
     pub tries: u64,
-    /// How often it went to the dead letters and came back: it is there while this is odd.
+    /// The number of moves into and out of the dead letters. The message is a dead letter while this is odd.
     pub turns: u32,
-    /// Whether this cloud has seen its event FINAL.
+    /// Whether this cloud has seen the message's event become FINAL.
     pub has_quorum: bool,
-    /// Of a broadcast: who delivers it, and who has.
+    /// For a message with targets: the clouds that must deliver it, and those that have done so.
     pub targets: CloudSet,
     pub done: CloudSet,
 }
 
-/// Messages since the queue began, as far as this cloud knows of them.
+/// The numbers of ended messages since the queue was created, by outcome, as far as this cloud knows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     pub acknowledged: u64,
@@ -92,12 +93,12 @@ pub struct Totals {
     pub timed_out: u64,
 }
 
-/// What is stored of a queue beside its messages.
+/// The counters that are stored for a queue in addition to its messages.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Counters {
     pub seq: u64,
     pub totals: Totals,
-    /// How long quorums took of late.
+    /// The recent quorum latency, from which the default quorum timeout is derived.
     pub quorum_ms: u64,
 }
 
@@ -107,15 +108,15 @@ pub(super) struct Line {
     pub held: BTreeMap<u64, Box<Held>>,
     pub bytes: u64,
     pub waiting_bytes: u64,
-    /// Broadcasts that each cloud has yet to deliver.
+    /// For each cloud, the number of messages that it has yet to deliver as a target.
     pub behind: [u64; CLOUDS],
-    /// Those that are ready, and first in their groups.
+    /// The sequence numbers of deliverable messages: they are ready, and first in their group if they have one.
     pub next: BTreeSet<u64>,
     pub timers: BTreeSet<(Millis, u64)>,
     seqs: ByHash<Key, u64>,
     stages: [BTreeSet<u64>; Stage::HELD.len()],
     groups: BTreeSet<(Key, u64)>,
-    /// A message, and one that comes after it.
+    /// Pairs of a cause's key and the sequence number of a message that waits for it.
     effects: BTreeSet<(Key, u64)>,
     /// Slots below `slots` that are not in use.
     free: BTreeSet<u32>,
@@ -123,7 +124,7 @@ pub(super) struct Line {
 }
 
 impl Held {
-    /// What is voted on or worked on does not expire meanwhile.
+    /// The time of the message's next timer. A message does not expire while it awaits its quorum or is in flight.
     fn due(&self) -> Option<Millis> {
         let expires = self.expires.filter(|_| !matches!(self.stage, Stage::Voting | Stage::InFlight));
         self.until.into_iter().chain(expires).min()
@@ -158,17 +159,17 @@ impl Line {
         self.seqs.get(&key).map(|seq| &*self.held[seq])
     }
 
-    /// The places of the messages of a stage that is held.
+    /// The sequence numbers of the messages in a stage, which must be one of `Stage::HELD`.
     pub fn at(&self, stage: Stage) -> &BTreeSet<u64> {
         &self.stages[stage as usize]
     }
 
-    /// How many could be handed out now.
+    /// The number of messages that could be delivered now, within `max_in_flight`.
     pub fn deliverable(&self, spec: &QueueSpec) -> usize {
         self.next.len().min((spec.max_in_flight as usize).saturating_sub(self.at(Stage::InFlight).len()))
     }
 
-    /// The message of a delivery that still lasts.
+    /// The message that a receipt names, if that delivery is still in flight and its lease has not expired.
     pub fn leased(&self, receipt: &Receipt, now: Millis) -> Option<&Held> {
         let held = self.find(receipt.key).filter(|held| held.stage == Stage::InFlight && held.until > Some(now))?;
         (held.receipt == Some(*receipt) || mutant!(QueueAnyReceiptCounts)).then_some(held)
@@ -183,7 +184,7 @@ impl Line {
         self.counters.seq
     }
 
-    /// The lowest one.
+    /// The lowest storage slot that is not in use.
     pub fn free_slot(&self) -> u32 {
         self.free.first().copied().unwrap_or(self.slots)
     }
@@ -197,7 +198,7 @@ impl Line {
         self.held.insert(held.seq, held);
     }
 
-    /// It has to be there.
+    /// Removes a message from all indexes, and returns it. Panics if it is not held.
     pub fn remove(&mut self, seq: u64) -> Box<Held> {
         let held = self.held.remove(&seq).expect("indexes name what is held");
         self.free.insert(held.slot);
@@ -209,7 +210,7 @@ impl Line {
         held
     }
 
-    /// Puts a message into all indexes, or takes it out.
+    /// Adds a message to all secondary indexes and counters if `is_in`, and otherwise removes it from them.
     fn index(&mut self, held: &Held, is_in: bool) {
         fn mark<T: Ord>(set: &mut BTreeSet<T>, item: T, is_in: bool) {
             if is_in {

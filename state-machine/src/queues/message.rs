@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Attributes: ids of messages that come first, with spaces between them; the group; delay and life in milliseconds; and the source
-/// that a CloudEvent came with.
+/// The names of a message's attributes: its causes' ids, separated by spaces; its group; its delay and TTL in
+/// milliseconds; and the original source of a CloudEvent.
 pub const AFTER: &str = "after";
 pub const GROUP: &str = "group";
 pub const DELAY: &str = "delayms";
 pub const TTL: &str = "ttlms";
 pub const ORIGIN: &str = "originsource";
-/// The type of what came in the plain form.
+/// The CloudEvents `type` of a message that was published in the plain form.
 pub const PLAIN: &str = "tercet.message";
-/// The most messages that one comes after.
+/// The maximum number of causes in a message's `after`.
 pub const MAX_AFTER: usize = 32;
 const SOURCES: &str = "/queues/";
 
@@ -30,18 +30,18 @@ name_id!(
     QueueId, "queue", 64
 );
 
-/// `shop/jobs`.
+/// A queue's full name, written `TENANT/QUEUE`, such as `shop/jobs`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QueueName {
     pub tenant: TenantId,
     pub queue: QueueId,
 }
 
-/// Stands for the id of a message, or the name of a group, within a queue.
+/// A 128-bit hash of a message's id or of a group's name, which identifies it within a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key(pub(super) u128);
 
-/// What a message asks of its queue.
+/// A message's delivery options, parsed from its attributes.
 #[derive(Debug, Default)]
 pub struct Terms<'a> {
     pub after: Vec<&'a str>,
@@ -57,18 +57,19 @@ impl Key {
 }
 
 impl QueueName {
-    /// The queue whose message an event would be.
+    /// The queue that an event's source names, or `None` if the source is not that of a queue.
     pub fn of_event(tenant: &TenantId, key: &EventKey) -> Option<Self> {
         let queue = QueueId::new(key.source().strip_prefix(SOURCES)?).ok()?;
         Some(Self { tenant: tenant.clone(), queue })
     }
 
-    /// The source of its messages.
+    /// The CloudEvents source of this queue's messages.
     pub fn source(&self) -> String {
         [SOURCES, self.queue.as_str()].concat()
     }
 
-    /// A message from JSON: a structured CloudEvent, or the plain form, which gets `unnamed` if it has no id.
+    /// Parses a message from JSON, as a structured CloudEvent or in the plain form. `unnamed` supplies the id of a
+    /// plain message that has none.
     pub fn read(&self, json: Json<'_>, unnamed: impl FnOnce() -> String) -> Result<Content, String> {
         let Json::Object(members) = json else {
             return Err(format!("a message must be a JSON object, not {}", json.kind()));
@@ -110,7 +111,7 @@ impl QueueName {
         self.adopt(Content { attributes, ..read?.0 })
     }
 
-    /// Makes a CloudEvent a message of this queue.
+    /// Turns a CloudEvent into a message of this queue, by replacing its source (PROTOCOL.md section 19).
     pub fn adopt(&self, mut event: Content) -> Result<Content, String> {
         let source = self.source();
         if !["", &source].contains(&event.key.source()) {
@@ -122,7 +123,7 @@ impl QueueName {
         Ok(event)
     }
 
-    /// Refuses what is no message of this queue.
+    /// Checks that the content is a valid message of this queue, and returns its delivery options.
     pub fn terms<'a>(&self, message: &'a Content) -> Result<Terms<'a>, String> {
         message.check().map_err(|error| error.to_string())?;
         if message.tenant != self.tenant || message.key.source().strip_prefix(SOURCES) != Some(self.queue.as_str()) {
@@ -165,7 +166,7 @@ fn joined(ids: &[Json<'_>]) -> Result<String, String> {
     })
 }
 
-/// What a message counts for in limits.
+/// A message's size in bytes, as the limits of queues and batches count it.
 pub fn size(message: &Content) -> usize {
     let attributes: usize = message.attributes.iter().map(|(name, value)| name.len() + value.len()).sum();
     message.payload.len() + message.key.id().len() + message.content_type.len() + attributes

@@ -45,34 +45,38 @@ use serde::{Deserialize, Serialize};
 /// The most messages or receipts of one request, and the most bytes of its messages.
 pub const MAX_BATCH: usize = 1_024;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
-/// For so long one delivery may be kept, with all its extensions.
+/// The maximum lease (visibility timeout) of one delivery, including all its extensions.
 pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
 const MIN_LEASE_MS: u64 = 100;
-/// The longest delay, life or wait of a message: a year.
+/// The maximum delay, TTL or `max_wait` of a message: one year.
 pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
-/// The most queues that ever had a message, and the most messages of all together. Each takes some 400 bytes of memory.
+/// The maximum number of queues that ever had a message, and of messages held in all queues together. Each held message
+/// takes about 400 bytes of memory.
 pub const MAX_QUEUES: usize = 10_000;
 pub const MAX_HELD: u64 = 4_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// A number that the proposing leader drew for its leadership: see [`copies::Mark`].
+    /// A number that the proposing Raft leader chose to identify its leadership: see [`copies::Mark`].
     pub session: u64,
     pub step: Step,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// What clients want. Each is answered by itself.
+    /// A batch of client requests. Each one succeeds or fails independently.
     Requests { at: WallMillis, requests: Vec<(QueueName, Request)> },
-    /// What another cloud holds. A parcel from this cloud itself trims its journal instead: see [`Queues::trim`].
+    /// Copies of messages from another cloud. A parcel from this cloud itself trims its journal instead: see
+    /// [`Queues::trim`].
     Copy { from: CloudId, parcel: copies::Parcel },
-    /// Time has passed.
+    /// Applies the timeouts, delays and expiries that are due.
     Tick,
-    /// Every node of this cloud knows the steps below. From this entry on, retry backoff is replicated, and a message that can never
-    /// fit is refused as too large. Earlier entries are applied without either, as the program that wrote them did.
+    /// Records that every node of this cloud knows the steps below. From this entry on, retry backoff is replicated,
+    /// and a message that can never fit is refused as too large. Earlier entries are applied without either, so that
+    /// replaying them gives the same result.
     Upgrade,
-    /// Wall clocks that were read after the logged time `asked`. Downtime that two of them confirm is added to queue time.
+    /// The clouds' wall clocks, read after the logged time `asked`. Downtime that two of them confirm is added to queue
+    /// time.
     Clocks { asked: Millis, readings: Readings },
     /// Stops these messages from waiting for removed targets, unless the queue's fencing token has changed.
     Retarget { queue: QueueName, fencing: u64, seqs: Vec<u64> },
@@ -81,12 +85,12 @@ pub enum Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
-    /// A message went to the dead letters, expired, or got no quorum in time.
+    /// A message became a dead letter, expired, or got no quorum in time.
     MessageFailed { tenant: TenantId, queue: QueueId, id: String, stage: Stage },
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that owns the queue.
     pub fn tenant(&self) -> Option<&TenantId> {
         let Self::MessageFailed { tenant, .. } = self;
         Some(tenant)

@@ -15,7 +15,8 @@ use crate::base::time::WallMillis;
 use crate::base::transparency::Verdict;
 use crate::finality::events::{self, Level, Submission};
 
-/// A quorum may take so many times what it took of late, and at least as long as a cloud needs to elect a leader.
+/// The default quorum timeout is this multiple of the recent quorum latency. Its minimum leaves a cloud time to elect a
+/// leader.
 const PATIENCE: u64 = 4;
 const MIN_TIMEOUT_MS: u64 = 3_000;
 
@@ -26,13 +27,14 @@ impl Line {
 }
 
 impl Work<'_, '_> {
-    /// Whether its event was FINAL before.
+    /// Submits a message as an event. Returns whether that event is already FINAL.
     pub fn submit(&mut self, message: &Content, signature: Option<TenantSignature>, at: WallMillis) -> Answer<bool> {
         let receipt = events::submit(self.tx, at, &Submission { content: message.clone(), signature })?;
         Ok(receipt.level >= Level::Final || mutant!(QueueSkipsQuorum))
     }
 
-    /// The events of these messages, which are voted on, have new levels.
+    /// Handles level changes of these messages' events. A message that awaits its quorum is accepted if its event
+    /// became FINAL before the timeout.
     pub fn conclude(&mut self, voted: &[(Key, Tag)]) -> Result<(), Broken> {
         let mut took = None;
         for (key, tag) in voted {
@@ -46,13 +48,14 @@ impl Work<'_, '_> {
             self.news.push(*key);
             self.place(held);
         }
-        // Up at once, and down slowly.
+        // The estimate of the quorum latency rises at once, and falls slowly.
         let usual = &mut self.line.counters.quorum_ms;
         *usual = took.map_or(*usual, |took| took.max((7 * *usual + took) / 8));
         Ok(())
     }
 
-    /// Another cloud's word for it is not enough.
+    /// Whether this cloud has itself seen the message's event become FINAL. A copy is no proof of that, because a
+    /// Byzantine cloud could send a copy of a message without a quorum.
     pub fn has_quorum(&self, held: &mut Held) -> Result<bool, Broken> {
         if !held.has_quorum
             && let Some(tag) = self.tag(held)?
@@ -69,7 +72,7 @@ impl Work<'_, '_> {
         let votes = record.iter().flat_map(|record| &record.votes);
         let votes = votes.filter(|it| it.verdict() == Verdict::Confirm && Some(it.vote.content) == salted);
         (held.targets, held.done) = (ledger.genesis.everybody(), ledger.genesis.set(votes.map(|vote| &vote.cloud)));
-        // The clouds may be further apart than was thought: the next message gets twice the time.
+        // The latency between the clouds may have risen, so the next message gets twice the timeout.
         let given = held.until.map_or(0, |until| until.0 - held.since.0);
         self.line.counters.quorum_ms = self.line.counters.quorum_ms.max(2 * given / PATIENCE);
         self.tell(&held, Stage::TimeoutExceeded)?;

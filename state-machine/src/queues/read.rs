@@ -17,30 +17,31 @@ use crate::finality::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A message, and how far it is.
+/// A message and its delivery state, as queries return it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {
     pub stage: Stage,
-    /// With its place in this cloud's order; gone once it has ended.
+    /// The message's sequence number in this cloud, and its content. It is `None` once the message has ended.
     pub message: Option<(u64, Content)>,
     pub deliveries: u64,
     pub waits_for: Vec<String>,
-    /// Who delivered a broadcast, or had voted when time was over; and who not.
+    /// `reached` has the targets that delivered the message, or the clouds that had voted when its quorum timed out.
+    /// `missing` has the others.
     pub reached: CloudSet,
     pub missing: CloudSet,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// In the order of [`Stage::HELD`].
+    /// The number of messages in each stage, in the order of [`Stage::HELD`].
     pub held: [u64; Stage::HELD.len()],
     pub bytes: u64,
     pub totals: Totals,
-    /// For how long the next message has been ready.
+    /// The time for which the next deliverable message has been ready.
     pub oldest_ms: Option<u64>,
-    /// Broadcasts that each cloud has yet to deliver.
+    /// For each cloud, the number of messages that it has yet to deliver as a target.
     pub behind: [u64; CLOUDS],
-    /// The time that a quorum gets now.
+    /// The current quorum timeout.
     pub timeout_ms: u64,
 }
 
@@ -58,8 +59,9 @@ impl Queues {
         self.clock.is_some()
     }
 
-    /// Whether the leader with this session should compare clocks before it delivers from a queue, or sends copies of any (`None`):
-    /// its own wall clock shows downtime that no second clock has confirmed yet, and that would change a deadline that matters.
+    /// Whether the leader with this session should compare clocks before it delivers from `queue`, or before it sends
+    /// any copies if `queue` is `None`. That is so if its own wall clock shows downtime that no second clock has
+    /// confirmed yet, and that could affect a deadline.
     pub fn awaits_clocks(
         &self,
         ledger: &Ledger,
@@ -83,7 +85,7 @@ impl Queues {
         self.declared.get(name).ok_or_else(|| refusal(Code::UnknownQueue, unknown()))
     }
 
-    /// The cloud that has to do a request, or to answer a question.
+    /// The cloud that must serve a request, or a read-only query if `request` is `None`.
     pub fn goal<'a>(
         &'a self,
         ledger: &'a Ledger,
@@ -108,23 +110,23 @@ impl Queues {
         }
     }
 
-    /// When [`Step::Tick`](super::Step::Tick) would do something.
+    /// The logged time at which the next timer is due, and so a [`Step::Tick`](super::Step::Tick) is needed.
     pub fn due(&self) -> Option<Millis> {
         let due = self.lines.values().filter_map(|line| line.timers.first()).map(|(due, _)| *due).min()?;
         Some(Millis(due.0.saturating_sub(self.clock.map_or(0, |clock| clock.downtime_ms))))
     }
 
-    /// How many messages could be handed out now.
+    /// The number of messages that could be delivered now.
     pub fn deliverable(&self, name: &QueueName) -> usize {
         self.lines.get(name).zip(self.declared.get(name)).map_or(0, |(line, it)| line.deliverable(&it.spec))
     }
 
-    /// Whether a delivery still lasts.
+    /// Whether the receipt's delivery is still in flight, with an unexpired lease.
     pub fn is_leased(&self, name: &QueueName, receipt: &Receipt, now: Millis) -> bool {
         self.lines.get(name).is_some_and(|line| line.leased(receipt, self.time(now)).is_some())
     }
 
-    /// Of a message that is held.
+    /// A held message's stage; `None` if the message is unknown or has ended.
     pub fn stage(&self, name: &QueueName, key: Key) -> Option<Stage> {
         Some(self.lines.get(name)?.find(key)?.stage)
     }
@@ -143,7 +145,8 @@ impl Queues {
         }))
     }
 
-    /// Messages behind the place `after`: those of one stage, or all but the dead letters. At most a batch.
+    /// Lists up to `limit` messages, and at most one batch, with a sequence number above `after`. Without `stage`, it
+    /// lists all but the dead letters.
     pub fn peek(
         &self,
         records: &dyn Records,
@@ -178,12 +181,12 @@ impl Queues {
         }
     }
 
-    /// How many pages this cloud's journal has.
+    /// The number of pages ever written to this cloud's journal.
     pub fn pages(&self) -> u64 {
         self.journal.end.page
     }
 
-    /// How many of them were deleted.
+    /// The number of journal pages that were trimmed.
     pub fn trimmed_pages(&self) -> u64 {
         self.journal.trimmed.page
     }
@@ -194,27 +197,27 @@ impl Queues {
         Ok(self.journal.next_trim(records, upto)?.map(|parcel| Step::Copy { from: me.clone(), parcel }))
     }
 
-    /// The last of them that tells of something that happened here.
+    /// The last journal page that records changes made by this cloud, as opposed to relayed ones.
     pub fn own_pages(&self) -> u64 {
         self.journal.own
     }
 
-    /// How many of them somebody has who has read up to a mark.
+    /// The number of this journal's pages that a reader's mark covers.
     pub fn pages_upto(&self, records: &dyn Records, mark: &Mark) -> Result<u64, Broken> {
         self.journal.pages_upto(records, mark)
     }
 
-    /// Whether a cloud that has so many pages should have had the next one by now.
+    /// Whether the next page is overdue for a cloud that has read `pages` pages of this journal.
     pub fn is_overdue(&self, records: &dyn Records, pages: u64, now: Millis) -> Result<bool, Broken> {
         self.journal.is_overdue(records, pages, now)
     }
 
-    /// What this cloud's leader tells whoever has copies for it.
+    /// The read positions that this cloud's leader reports to the clouds that send it copies.
     pub fn has(&self, session: u64) -> Has {
         Has { session, read: self.journal.read }
     }
 
-    /// The next parcel for a cloud that has so many pages.
+    /// The next parcel for a cloud that has read `pages` pages of this journal; `None` if nothing is due.
     pub fn parcel(&self, records: &dyn Records, pages: u64, has: &Has, now: Millis) -> Result<Option<Parcel>, Broken> {
         if pages < self.journal.trimmed.page {
             return catch_up::pack(records, (&self.journal, &self.lines), has, self.time(now)).map(Some);

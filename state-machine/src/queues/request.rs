@@ -12,7 +12,8 @@ use std::str::FromStr;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// The tenant's signature is that of a batch of events. The proposing leader has verified it.
+    /// Publishes messages. `signature` is the tenant's batch signature over them, which the proposing leader has
+    /// verified.
     Publish {
         messages: Vec<Content>,
         signature: Option<(PublicKey, Signature)>,
@@ -26,24 +27,24 @@ pub enum Request {
         receipts: Vec<Receipt>,
         settlement: Settlement,
     },
-    /// Sends dead letters again: these, or the oldest batch.
+    /// Returns dead letters to the queue: those with these keys, or else the oldest batch.
     Redrive {
         keys: Option<Vec<Key>>,
     },
-    /// Ends the oldest batch of the dead letters, or of the other messages.
+    /// Deletes one batch of dead letters if `dead`, and otherwise one batch of the other messages.
     Purge {
         dead: bool,
     },
 }
 
-/// What a consumer does with a delivery.
+/// A consumer's response to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settlement {
     Acknowledge,
     GiveBack {
         delay_ms: u64,
     },
-    /// From now on.
+    /// Extends the delivery's lease, counted from now.
     Extend {
         lease_ms: Option<u64>,
     },
@@ -51,11 +52,11 @@ pub enum Settlement {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Done {
-    /// Of each message, whether it is new.
+    /// For each message: `true` if it is new, `false` if it is a duplicate, or its rejection.
     Published(Vec<Result<bool, Rejection>>),
     Received(Vec<Receipt>),
     Settled(Vec<Result<(), Rejection>>),
-    /// How many were sent again or purged, and how many more there are.
+    /// The number of messages that were redriven or purged, and the number that remain.
     Moved {
         count: u64,
         left: u64,
@@ -68,7 +69,7 @@ pub struct Receipt {
     pub key: Key,
     pub delivery: u64,
     pub fencing: u64,
-    /// Its position in the genesis.
+    /// The delivering cloud's position in the genesis.
     pub cloud: u8,
 }
 

@@ -5,13 +5,13 @@ use crate::base::ids::CloudId;
 use crate::base::rejection::{Code, Rejection};
 use serde::{Deserialize, Serialize};
 
-/// How often a request may be passed on, unless its sender says otherwise.
+/// The default limit on the number of times that a request is forwarded.
 pub const HOPS: u8 = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub hops: u8,
-    /// The clouds that it has been at.
+    /// The clouds that the request has visited, in order.
     #[serde(deserialize_with = "crate::base::codec::list::<256, _, _>")]
     pub path: Vec<CloudId>,
 }
@@ -34,7 +34,8 @@ impl Route {
         Ok(())
     }
 
-    /// The next cloud: the goal if that is among the `connected` ones, or else one of them that was not tried.
+    /// Uses up one hop, and chooses the next cloud: `goal` if it is connected, or else a connected cloud that the
+    /// request has not visited.
     pub fn leave<'a>(&mut self, goal: &CloudId, connected: &'a [CloudId]) -> Result<&'a CloudId, Rejection> {
         let no_hops = || {
             refusal(

@@ -15,9 +15,10 @@ use crate::base::rejection::{Answer, Code, Rejection, reply};
 use crate::base::time::{Millis, WallMillis};
 use std::collections::BTreeMap;
 
-/// So many messages of a queue wait for their quorum at once. More would only make each other late.
+/// The maximum number of a queue's messages that await their quorum at once. More would only cause each other to time
+/// out.
 const MAX_VOTING: usize = 8_192;
-/// Between two looks whether the event of a copy has become FINAL here as well.
+/// The delay before rechecking a copied message whose event is not yet FINAL in this cloud.
 const QUORUM_PAUSE_MS: u64 = 500;
 
 impl Work<'_, '_> {
@@ -34,7 +35,8 @@ impl Work<'_, '_> {
                 let (mut signatures, mut full) = (signatures.fuse(), BTreeMap::new());
                 let each = messages.iter().zip(&hashes).map(|(message, hash)| {
                     let event = (signatures.next(), at, timeout_ms);
-                    // Where a message found no room, a smaller one of its group must not overtake it.
+                    // Once a message of a group is refused for lack of room, refuse the rest of that group too.
+                    // Otherwise a smaller message could overtake it and break FIFO order.
                     let group = message.attributes.iter().find(|(name, _)| name == GROUP);
                     if let Some(refused) = group.and_then(|group| full.get(group)) {
                         return Ok(Err(Rejection::clone(refused)));
@@ -58,7 +60,7 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Whether it is new.
+    /// Publishes one message. Returns `false` if it is a duplicate.
     fn publish(
         &mut self,
         spec: &QueueSpec,
@@ -120,7 +122,8 @@ impl Work<'_, '_> {
         Err(refusal(Code::TooLarge, format!("the message cannot fit into queue {}: {why}", self.name)).into())
     }
 
-    /// What waits for others may fill half of a queue, so that those find room.
+    /// Refuses a message if the queue is full. Messages that wait for causes may fill only half of it, so that their
+    /// causes still find room.
     fn expect_room(&self, spec: &QueueSpec, new: &Held) -> Answer {
         let (line, waits) = (&self.line, !new.after.is_empty());
         let (waiting, voting) = (line.at(Stage::Waiting).len() as u64, line.at(Stage::Voting).len() as u64);
@@ -202,7 +205,8 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// An acknowledgement may come twice. Everything else that is late is told why.
+    /// Handles a receipt whose delivery is no longer in flight. A repeated acknowledgement succeeds; anything else is
+    /// refused as stale, with the reason.
     fn settle_late(&self, declared: &Declaration, receipt: &Receipt, settlement: Settlement) -> Answer {
         let known = match self.line.find(receipt.key) {
             Some(held) => Some((held.stage, held.receipt)),
@@ -233,7 +237,7 @@ impl Work<'_, '_> {
         Err(refusal(Code::StaleReceipt, detail).into())
     }
 
-    /// This cloud is through with a message. A broadcast stays for the others.
+    /// Completes a message in this cloud. A message with targets stays until the other targets have completed it too.
     fn finish(&mut self, seq: u64, stage: Stage) {
         let mut held = self.line.remove(seq);
         if held.targets.is_empty() {
@@ -261,7 +265,8 @@ impl Work<'_, '_> {
         Ok(Done::Moved { count, left: self.line.at(Stage::Dead).len() as u64 })
     }
 
-    /// What waits for others goes first, or it would be freed. Dead letters of a broadcast are each cloud's own.
+    /// Purges one batch. Waiting messages go first, because purging their causes would make them deliverable. A dead
+    /// letter with targets is purged only in this cloud.
     fn purge(&mut self, dead: bool) -> Done {
         let others = [Stage::Waiting, Stage::Delayed, Stage::Ready, Stage::InFlight, Stage::Elsewhere];
         let stages = if dead { &[Stage::Dead] } else { &others[..] };

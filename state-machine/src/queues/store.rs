@@ -21,20 +21,20 @@ use crate::finality::ledger::{self, Tx};
 use crate::register::objects;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many queues do what is due in one command.
+/// The maximum number of queues whose timers one `Tick` command processes.
 const MAX_TICKED: usize = 16;
 
 #[derive(Debug, Clone, Default)]
 pub struct Queues {
     pub(super) declared: BTreeMap<QueueName, Declaration>,
-    /// Those that ever had a message.
+    /// The index of each queue that ever had a message.
     pub(super) lines: BTreeMap<QueueName, Line>,
     pub(super) journal: Journal,
-    /// `None` until [`Step::Upgrade`].
+    /// The queue clock. It is `None` until [`Step::Upgrade`] has been applied.
     pub(super) clock: Option<Clock>,
-    /// Those that have, or had, a `queue-retention`.
+    /// The queues that have, or had, a `queue-retention` object.
     forgetting: BTreeSet<QueueName>,
-    /// Messages in all of them.
+    /// The number of messages held in all queues.
     held: usize,
 }
 
@@ -62,7 +62,8 @@ impl Queues {
         Ok(queues)
     }
 
-    /// An object has changed. Messages outlast their queue's: a cloud that executes an old deletion must not end what came after it.
+    /// Reloads a queue's declaration after one of its register objects changed. Deleting a queue keeps its messages,
+    /// because a cloud that executes an old deletion late must not drop messages that were published after it.
     pub(crate) fn declare(&mut self, records: &dyn Records, id: &ObjectId) -> Result<(), Broken> {
         if [QUEUE, HOME].contains(&id.kind.as_str())
             && let Ok(name) = id.name.parse()
@@ -81,7 +82,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Does what a command asks for.
+    /// Applies a command, and returns one result for each client request in it.
     pub(crate) fn take(
         &mut self,
         (tx, facts): Applying<'_, '_>,
@@ -124,8 +125,9 @@ impl Queues {
         Ok(answers)
     }
 
-    /// Forgets the messages that wait for their quorum in a backup. The cloud went on to decide them, and may have reported a timeout,
-    /// so it must not decide again. One that it accepted comes back as another cloud's copy.
+    /// Drops the messages that await their quorum from state that is restored from a backup. The cloud decided them
+    /// after the backup, and may have reported a timeout, so it must not decide again. A message that it accepted
+    /// returns as a copy from another cloud.
     pub(crate) fn drop_undecided(&mut self, records: &mut dyn RecordsMut) {
         for (name, line) in self.lines.iter_mut().filter(|_| !mutant!(QueueRestoreDecidesAgain)) {
             for seq in Vec::from_iter(line.at(Stage::Voting).iter().copied()) {
@@ -177,7 +179,7 @@ impl Queues {
         Some(all)
     }
 
-    /// Lets messages go whose events have become FINAL with this command.
+    /// Accepts the messages whose events became FINAL in the current command.
     pub(crate) fn settle(&mut self, (tx, facts): Applying<'_, '_>) -> Result<(), Broken> {
         let mut voted = BTreeMap::<QueueName, Vec<(Key, Tag)>>::new();
         for fact in &tx.facts {
@@ -212,7 +214,7 @@ impl Queues {
 
     fn unpack(&mut self, (tx, facts): Applying<'_, '_>, from: &CloudId, parcel: &Parcel) -> Answer {
         let Some(from) = tx.ledger.genesis.position(from) else { return Ok(()) };
-        // Clouds that were apart may each have taken all that one may, and a request more.
+        // Copies get a higher limit, because partitioned clouds may each have accepted the full limit plus one request.
         parcel.queues.iter().try_for_each(|of| self.expect_room(&of.queue, CLOUDS + 1))?;
         for of in &parcel.queues {
             self.work((tx, facts), &of.queue, Some(parcel.end), |work| {

@@ -11,10 +11,10 @@ use crate::base::table::{Record, Table};
 use serde::{Deserialize, Serialize};
 
 pub(super) const LINES: Table<(QueueName, Counters)> = Table::new(b'Q');
-/// By queue and slot.
+/// The metadata and the contents of held messages, by queue and slot.
 pub(super) const HELD: Table<Held> = Table::new(b'H');
 pub(super) const CONTENTS: Table<Content> = Table::new(b'B');
-/// By queue and key.
+/// The tombstones of ended messages, by queue and message key.
 pub(super) const ENDED: Table<Ended> = Table::new(b'E');
 
 /// Starting a scan costs about as much as this many lookups.
@@ -25,13 +25,15 @@ impl Record for Held {}
 impl Record for Content {}
 impl Record for Ended {}
 
-/// What stays of a message for good: a repeat, a late copy and whatever comes after it find that it has ended.
+/// The tombstone of an ended message. It lets a duplicate publish, a late copy or a dependent message find that the
+/// message has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ended {
     pub(super) stage: Stage,
     pub(super) content: Hash,
     pub(super) receipt: Option<Receipt>,
-    /// Who delivered a broadcast, or had voted when time was over; and who not.
+    /// `reached` has the targets that delivered the message, or the clouds that had voted when its quorum timed out.
+    /// `missing` has the others.
     pub(super) reached: CloudSet,
     pub(super) missing: CloudSet,
 }
@@ -54,7 +56,7 @@ impl QueueName {
             if run.len() >= MIN_SCANNED {
                 let [from, to] = [0, run.len() as u32].map(|offset| self.row(&(run[0].slot + offset).to_be_bytes()));
                 let rows = CONTENTS.range(records, &from, &to, run.len())?;
-                // If one is missing, the lookups below name it.
+                // If a row is missing, fall back to the lookups below, whose error names the slot.
                 if rows.len() == run.len() {
                     contents.extend(rows.into_iter().map(|(_, content)| content));
                 }

@@ -20,7 +20,8 @@ impl Queues {
         found.map(|(name, line)| (name.clone(), line.counters.seq)).collect()
     }
 
-    /// The step for the first batch of such messages among `seqs`, and the last sequence number in it.
+    /// Builds the step for the first batch of messages in `seqs` that wait for a removed target. Also returns the
+    /// batch's last sequence number.
     pub fn retarget(&self, genesis: &Genesis, name: &QueueName, seqs: RangeInclusive<u64>) -> Option<(Step, u64)> {
         let (line, declared) = (self.lines.get(name)?, self.declared.get(name)?);
         let targets = declared.spec.targets_in(genesis);
@@ -33,7 +34,8 @@ impl Queues {
 }
 
 impl Held {
-    /// A message that is being voted on is left alone until its publisher has an answer.
+    /// Whether the message waits for a cloud outside `targets`. A message that awaits its quorum is left alone until
+    /// its publisher has an answer.
     fn has_removed_target(&self, targets: CloudSet) -> bool {
         self.stage != Stage::Voting && !targets.holds_all(self.missing())
     }

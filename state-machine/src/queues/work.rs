@@ -14,14 +14,15 @@ use crate::base::time::Millis;
 use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 
-/// Between two looks at what waits in a queue that is not declared here.
+/// The interval at which a waiting message is rechecked if its queue is not declared in this cloud.
 const UNDECLARED_WAIT_MS: u64 = 3_600_000;
 
 pub(super) struct Work<'a, 't> {
     pub tx: &'a mut Tx<'t>,
     pub facts: &'a mut dyn Facts<Fact>,
     pub name: &'a QueueName,
-    /// Copies may come before it, and messages outlast it.
+    /// The queue's declaration. It may be absent, because copies can arrive before it, and messages outlast its
+    /// deletion.
     pub declared: Option<&'a Declaration>,
     pub line: &'a mut Line,
     /// Queue time (`clock.rs`).
@@ -32,7 +33,7 @@ pub(super) struct Work<'a, 't> {
     pub forgets_ids: bool,
     /// This cloud's position in the genesis.
     pub me: usize,
-    /// Messages of which the other clouds have to hear.
+    /// The keys of the changed messages that must be replicated to the other clouds.
     pub news: Vec<Key>,
 }
 
@@ -49,7 +50,7 @@ impl Work<'_, '_> {
         }
     }
 
-    /// A message as it would be held. Nothing has changed yet.
+    /// Builds the metadata of a new message, without storing anything.
     pub fn draft(&self, key: Key, content: Hash, message: &Content, terms: &Terms<'_>) -> Result<Box<Held>, Broken> {
         let mut after = Vec::new();
         for cause in terms.after.iter().map(|id| Key::of(id)) {
@@ -78,7 +79,7 @@ impl Work<'_, '_> {
         }))
     }
 
-    /// Gives a draft its place, and stores its content.
+    /// Assigns a new message its sequence number, and stores its content.
     pub fn admit(&mut self, held: &mut Held, message: &Content) {
         held.seq = self.line.next_seq();
         CONTENTS.put(self.tx.records, &self.name.row(&held.slot.to_be_bytes()), message);
@@ -89,7 +90,8 @@ impl Work<'_, '_> {
         self.line.insert(held);
     }
 
-    /// Keeps a message that nobody votes or works on, at the stage that follows from the rest.
+    /// Stores a message that is neither awaiting its quorum nor in flight, in the stage that its other fields imply. A
+    /// message that all its targets have delivered ends instead.
     pub fn place(&mut self, mut held: Box<Held>) {
         let is_broadcast = !held.targets.is_empty();
         if is_broadcast && (held.missing().is_empty() || mutant!(QueueBroadcastOfOne) && !held.done.is_empty()) {
@@ -142,7 +144,7 @@ impl Work<'_, '_> {
         }
     }
 
-    /// After a delivery that was not acknowledged.
+    /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.
     pub fn take_back(&mut self, held: Box<Held>) -> Result<(), Broken> {
         if self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
             return self.bury(held);
@@ -159,7 +161,8 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Into the dead letters or out of them. What comes back stands last, and waits for nothing: that may be what it died of.
+    /// Moves a message into or out of the dead letters. A redriven message goes to the end of the queue and loses its
+    /// causes, because a missing cause may be why it became a dead letter.
     pub fn turn(&mut self, held: &mut Held, turns: u32) {
         held.turns = turns;
         if !held.is_dead() {
@@ -174,7 +177,7 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Does what is due, for so many messages at most.
+    /// Processes the timers that are due, for at most `most` messages.
     pub fn pass_time(&mut self, most: usize) -> Result<(), Broken> {
         for _ in 0..most {
             let Some(&(_, seq)) = self.line.timers.first().filter(|(due, _)| *due <= self.now) else { break };
@@ -202,8 +205,9 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Whether it waits for a message that is not here, or for a later one that is held up too, as in every circle. What merely stands
-    /// behind others is not stuck: a night without consumers must not undo a queue's order.
+    /// Whether a waiting message should become a dead letter: a cause is missing, or is a later message that is itself
+    /// blocked, as happens in every cycle. A message that only waits behind others is not stuck, so that a period
+    /// without consumers does not break the queue's order.
     fn is_stuck(&self, held: &Held) -> bool {
         let moves = |cause: &Held| {
             let is_held_up =
