@@ -20,7 +20,8 @@ use tercet_core::members::{ListedNode, MemberList, owner_of_name};
 
 /// How long a node may take to send its lists. The call that prompted the request waits meanwhile.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most changes that one client follows. Each keeps about a kilobyte until the client is dropped.
+/// The maximum number of membership changes that one client follows. Each keeps about a kilobyte until the client is
+/// dropped.
 const MAX_CHANGES: usize = 10_000;
 
 #[derive(Debug)]
@@ -31,7 +32,8 @@ pub(crate) struct Addresses {
     first: Generation,
 }
 
-/// The clouds between two changes. Callers borrow them from the client, so earlier generations stay.
+/// The clouds' nodes between two membership changes. Callers borrow them from the client, so earlier generations are
+/// never freed.
 #[derive(Debug)]
 struct Generation {
     clouds: Vec<Cloud>,
@@ -68,8 +70,9 @@ impl Addresses {
         clouds.find(|cloud| cloud.nodes.iter().any(|it| it.id.as_str() == node)).map(|cloud| &cloud.name)
     }
 
-    /// The cloud whose bearer value goes to this address. An address gets a cloud's value only if the context, that cloud's own list or
-    /// the caller puts a node of that cloud there. So a cloud gains nothing by listing another's names or addresses.
+    /// The cloud whose bound token is sent to this address. An address gets a cloud's token only if the context, that
+    /// cloud's own member list or the caller puts a node of that cloud there (PROTOCOL.md, "Member lists"). Otherwise a
+    /// cloud could obtain another cloud's token by listing that cloud's names or addresses.
     pub fn cloud_at(&self, node: &str, url: &Url) -> Option<&CloudId> {
         let with = |is_it: &dyn Fn(&Node) -> bool| {
             let mut clouds = self.generations().flat_map(|generation| &generation.clouds);
@@ -121,7 +124,7 @@ impl Addresses {
             before.with_nodes(&address)
         };
         let clouds = context.clouds.iter().zip(self.clouds()).map(next).collect();
-        // The lock keeps other writers out.
+        // This cannot fail, because the lock on `lists` keeps other writers out.
         self.latest().next.set(Box::new(Generation { clouds, next: OnceLock::new() })).is_ok()
     }
 
@@ -144,7 +147,7 @@ impl Addresses {
     }
 }
 
-/// Without recursion, however long the chain is.
+/// Drops the generations in a loop, so that a long chain cannot overflow the stack.
 impl Drop for Addresses {
     fn drop(&mut self) {
         let mut next = self.first.next.take();
@@ -154,7 +157,8 @@ impl Drop for Addresses {
     }
 }
 
-/// The context's nodes that were not removed, at the context's addresses, and then the nodes that have joined.
+/// Applies a member list to a cloud of the context. The result has the context's nodes that were not removed, at the
+/// context's addresses, followed by the nodes that have joined.
 fn listed(context: &Context, cloud: &CloudAddress, list: &MemberList) -> CloudAddress {
     let is_new = |it: &&ListedNode| {
         context.clouds.iter().flat_map(|cloud| &cloud.nodes).all(|known| known.id != it.node)
@@ -179,9 +183,9 @@ impl Client {
         }
     }
 
-    /// Asks any node for news of members, for a caller that does not go through [`Client::send`].
+    /// Asks any node whether the member lists have changed, for a caller that does not go through [`Client::send`].
     pub(crate) async fn ask_for_members(&self) {
-        // Only the answer's header matters.
+        // The body is ignored: the answer's header announces the versions of the member lists.
         let _ = self.send_for(&Route::Any, &Call::get(&["livez"]), Patience::once(FETCH_TIMEOUT)).await;
     }
 }

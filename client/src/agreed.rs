@@ -1,5 +1,6 @@
-//! Reads for an action. One cloud may lie, so whatever is signed, started or reported as done rests on an [`Agreed`] value: one that a
-//! quorum of clouds gave. A refusal counts like a value, so one cloud cannot make up "not found" or "forbidden" either.
+//! Quorum reads. One cloud may lie, so anything that is signed, started or reported as done must rest on an [`Agreed`]
+//! value: one that a quorum of clouds returned. A refusal needs a quorum too, so one cloud cannot make up "not found"
+//! or "forbidden".
 
 use crate::client::{Client, Patience, Route};
 use crate::error::{Error, Outcome};
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The first and the longest pause before a cloud is asked again.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long an answer that is on its way at the deadline may still take.
+/// How long past the deadline the client waits for answers that are still in flight.
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
 /// How many answers of one cloud are compared. Clouds apply a change at different times, so the latest ones alone may never match.
 const MAX_KEPT: usize = 4;
@@ -43,7 +44,7 @@ impl<T> Agreed<T> {
         self.0
     }
 
-    /// A value that follows from this one alone.
+    /// Derives another agreed value. `derive` must depend on nothing but this value.
     pub fn map<U>(self, derive: impl FnOnce(T) -> U) -> Agreed<U> {
         Agreed(derive(self.0))
     }
@@ -69,8 +70,9 @@ impl<T> std::ops::Deref for Agreed<T> {
 pub(crate) struct Undecided<T>(pub Vec<(CloudId, Option<Result<T, Error>>)>);
 
 impl Client {
-    /// Calls `read` for each cloud until a quorum gives the same value, or refuses with the same code. `what` names the value in the
-    /// error that follows if none does within this client's patience. `read` gets [`Route::Only`], which the client's reads take as it is.
+    /// Calls `read` for each cloud until a quorum returns the same value, or refuses with the same code. If that does
+    /// not happen within this client's timeout, the error names the value as `what`. `read` gets a [`Route::Only`], and
+    /// should pass it unchanged to one of the client's reads.
     pub async fn agreed<T, F>(&self, what: &str, read: impl Fn(Route) -> F) -> Result<Agreed<T>, Error>
     where
         T: PartialEq + Clone,
@@ -127,7 +129,7 @@ impl Client {
             let Some((at, pause, answer)) = next else { break };
             let opinion = match &answer {
                 Ok(value) => part(value).map(Ok),
-                // The caller's mistake, whichever cloud is asked.
+                // The caller's input is wrong, so asking another cloud would not help.
                 Err(error @ (Error::Invalid(_) | Error::Context(_))) => return Ok(Err(error.clone())),
                 Err(error) => refusal(error).map(|code| Err(code.to_owned())),
             };
@@ -141,11 +143,11 @@ impl Client {
                     said[at].push_front(opinion);
                 }
             }
-            // A failure to answer does not take back what the cloud said before.
+            // A later failure to answer does not replace the cloud's earlier answer.
             if has_answered(&answer) || !latest[at].as_ref().is_some_and(has_answered) {
                 latest[at] = Some(answer);
             }
-            // Each of them has used up the client's patience already.
+            // No cloud has answered, and each read has already used up the client's retries.
             if latest.iter().all(|it| it.as_ref().is_some_and(|it| !has_answered(it))) {
                 break;
             }
@@ -158,7 +160,7 @@ impl Client {
         Err(Undecided(clouds.into_iter().zip(latest).collect()))
     }
 
-    /// Whether these clouds together decide.
+    /// Whether these clouds form a quorum.
     pub fn is_quorum<'a>(&self, clouds: impl IntoIterator<Item = &'a CloudId>) -> bool {
         match self.addresses().genesis() {
             Some(genesis) => genesis.is_quorum(genesis.set(clouds)),
@@ -167,7 +169,7 @@ impl Client {
     }
 }
 
-/// The code of a refusal that a repetition would not change.
+/// The error's code if it is a final refusal: one that had no effect and that a retry would not change.
 fn refusal(error: &Error) -> Option<&str> {
     match error {
         Error::Refused(problem) if !problem.retryable && problem.outcome == Outcome::None => Some(&problem.code),
@@ -180,7 +182,7 @@ pub(crate) fn has_answered<T>(result: &Result<T, Error>) -> bool {
 }
 
 impl<T> Undecided<T> {
-    /// What each cloud said.
+    /// Describes each cloud's latest result, one per line.
     pub fn describe(&self, value: impl Fn(&T) -> &'static str) -> String {
         let each = self.0.iter().map(|(cloud, latest)| match latest {
             Some(Ok(answer)) => format!("\n  {cloud}: {}", value(answer)),
@@ -201,7 +203,7 @@ impl<T> Undecided<T> {
         Error::NoQuorum(format!("{head}; see `tercet status`{}", self.describe(value)))
     }
 
-    /// The error that tells most, when no cloud has answered.
+    /// The most informative error, for the case that no cloud has answered.
     pub fn silence(self) -> Error {
         let errors = self.0.into_iter().filter_map(|(cloud, latest)| Some((cloud, latest?.err()?)));
         match errors.max_by_key(|(_, error)| (error.outcome() == Outcome::Unknown, error.code().is_some())) {

@@ -9,12 +9,13 @@ use tercet_core::audit::anchors::Method;
 use tercet_core::ids::{CloudId, EventKey, TenantId};
 
 impl Client {
-    /// The latest receipts, and the attempts of the cloud that answers.
+    /// Lists the latest anchor receipts, and the anchoring attempts of the cloud that answers.
     pub async fn anchors(&self, route: &Route) -> Result<Anchors, Error> {
         self.send(route, &Call::get(&["v1", "audit", "anchors"])).await?.json()
     }
 
-    /// Has one cloud anchor a snapshot now. Asking the same cloud again never pays again; asking another one may.
+    /// Makes one cloud anchor a snapshot now. Repeating the call at the same cloud never pays a second fee; at another
+    /// cloud it may.
     pub async fn send_anchor(&self, cloud: &CloudId, snapshot: u64, method: Method) -> Result<(), Error> {
         let path = ["v1", "audit", "snapshots", &snapshot.to_string(), "anchors", method.as_str()];
         self.send(&Route::Only(cloud.clone()), &Call::new(reqwest::Method::PUT, &path)).await.map(drop)

@@ -10,10 +10,10 @@ use tercet_api::erasure::AuditLogListing;
 use tercet_core::ids::TenantId;
 use tercet_core::rejection::Code;
 
-/// A little more than a node waits for a cut.
+/// The timeout of a request for a cut: slightly longer than the node's own wait.
 const CUT_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// What a reader of the audit log finds at its cursor.
+/// The result of reading the audit log at a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resumed {
     Page(AuditLogListing),
@@ -22,7 +22,7 @@ pub enum Resumed {
 }
 
 impl Client {
-    /// The page at a cursor. Two clouds must give the same answer, unless the route names one.
+    /// Reads the page at a cursor. Two clouds must give the same answer, unless the route names a single cloud.
     pub async fn resume_audit_log(
         &self,
         route: &Route,
@@ -87,7 +87,8 @@ impl Client {
         Ok(listing)
     }
 
-    /// Has the clouds cut the audit log now, so that it lists what the answering cloud knows to be confirmed.
+    /// Makes the clouds cut the audit log now, so that it lists every event that the answering cloud knows to be
+    /// confirmed.
     pub async fn make_cut(&self, route: &Route) -> Result<CutMade, Error> {
         let call = Call::new(Method::POST, &["v1", "audit", "cuts"]).attempt_timeout(CUT_TIMEOUT);
         self.send(route, &call).await?.json()

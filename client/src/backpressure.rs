@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// Smaller batches cost little to refuse, and are never held back.
 pub(crate) const LARGE_BYTES: usize = 16 << 10;
-/// How long a refusal counts: the shortest `Retry-After` of an overloaded node.
+/// How long an `overloaded` refusal holds batches back: the shortest `Retry-After` of an overloaded node.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
 /// One client's large batches to one cloud.
@@ -26,13 +26,14 @@ struct Requests {
 #[derive(Debug)]
 struct Refused {
     at: Instant,
-    /// How many other requests were in flight, and at least one. That many may still be sent.
+    /// The number of other requests that were in flight at the refusal, but at least one. That many may still be in
+    /// flight at once.
     limit: usize,
     problem: Box<Problem>,
     retry_after: Option<Duration>,
 }
 
-/// Counts a request until it is answered or cancelled.
+/// A guard that counts a request as in flight until it is answered or cancelled.
 struct InFlight<'a>(&'a Backpressure);
 
 impl Drop for InFlight<'_> {
@@ -55,7 +56,8 @@ impl Backpressure {
     where
         Sent: Future<Output = Result<Answer, Missed>>,
     {
-        // Admission control covers only events. Holding back an acknowledgement, for one, would let its lease expire.
+        // Admission control covers only events. Holding back other calls does harm: a delayed acknowledgement lets its
+        // message's lease expire.
         let is_batch = matches!(&call.path[..], [.., events, batch] if events == "events" && batch == "batch");
         if !is_batch || call.body.as_ref().is_none_or(|(_, body)| body.len() < LARGE_BYTES) {
             return attempt().await;

@@ -15,9 +15,9 @@ use tercet_core::ids::CloudId;
 use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a leader may take to begin; it first flushes its state.
+/// How long a leader may take to start sending a backup. It flushes its state first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// A node that sends nothing for so long has failed.
+/// A download fails if the node sends nothing for this long.
 const SILENCE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -26,20 +26,21 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub struct Download(reqwest::Response);
 
 impl Download {
-    /// The next bytes; `None` at the end.
+    /// Reads the next bytes of the backup; `None` at the end.
     pub async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
         let chunk = timeout(SILENCE, self.0.chunk()).await.map_err(|_| io::Error::other("the node stopped sending"))?;
         chunk.map_err(|error| io::Error::other(format!("the connection broke: {}", cause(&error))))
     }
 }
 
-/// What kind of backup to take.
+/// Options for taking a backup.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct BackupOptions {
-    /// The `backup-policy` to whose recipients the node encrypts it. It then arrives in a `tercet_backup::envelope`.
+    /// The `backup-policy` to whose recipients the node encrypts the backup. It then arrives in a
+    /// `tercet_backup::envelope`.
     pub policy: Option<String>,
-    /// Accept a cloud that is cut off from the others.
+    /// Whether to accept a backup from a cloud that is cut off from the others.
     pub allow_stale: bool,
 }
 
@@ -50,7 +51,7 @@ impl Client {
         self.download_backup_with(route, author, &BackupOptions::default()).await
     }
 
-    /// The same with options. Under a policy, the token of its account is enough.
+    /// Like `download_backup`, with options. With a backup policy, the token of the policy's account is enough.
     pub async fn download_backup_with(
         &self,
         route: &Route,
@@ -74,7 +75,7 @@ impl Client {
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }
-                    // A cloud that was just renewed knows no account yet.
+                    // Try the other nodes after a 401: a cloud that was just renewed knows no account yet.
                     Err(Failure::Refused { problem, .. }) if problem.status == 401 => denial = Some(problem),
                     Err(Failure::Refused { problem, .. }) if !problem.retryable => return Err(Error::Refused(problem)),
                     Err(Failure::Refused { problem, .. }) => refusal = Some(format!("{}: {problem}", node.id)),
@@ -99,12 +100,12 @@ impl Client {
         self.send(&Route::Only(cloud.clone()), &call).await?.json()
     }
 
-    /// The latest backup of one cloud.
+    /// Reads one cloud's record of its latest backup.
     pub async fn backups(&self, route: &Route) -> Result<Backups, Error> {
         self.send(route, &Call::get(&["v1", "backups"])).await?.json()
     }
 
-    /// The same of every cloud that answers at once.
+    /// Reads the record of the latest backup from every cloud. Clouds that fail the first attempt are left out.
     pub async fn cluster_backups(&self) -> Vec<Backups> {
         let ask = |cloud: CloudId| async move {
             let (route, call) = (Route::Only(cloud), Call::get(&["v1", "backups"]));
@@ -114,8 +115,8 @@ impl Client {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// States that a cloud runs on its original disks, so that it signs after a long stop although another cloud is away. Only for
-    /// administrators.
+    /// Declares that a cloud runs on its original disks, not on a restored copy. It then signs again after a long stop,
+    /// even while another cloud is unreachable. Only for administrators.
     pub async fn declare_not_a_copy(&self, cloud: &CloudId) -> Result<NotACopy, Error> {
         let call = Call::new(Method::POST, &["v1", "backups", "not-a-copy"]);
         self.send(&Route::Only(cloud.clone()), &call).await?.json()

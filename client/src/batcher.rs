@@ -9,13 +9,13 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-/// More requests at once would only make each smaller.
+/// The maximum number of concurrent requests. More would only make each batch smaller.
 const MAX_IN_FLIGHT: usize = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub items: usize,
-    /// A larger item is sent alone.
+    /// The maximum size of a batch. A larger item is sent alone.
     pub bytes: usize,
     /// How long a batch waits for one of the requests in flight to end, before it is sent anyway.
     pub wait: Duration,
@@ -30,9 +30,9 @@ pub(crate) struct Batcher<Item, Answer> {
 
 #[derive(Debug)]
 struct Queue<Item, Answer> {
-    /// Each with its size in bytes.
+    /// The queued items, each with its size in bytes and the channel for its answer.
     waiting: Vec<(usize, (Item, oneshot::Sender<Answer>))>,
-    /// Whether a task is draining it.
+    /// Whether a task is draining the queue.
     is_served: bool,
 }
 
@@ -42,12 +42,13 @@ impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
         Arc::new(Self { limits, slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), queue })
     }
 
-    /// A free slot, for a caller that sends its item by itself while nothing is waiting.
+    /// Takes a free request slot, if there is one, for a caller that sends its item directly while nothing is queued.
     pub fn try_slot(&self) -> Option<SemaphorePermit<'_>> {
         self.slots.try_acquire().ok()
     }
 
-    /// Queues an item. `send` answers a batch in its order. Returns `None` if the runtime ended first.
+    /// Queues an item and waits for its answer. `send` sends a batch and returns the answers in the same order. Returns
+    /// `None` if the runtime shut down first.
     pub async fn join<Request, Sent>(self: &Arc<Self>, item: Item, bytes: usize, send: Request) -> Option<Answer>
     where
         Request: FnOnce(Vec<Item>) -> Sent + Clone + Send + 'static,
@@ -60,7 +61,7 @@ impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
             std::mem::replace(&mut queue.is_served, true)
         };
         if !is_served {
-            // In a task of its own, because this caller may give up while others still wait.
+            // Drain the queue in a separate task, because this caller may be cancelled while others still wait.
             tokio::spawn(self.clone().drain(send));
         }
         answered.await.ok()
@@ -73,7 +74,7 @@ impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
         let mut has_more = true;
         while has_more {
             let slot = timeout(self.limits.wait, self.slots.clone().acquire_owned()).await;
-            // Lets callers that are ready now join this batch.
+            // Yield, so that callers that are ready now can join this batch.
             yield_now().await;
             let batch;
             (batch, has_more) = self.take();
@@ -82,14 +83,15 @@ impl<Item: Send + 'static, Answer: Send + 'static> Batcher<Item, Answer> {
             tokio::spawn(async move {
                 // A caller that gave up needs no answer.
                 callers.into_iter().zip(sent.await).for_each(|(caller, answer)| drop(caller.send(answer)));
-                // A caller that sends its next item on this answer joins the others, instead of taking the slot.
+                // Yield before freeing the slot, so that a caller that sends its next item at once joins the next batch
+                // instead of taking the slot alone.
                 yield_now().await;
                 drop(slot);
             });
         }
     }
 
-    /// The items that fit into one request, and whether more are waiting.
+    /// Removes the items that fit into one request from the queue. Also returns whether more are waiting.
     fn take(&self) -> (Vec<(Item, oneshot::Sender<Answer>)>, bool) {
         let mut queue = lock(&self.queue);
         let totals = queue.waiting.iter().take(self.limits.items).scan(0, |total, (bytes, _)| {

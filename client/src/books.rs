@@ -61,7 +61,7 @@ impl Objects {
     }
 }
 
-/// [`Books`], while customers are added.
+/// Builds [`Books`] one customer at a time.
 #[derive(Debug)]
 pub struct Builder {
     pub books: Books,
@@ -110,7 +110,8 @@ impl Builder {
     }
 }
 
-/// The usage of a month, by default the current one. Latencies are measured only if the scenario changes one.
+/// Reads the cluster's usage for a month, by default the current one. Latencies are read only if the scenario changes
+/// one.
 pub async fn of_cluster(
     client: &Client,
     route: &Route,
@@ -149,8 +150,8 @@ pub async fn of_cluster(
     Ok(books)
 }
 
-/// A customer's latency is that of its tenant's service that is closest to its target, by the probes of the last 30 days. Probes decide
-/// SLA credits, and reported requests do not.
+/// Fills in each customer's latency: the p95 of its tenant's service that is worst relative to its target, by the
+/// probes of the last 30 days. Probes are used because they, not reported requests, decide SLA credits.
 async fn measure(client: &Client, route: &Route, books: &mut Books) -> Result<(), OperationError> {
     let services = client.services(route).await?;
     for totals in &mut books.totals {
@@ -173,7 +174,7 @@ async fn measure(client: &Client, route: &Route, books: &mut Books) -> Result<()
     Ok(())
 }
 
-/// `input-tokens (model=gpt-4o)`.
+/// Formats a meter with its dimensions, such as `input-tokens (model=gpt-4o)`.
 fn usage(meter: &str, dimensions: &Dimensions) -> String {
     let pairs: Vec<String> = dimensions.iter().map(|(name, value)| format!("{name}={value}")).collect();
     if pairs.is_empty() { meter.into() } else { format!("{meter} ({})", pairs.join(", ")) }

@@ -6,26 +6,26 @@ use std::error::Error;
 use std::io;
 use tercet_core::time::WallMillis;
 
-/// What each reason is about.
+/// The words with which every explanation begins.
 pub const SUBJECT: &str = "its certificate";
 
-/// How the reason begins if the client or the node has missed a rotation of the TLS authorities.
+/// The start of the explanation if the client or the node has missed a rotation of the TLS authorities.
 pub const OTHER_AUTHORITY: &str = "its certificate is not signed by the authority that this client has";
 
-/// How the reason begins if the certificate is for another host than the one in the address.
+/// The start of the explanation if the certificate is for another host than the one in the address.
 pub const OTHER_HOST: &str = "its certificate does not name";
 
 const RENEW: &str =
     "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
 
-/// What is wrong with the certificate that this failure is about; `None` if it is about something else.
+/// Explains the certificate error behind this failure; `None` if it is not a certificate error.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(rustls::Error::InvalidCertificate(bad)) = error.downcast_ref() {
             return Some(describe(bad));
         }
-        // An I/O error passes over the one that it holds when it is asked for its source.
+        // `io::Error::source` skips the error that it wraps, so unwrap that one explicitly.
         let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = held.map(|held| held as &(dyn Error + 'static)).or_else(|| error.source());
     }
@@ -54,7 +54,7 @@ fn describe(bad: &Bad) -> String {
              again with `tercetd context`"
                 .to_owned()
         }
-        // A new authority has the name of the one that it replaces.
+        // A rotated authority keeps the name of the old one, so a missed rotation shows up as a bad signature.
         Bad::BadSignature => format!(
             "{OTHER_AUTHORITY}; after `tercetd rotate tls`, copy the current ca/client.pem from the cluster folder to this \
              client, or the current certificates to the node"

@@ -5,12 +5,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A group below that of whoever made it.
+/// A control group, nested in the group of the process that created it.
 #[derive(Debug)]
 pub struct Group(PathBuf);
 
 impl Group {
-    /// `None` where this process may make none, or the kernel cannot end one.
+    /// Creates a group. Returns `None` if this process may not, or the kernel lacks `cgroup.kill`.
     pub fn create() -> Option<Self> {
         let group = Self(own()?.join(format!("tercet-{}", std::process::id())));
         fs::create_dir(&group.0).ok()?;
@@ -21,7 +21,7 @@ impl Group {
         can_end.then_some(group)
     }
 
-    /// One that another process has made.
+    /// Refers to a group that another process has created.
     pub fn at(path: &Path) -> Self {
         Self(path.to_owned())
     }
@@ -30,18 +30,18 @@ impl Group {
         &self.0
     }
 
-    /// Puts a process into it, with all that it starts from now on.
+    /// Moves a process into the group. Its future children are members too.
     pub fn take(&self, pid: u32) -> std::io::Result<()> {
         fs::write(self.0.join("cgroup.procs"), pid.to_string())
     }
 
-    /// SIGKILL to all of its members, from the kernel itself.
+    /// Makes the kernel send SIGKILL to all members of the group.
     pub fn kill(&self) {
-        // It may be gone.
+        // The group may already have been removed.
         let _ = fs::write(self.0.join(KILL), "1");
     }
 
-    /// Removes it, unless it has members.
+    /// Removes the group, unless it has members.
     pub fn remove(&self) {
         let _ = fs::remove_dir(&self.0);
     }
@@ -49,7 +49,7 @@ impl Group {
 
 const KILL: &str = "cgroup.kill";
 
-/// The group of this process, as proc(5) tells.
+/// The path of this process's own control group, read from `/proc`.
 fn own() -> Option<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let own = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::"))?);

@@ -27,16 +27,17 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// A cloud that refused connections is asked last for this long.
 const COOL_DOWN: Duration = Duration::from_secs(2);
-/// A cloud that took a request and fell silent, which costs more time to find out again.
+/// A cloud that accepted a request and did not answer is asked last for this long. Finding that out again costs more
+/// time than a refused connection.
 const COOL_DOWN_SILENT: Duration = Duration::from_secs(10);
 /// The most leader hints followed in one visit to a cloud.
 const MAX_HINTS: usize = 3;
-/// An attempt that brings nothing for so long was made at a node that hangs, and its neighbours may as well.
+/// A failed attempt that took this long suggests that the cloud's other nodes hang too, so another cloud is asked next.
 const SILENT: Duration = Duration::from_secs(1);
 /// The shortest attempt worth starting.
 const ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
-/// Who may answer a call.
+/// The clouds that may answer a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Route {
     /// Any cloud, in this client's order of preference.
@@ -47,35 +48,36 @@ pub enum Route {
     Only(CloudId),
 }
 
-/// How long to try.
+/// A retry policy: how long to keep trying a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// Overall; `None` tries for ever.
+    /// The overall timeout; `None` retries forever.
     pub total: Option<Duration>,
-    /// While not a single node accepts connections: then nothing is running, and waiting is idle.
+    /// A shorter timeout for the case that no node has accepted a connection, which suggests that the cluster is not
+    /// running.
     pub nobody_listens: Option<Duration>,
-    /// Whether to ask again after everybody was asked.
+    /// Whether to start another round after all nodes were tried.
     pub again: bool,
 }
 
 impl Patience {
-    /// For a person who waits: gives up early when nothing is running.
+    /// A policy for interactive use: gives up early if no node accepts connections.
     pub fn interactive(total: Duration) -> Self {
         Self { total: Some(total), nobody_listens: Some(Duration::from_millis(1500)), again: true }
     }
 
-    /// Through outages, up to the total.
+    /// A policy that retries through outages, until the total timeout.
     pub fn through_outages(total: Option<Duration>) -> Self {
         Self { total, nobody_listens: None, again: true }
     }
 
-    /// What is left of it after a while.
+    /// This policy with `elapsed` subtracted from its total timeout.
     #[must_use]
     pub(crate) fn after(self, elapsed: Duration) -> Self {
         Self { total: self.total.map(|total| total.saturating_sub(elapsed)), ..self }
     }
 
-    /// Asks everybody once: the caller knows better when to ask again.
+    /// A policy that tries each node once, for a caller with its own retry loop.
     pub fn once(total: Duration) -> Self {
         Self { total: Some(total), nobody_listens: None, again: false }
     }
@@ -88,7 +90,7 @@ pub struct Node {
     pub url: Url,
 }
 
-/// One cloud, with what was learnt about it.
+/// One cloud: its nodes, and the client's routing state for it.
 #[derive(Debug)]
 pub struct Cloud {
     pub name: CloudId,
@@ -100,20 +102,20 @@ pub struct Cloud {
     pub(crate) backpressure: Backpressure,
 }
 
-/// A client of one federation. It is cheap to clone and to use concurrently; clones know what the others learnt.
+/// A client of one cluster. It is cheap to clone and safe to use concurrently. Clones share their routing state.
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
     addresses: Arc<Addresses>,
-    /// Submissions that go together.
+    /// The batchers that combine concurrent event submissions.
     lanes: Arc<Lanes>,
     patience: Patience,
     born: Instant,
-    /// Where unbound calls start; the preferred cloud's index if there is one.
+    /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
     start: usize,
 }
 
-/// What a visit to one cloud brought, when no answer.
+/// The outcome of trying one cloud's nodes without getting an answer.
 struct Miss {
     /// Whether some node accepted the connection.
     listened: bool,
@@ -143,7 +145,8 @@ impl Client {
         Self::connect(Files { context: context.clone(), token: false }, token, preferred, patience)
     }
 
-    /// Like `new`, but authenticated by the root keys of a quorum of clouds, for five minutes. Each cloud gets a pass that opens no other.
+    /// Like `new`, but authenticated by the root keys of a quorum of clouds, for five minutes. Each cloud gets a pass
+    /// that is valid only there, so it cannot reuse the pass at another cloud.
     pub fn with_root_keys(
         context: &Context,
         roots: &[(CloudId, SigningKey)],
@@ -200,7 +203,7 @@ impl Client {
         self.patience
     }
 
-    /// A client with the same connections and another patience.
+    /// A client with the same connections and another retry policy.
     #[must_use]
     pub fn with_patience(&self, patience: Patience) -> Self {
         Self { patience, ..self.clone() }
@@ -217,18 +220,18 @@ impl Client {
         self.addresses.cloud_of(&answer.node).expect("only nodes of these clouds are asked")
     }
 
-    /// Sends the call with this client's own patience.
+    /// Sends the call with this client's own retry policy.
     pub async fn send(&self, route: &Route, call: &Call) -> Result<Answer, Error> {
         self.send_for(route, call, self.patience).await
     }
 
-    /// Sends the call until it is answered, refused for good, or out of time.
+    /// Sends the call until it is answered, gets a refusal that is not retryable, or times out.
     pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
         let begun = Instant::now();
         let deadline = patience.total.map(|total| begun + total);
         let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
-        // What another round has to have left. A cloud without a quorum refuses after seconds; a request that is given up
-        // before that answer leaves open what happened.
+        // The time that must be left to start another round. A cloud without a quorum takes seconds to refuse, and
+        // abandoning a request before that refusal would leave its outcome unknown.
         let mut needed = ATTEMPT_MIN;
         let mut call = std::borrow::Cow::Borrowed(call);
         loop {
@@ -258,7 +261,7 @@ impl Client {
                         unknown |= miss.unknown;
                         ever_listened |= miss.listened;
                         pause = pause.max(miss.retry_after);
-                        // A refusal tells more than a cloud that does not answer at all.
+                        // Prefer a refusal as the reported error: it explains more than a cloud that does not answer.
                         let told = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
                         if !told || miss.problem.is_some() {
                             last = Some((cloud.name.clone(), miss));
@@ -269,7 +272,7 @@ impl Client {
                     break;
                 }
             }
-            // No other cloud took the call, so the one that is cut off may.
+            // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
             if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
                 call.to_mut().headers.remove(at);
                 if deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline) {
@@ -294,8 +297,9 @@ impl Client {
         }
     }
 
-    /// As `send_for`, for what cannot wait until a silent connection is given up: if nothing came back after `silence`, it is
-    /// sent once more, not over connections that brought nothing since. The first answer counts.
+    /// A hedged `send_for`, for calls that cannot wait for a dead connection to time out. If no answer arrives within
+    /// `silence`, the call is sent a second time, without reusing connections that have been silent since the first.
+    /// The first answer wins.
     pub async fn send_in_time(
         &self,
         route: &Route,
@@ -313,9 +317,9 @@ impl Client {
         select_ok([first, send()]).await?.0
     }
 
-    /// Asks the nodes of one cloud in this order, and a leader where a node names one. If there are `others` to ask, it
-    /// leaves at the first node that hangs, with the rest still in `queue`. A refusal for good comes with whether some
-    /// node before may have acted on the call.
+    /// Tries one cloud's nodes from the end of `queue`, and follows leader hints. If `others` says that more clouds
+    /// remain, it stops at the first slow node and leaves the rest in `queue`. A final refusal is returned with a flag
+    /// that says whether an earlier node may have executed the call.
     async fn visit(
         &self,
         cloud: &Cloud,
@@ -338,7 +342,7 @@ impl Client {
             if remaining < ATTEMPT_MIN {
                 break;
             }
-            // Who hangs must leave time for another cloud.
+            // Use only half of the remaining time, so that a node that hangs leaves time for another cloud.
             let share = if others { remaining / 2 } else { remaining };
             let (node, timeout) = (&cloud.nodes[index], call.attempt_timeout.min(share));
             let asked = Instant::now();
@@ -357,7 +361,7 @@ impl Client {
                 }
             };
             match failure {
-                // A neighbour's refusal tells more.
+                // Keep an earlier node's refusal as the reason: it explains more than a failed connection.
                 Failure::Unsent(_) if miss.problem.is_some() => {}
                 Failure::Unsent(why) => miss.why = format!("{}: {why}", node.id),
                 Failure::Lost(why) => {
@@ -380,7 +384,7 @@ impl Client {
                     miss.unknown |= problem.outcome == Outcome::Unknown;
                     miss.why = format!("{}: {problem}", node.id);
                     miss.retry_after = miss.retry_after.max(retry_after);
-                    // The other nodes of the cloud would say the same.
+                    // The cloud's other nodes would give the same refusal, so they are skipped.
                     let same = matches!(
                         problem.code.as_str(),
                         "overloaded"
@@ -396,7 +400,8 @@ impl Client {
                     }
                 }
             }
-            // A cloud without a quorum refuses after seconds, at each of its nodes.
+            // Move on to another cloud after a slow failure: a cloud without a quorum takes seconds to refuse at each
+            // of its nodes.
             if others && asked.elapsed() >= SILENT.min(timeout) {
                 silent = true;
                 cloud.first.store(index + 1, Ordering::Relaxed);
@@ -420,7 +425,7 @@ impl Client {
         let count = self.clouds().len();
         let now_ms = self.born.elapsed().as_millis() as u64;
         let mut order: Vec<&Cloud> = (0..count).map(|step| &self.clouds()[(start + step) % count]).collect();
-        // A stable sort: what is cooling moves to the end, the rest keeps its order.
+        // The sort is stable: clouds that recently failed move to the end, and the rest keep their order.
         order.sort_by_key(|cloud| cloud.cooling_until_ms.load(Ordering::Relaxed) > now_ms);
         Ok(order)
     }
@@ -441,7 +446,8 @@ impl Cloud {
         })
     }
 
-    /// This cloud after a membership change. It keeps what was learnt, and leaves out a node whose address is not a URL.
+    /// This cloud after a membership change. It keeps its routing state, and leaves out a node whose address is not a
+    /// URL.
     pub(crate) fn with_nodes(&self, address: &CloudAddress) -> Self {
         let nodes =
             address.nodes.iter().filter_map(|node| Some(Node { id: node.id.clone(), url: node.url.parse().ok()? }));
@@ -453,7 +459,7 @@ impl Cloud {
         Self { name: self.name.clone(), nodes, first, cooling_until_ms, backpressure }
     }
 
-    /// The one that answered last is at the end, where the next one is taken from.
+    /// The indexes of the nodes as a stack: the node to try first, usually the one that answered last, is at the end.
     fn nodes_in_order(&self) -> Vec<usize> {
         let (count, first) = (self.nodes.len(), self.first.load(Ordering::Relaxed));
         (0..count).rev().map(|step| (first + step) % count).collect()
@@ -464,7 +470,7 @@ impl Cloud {
     }
 }
 
-/// A refusal is an answer too: nobody else has to be waited for.
+/// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.
 fn told(answer: Result<Answer, Error>) -> Result<Result<Answer, Error>, Error> {
     match answer {
         Err(error) if !matches!(error, Error::Refused(_)) => Err(error),
@@ -495,7 +501,7 @@ fn give_up(
             _ => "no node of any cloud answers".to_owned(),
         };
         let advice = match untrusted {
-            // It does listen, and the reason says what helps.
+            // The node is running but its certificate was rejected, and that error carries its own advice.
             true => "see `tercet status`.",
             false => "is it running? Start it with `tercetd up`, or see `tercet status`.",
         };
@@ -503,7 +509,7 @@ fn give_up(
     }
     match problem {
         Some(problem) if problem.code == "not_leader" => Error::NotLeader(problem),
-        // A cloud without a leader cannot act; any other refusal speaks for itself.
+        // These codes mean that the cloud cannot act, and become `NoQuorum`. Any other refusal is returned as it is.
         Some(problem)
             if !problem.code.is_empty()
                 && !matches!(
@@ -517,10 +523,10 @@ fn give_up(
     }
 }
 
-/// Half to all of the pause, so that clients that failed together do not return together.
+/// A random time between half and all of `pause`, so that clients that failed together do not retry together.
 fn jittered(pause: Duration) -> Duration {
     let mut random = [0; 2];
-    // Without random bytes the pause is only less spread.
+    // If the system has no random bytes, the pause merely lacks jitter.
     let _ = getrandom::fill(&mut random);
     let half = pause / 2;
     half + half * u32::from(u16::from_le_bytes(random)) / u32::from(u16::MAX)

@@ -8,7 +8,8 @@ use tercet_api::compliance::{ReportedRequests, RequestReport, SlaFigures, SlaVer
 use tercet_core::ids::CloudId;
 
 impl Client {
-    /// Clouds do not pass reports on, and an alert needs two of them, so call this for every cloud. Repeating it is safe.
+    /// Reports a service's real requests to one cloud. Call it for every cloud: clouds do not forward reports, and an
+    /// alert needs two clouds. Repeating it is safe.
     pub async fn report_requests(&self, cloud: &CloudId, service: &str, report: &RequestReport) -> Result<(), Error> {
         let call = of_service(Method::POST, service, &["requests"])?.json(report);
         self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
@@ -18,7 +19,7 @@ impl Client {
         self.send(route, &of_service(Method::GET, service, &["requests"])?).await?.json()
     }
 
-    /// Nothing is stored.
+    /// Compares the figures with the service's tier, without storing them.
     pub async fn validate_sla(&self, route: &Route, service: &str, figures: &SlaFigures) -> Result<SlaVerdict, Error> {
         self.send(route, &of_service(Method::POST, service, &["validate_sla_compliance"])?.json(figures)).await?.json()
     }

@@ -31,10 +31,10 @@ pub struct ContentsView {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ContentView {
-    /// `None`, like the level, while the asked cloud has votes for it and not its body.
+    /// `None`, like `level`, while the answering cloud has votes for this content but not its body.
     pub content_hash: Option<Hash>,
     pub level: Option<Level>,
-    /// Whether the event's level is about this one.
+    /// Whether the event's level refers to this content.
     pub settled: bool,
     pub envelope: Option<Map<String, Value>>,
     pub votes: Vec<VoteView>,
@@ -56,7 +56,7 @@ pub struct DecisionView {
 }
 
 impl ContentsView {
-    /// Whether an operator has something to decide, or had.
+    /// Whether the event has several contents, so that an operator must choose one or has done so.
     pub fn is_disputed(&self) -> bool {
         self.contents.len() > 1
     }
@@ -70,7 +70,7 @@ impl Client {
 }
 
 impl Draft {
-    /// The plain form of a content that was made here.
+    /// Converts a locally built content with a JSON payload into a draft.
     pub fn of(content: &Content) -> Result<Self, Error> {
         let text = String::from_utf8(content.payload.clone()).map_err(|error| Error::Invalid(error.to_string()))?;
         let payload = RawValue::from_string(text).map_err(|error| Error::Invalid(error.to_string()))?;

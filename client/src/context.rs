@@ -10,9 +10,9 @@ use tercet_core::signature::SigningKey;
 use tercet_core::tenants::Tenant;
 use tercet_core::text::NotText;
 
-/// Where a context is looked for in the working directory and each folder above it.
+/// The path of the context file, searched for in the working directory and each folder above it.
 pub const DEFAULT_PATH: &str = ".tercet/context.toml";
-/// Names the context's file, unless `--context` does.
+/// The environment variable that names the context file. `--context` overrides it.
 pub const ENV: &str = "TERCET_CONTEXT";
 /// The largest file that a context refers to, in bytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -69,12 +69,12 @@ struct File {
     clouds: Vec<CloudAddress>,
 }
 
-/// A context as read: all paths are resolved, no secret is loaded yet.
+/// A parsed context file. All paths are resolved, and no secret is loaded yet.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// The file itself.
+    /// The path of the context file.
     pub path: PathBuf,
-    /// The certificate authority of the clients' plane, PEM.
+    /// The PEM file of the certificate authority that signs the nodes' client listeners.
     pub ca: PathBuf,
     pub token_file: PathBuf,
     pub trust: Option<PathBuf>,
@@ -124,7 +124,7 @@ impl Context {
         let bytes = read_bounded(&self.ca)?;
         match tercet_core::text::decode(&bytes) {
             Ok(pem) if pem.contains(BEGIN) => Ok(pem.into_owned().into_bytes()),
-            // Without a certificate each node would seem to be of another cluster.
+            // Reject the file here. Otherwise every node would seem to belong to another cluster.
             _ => {
                 let why =
                     format!("it contains no PEM certificate; export it in PEM format, which has the line {BEGIN}");
@@ -151,7 +151,7 @@ impl Context {
         read_json(path, read_bounded(path)?)
     }
 
-    /// Where the key and the description of a tenant are kept.
+    /// The paths of a tenant's key and of its description.
     pub fn tenant_files(&self, tenant: &TenantId) -> (PathBuf, PathBuf) {
         let stem = self.folder().join("tenants").join(tenant.as_str());
         let key = match &self.tenant_key {
@@ -211,7 +211,7 @@ fn check(clouds: &[CloudAddress]) -> Result<(), String> {
     Ok(())
 }
 
-/// What people see in the file, however their editor saved it.
+/// Decodes a file's text, whichever encoding its editor used.
 fn text(path: &Path, bytes: Vec<u8>) -> Result<String, ContextError> {
     let text = tercet_core::text::decode(&bytes);
     let invalid = |why: NotText| ContextError::Invalid { path: path.to_owned(), why: why.to_string() };
@@ -223,7 +223,7 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path, bytes: Vec<u8>) -> Res
         .map_err(|error| ContextError::Invalid { path: path.to_owned(), why: error.to_string() })
 }
 
-/// Reads a file that is a secret to this process.
+/// Reads a secret file, after checking that other users cannot read or change it.
 pub(crate) fn read_secret(path: &Path) -> Result<Vec<u8>, ContextError> {
     expect_private(path)?;
     read_bounded(path)
@@ -251,7 +251,7 @@ pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {
         let why = format!("it has {len} bytes, and the limit is {MAX_FILE_BYTES}");
         return Err(ContextError::Invalid { path: path.to_owned(), why });
     }
-    // A pipe or a device has no length.
+    // A pipe or a device reports no length, so the read itself is limited too.
     let (file, mut bytes) = (std::fs::File::open(path), Vec::new());
     let read = file
         .and_then(|file| std::io::Read::read_to_end(&mut std::io::Read::take(file, MAX_FILE_BYTES + 1), &mut bytes));

@@ -19,17 +19,17 @@ pub(crate) struct Credentials {
     pub authorities: Vec<Certificate>,
     /// The token as it was given.
     pub bearer: HeaderValue,
-    /// What is sent in its place; `None` for an unbound token.
+    /// The per-cloud values that are sent in place of the token; `None` for an unbound token.
     pub bound: Option<Bound>,
     /// Counts replacements, so that a request can tell whether it was sent with the current credentials.
     pub generation: u64,
     files: Option<Files>,
 }
 
-/// The files that are read again.
+/// The context from which the token and the certificate authority are reloaded.
 pub(crate) struct Files {
     pub context: Context,
-    /// False if the caller chose a token other than the context's, which must then never be sent in its place.
+    /// Whether the token is reloaded. False if the caller chose its own token, which the context's must never replace.
     pub token: bool,
 }
 
@@ -60,7 +60,7 @@ impl Credentials {
         }
     }
 
-    /// Returns whether the certificate authority changed.
+    /// Reloads the certificate authority, and returns whether it changed.
     pub fn reload_authorities(&mut self) -> bool {
         let read = self.files.as_ref().and_then(|files| files.context.ca_pem().ok());
         let Some(pem) = read.filter(|pem| *pem != self.ca_pem) else { return false };
@@ -86,7 +86,8 @@ fn bound(token: &str, context: &Context) -> Result<Option<Bound>, Error> {
     if let Some(value) = BoundValue::read(token) {
         return Ok(Some([(value.cloud().clone(), bearer(token)?)].into()));
     }
-    // Even a damaged token holds most of its key.
+    // A damaged token still holds most of its secret key, so any text with the prefix is bound or rejected, never sent
+    // as it is (PROTOCOL.md, "Routes").
     if !token.contains(tokens::PREFIX) {
         return Ok(None);
     }

@@ -12,12 +12,12 @@ impl Client {
         self.send(route, &Call::get(&["v1", "dashboard"])).await?.json()
     }
 
-    /// These `rows` of the services whose name contains `search`, or that are placed on a device of that name.
+    /// Reads a range of the services whose name contains `search`, or that are placed on a device of that name.
     pub async fn service_rows(&self, route: &Route, search: &str, rows: Range<usize>) -> Result<ServiceRows, Error> {
         self.send(route, &page("services", search, rows)).await?.json()
     }
 
-    /// These `rows` of the devices whose name contains `search`.
+    /// Reads a range of the devices whose name contains `search`.
     pub async fn device_rows(&self, route: &Route, search: &str, rows: Range<usize>) -> Result<DeviceRows, Error> {
         self.send(route, &page("devices", search, rows)).await?.json()
     }

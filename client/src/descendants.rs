@@ -9,37 +9,38 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often what was killed is looked for again.
+/// The interval between checks for processes that survived SIGKILL.
 const AGAIN: Duration = Duration::from_millis(10);
-/// After so long it is said, and looked for as often.
+/// After this long, surviving processes are logged, and the checks slow to this interval.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// From now on a descendant whose parent ends is a child of this process.
+/// Makes this process a subreaper: an orphaned descendant becomes its child.
 pub fn adopt_orphans() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_child_subreaper(true)?;
     Ok(())
 }
 
-/// Names this process for what it does: `killall tercet` ends who watches a role, and must not take along who then ends what
-/// ran under it.
+/// Renames this process. A supervisor needs its own name, so that `killall tercet` does not also kill the process that
+/// must clean up after the role.
 pub fn take_name(name: &std::ffi::CStr) {
     #[cfg(target_os = "linux")]
-    // It is only a name.
+    // A failed rename is not worth stopping for.
     let _ = nix::sys::prctl::set_name(name);
     #[cfg(not(target_os = "linux"))]
     let _ = name;
 }
 
-/// Sends a signal to all of them.
+/// Sends a signal to all running descendants.
 pub fn signal_all(child: Option<u32>, signal: Signal) {
     for pid in running(child) {
-        // It may have ended meanwhile.
+        // The process may have exited meanwhile.
         let _ = kill(pid, signal);
     }
 }
 
-/// Until none of them is left, however long that takes: nobody else may act beside them.
+/// Kills all descendants, and returns only when none is left. There is no timeout, because a successor must not start
+/// while one of them still runs.
 pub async fn kill_all(child: Option<u32>) {
     let begun = Instant::now();
     let mut said = false;
@@ -63,7 +64,7 @@ pub async fn kill_all(child: Option<u32>) {
     }
 }
 
-/// Collects orphans that have ended.
+/// Reaps orphans that have exited.
 pub fn collect(child: Option<u32>) {
     let me = Pid::this();
     for (pid, parent, _) in processes() {
@@ -73,7 +74,7 @@ pub fn collect(child: Option<u32>) {
     }
 }
 
-/// Those that run; without `/proc`, the child alone.
+/// Lists the running descendants. Without `/proc`, it lists only `child`.
 fn running(child: Option<u32>) -> Vec<Pid> {
     let processes = processes();
     if processes.is_empty() {
@@ -88,12 +89,12 @@ fn running(child: Option<u32>) -> Vec<Pid> {
     processes.iter().filter_map(ours).collect()
 }
 
-/// Every process, its parent, and whether it runs, as proc(5) tells.
+/// Lists every process in `/proc`, with its parent and whether it is alive (not a zombie).
 fn processes() -> Vec<(Pid, Pid, bool)> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let read = |entry: std::fs::DirEntry| {
         let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
-        // The name before the last parenthesis may hold anything, also half a character.
+        // The process name ends at the last parenthesis and may hold any bytes, including invalid UTF-8.
         let stat = std::fs::read(entry.path().join("stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
         let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();

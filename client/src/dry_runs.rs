@@ -7,11 +7,11 @@ use reqwest::Method;
 use std::time::Duration;
 use tercet_api::dry_runs::{DryRunAnswer, DryRunRequest};
 
-/// The largest dry run executes tens of thousands of operations.
+/// The timeout for a dry run of several changes, which may execute tens of thousands of operations.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// `None` if the node is too old to have dry runs.
+    /// Asks one node for a dry run. Returns `None` if the node is too old to support dry runs.
     pub async fn dry_run(&self, route: &Route, request: &DryRunRequest) -> Result<Option<DryRunAnswer>, Error> {
         let mut call = Call::new(Method::POST, &["v1", "dry-runs"]).json(request);
         if request.changes.len() > 1 {

@@ -7,7 +7,7 @@ use tercet_api::kinds::units::note_on_bare_duration;
 
 pub use tercet_api::kinds::units::parse_duration as parse;
 
-/// The same for what a person wrote: refuses shorter times, and says on stderr how a bare number was read.
+/// Parses a duration that a user typed. Rejects one below `shortest`, and says on stderr how a bare number was read.
 pub fn parse_at_least(text: &str, shortest: Duration) -> Result<Duration, String> {
     let duration = parse(text)?;
     if duration < shortest {

@@ -8,12 +8,13 @@ use tercet_api::erasure::{EventErasure, TenantErasure};
 use tercet_core::ids::{EventKey, TenantId};
 
 impl Client {
-    /// What one cloud has left of an event, and on which of its nodes the payload is gone. It also answers before an erasure.
+    /// Reads an event's erasure status at one cloud: the data that remains, and the nodes on which the payload is gone.
+    /// It also answers for an event that is not erased.
     pub async fn event_erasure(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<EventErasure, Error> {
         self.send(route, &event_call(tenant, key, &["erasure"])).await?.json()
     }
 
-    /// How far one cloud and its nodes are with all erasures in a tenant.
+    /// Reads the progress of all erasures in a tenant, at one cloud and its nodes.
     pub async fn tenant_erasure(&self, route: &Route, tenant: &TenantId) -> Result<TenantErasure, Error> {
         self.send(route, &Call::get(&["v1", "tenants", tenant.as_str(), "erasure"])).await?.json()
     }

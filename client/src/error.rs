@@ -4,7 +4,7 @@
 use crate::context::ContextError;
 pub use tercet_api::problem::{Outcome, Problem};
 
-/// An earlier attempt, maybe at another cloud, brought no answer, and this refusal says nothing of it.
+/// Marks a refusal's outcome as unknown, because an earlier attempt got no answer and may have taken effect.
 pub(crate) fn follows_a_lost_attempt(refusal: &mut Problem) {
     refusal.outcome = Outcome::Unknown;
     refusal.detail += " (an earlier attempt brought no answer and may have taken effect)";
@@ -14,22 +14,22 @@ pub(crate) fn follows_a_lost_attempt(refusal: &mut Problem) {
 pub enum Error {
     #[error(transparent)]
     Context(#[from] ContextError),
-    /// What the caller passed cannot be sent; nothing was sent.
+    /// The caller's input is invalid, and nothing was sent.
     #[error("{0}")]
     Invalid(String),
-    /// A server refused for good.
+    /// A server refused the request.
     #[error("{0}")]
     Refused(Box<Problem>),
-    /// Only the leader answers this, and none was found in time.
+    /// Only a Raft leader can answer the request, and none was found in time.
     #[error("{0}")]
     NotLeader(Box<Problem>),
-    /// Nothing happened, because no cloud (or not the asked one) could take it.
+    /// The request had no effect, because no cloud that the route allows could accept it.
     #[error("{0}")]
     NoQuorum(String),
     /// Time ran out while the request may have taken effect. Repeating it is safe.
     #[error("{0}")]
     OutcomeUnknown(String),
-    /// A server's answer makes no sense.
+    /// A server's answer could not be understood.
     #[error("the answer of {node} is not understood: {why}; client and cluster may be of different versions")]
     Protocol { node: String, why: String },
 }
@@ -53,7 +53,7 @@ impl Error {
         }
     }
 
-    /// The same after an attempt that may have taken effect.
+    /// Adjusts this error for the case that an earlier attempt may have taken effect: its outcome becomes unknown.
     #[must_use]
     pub(crate) fn after_a_lost_attempt(self) -> Self {
         match self {
@@ -82,7 +82,7 @@ impl Error {
 pub enum OperationError {
     #[error(transparent)]
     Call(#[from] Error),
-    /// The state of the cluster does not allow it, and nothing was changed.
+    /// The state of the cluster does not allow the operation, and nothing was changed.
     #[error("{0}")]
     Refused(String),
     #[error("{0}")]

@@ -33,11 +33,11 @@ use tokio::time::Instant;
 
 /// The longest page of a list.
 pub const MAX_PAGE: u32 = tercet_api::events::MAX_PAGE as u32;
-/// How long one long-poll may take; a longer wait is several.
+/// The maximum duration of one long poll. A longer wait uses several.
 const POLL: Duration = Duration::from_secs(20);
 /// How long one node may take to answer a batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// What an answer may take beyond the wait that was asked for.
+/// The extra time allowed for an answer, beyond the requested wait.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// An event in the plain form, before it is signed.
@@ -70,7 +70,7 @@ pub struct EventView {
     pub level: Level,
     pub marks: Marks,
     pub content_hash: Option<Hash>,
-    /// What the origin cloud assigned; shown as it came.
+    /// The envelope that the origin cloud added, as the server sent it.
     pub envelope: Option<Map<String, Value>>,
     pub votes: Vec<VoteView>,
     #[serde(flatten)]
@@ -106,7 +106,7 @@ pub struct Page {
     pub next: Option<u64>,
 }
 
-/// What is wanted before a wait ends.
+/// The level that a caller waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
     Final,
@@ -140,8 +140,7 @@ pub struct BatchItem {
 pub type ItemResult = Result<Receipt, Box<Problem>>;
 
 impl Draft {
-    /// The content that this draft fixes, read by the same code as on the server, so both sides
-    /// hash the same bytes.
+    /// Builds the draft's canonical content with the same code as the server, so that both sides hash the same bytes.
     pub fn content(&self, tenant: &TenantId) -> Result<Content, Error> {
         read_plain(tenant, &self.json(None))
     }
@@ -173,14 +172,14 @@ impl Draft {
 }
 
 impl Client {
-    /// Signs and submits one event. Repeating it is safe: the key decides. Those that are submitted while others are under way
-    /// go together in one request.
+    /// Signs and submits one event. Repeating it is safe, because events are deduplicated by key. Concurrent
+    /// submissions are batched into one request.
     pub async fn submit(&self, route: &Route, signer: &Signer, draft: &Draft) -> Result<Receipt, Error> {
         let (route, signer) = (route.clone(), signer.clone());
         self.submit_with_others(Kind { route, signer, wait: None }, draft).await
     }
 
-    /// The same, and waits for its level. At the end of the wait the receipt tells the one that was reached.
+    /// Like `submit`, and waits for a level. If the wait times out, the receipt has the level reached so far.
     pub async fn submit_and_wait(
         &self,
         route: &Route,
@@ -192,8 +191,8 @@ impl Client {
         self.submit_with_others(Kind { route, signer, wait: Some(wait) }, draft).await
     }
 
-    /// Submits a batch under one signature. Each event has its own result, in order. With a wait the answer comes when
-    /// all of them have that level, or at its end, and tells what was reached.
+    /// Submits a batch under one signature, and returns one result per event, in order. With `wait`, it returns when
+    /// all events have that level or the wait times out, and each receipt has the level reached.
     pub async fn submit_batch(
         &self,
         route: &Route,
@@ -218,7 +217,7 @@ impl Client {
         wait: Option<(Wait, Duration)>,
         patience: Patience,
     ) -> Result<Vec<ItemResult>, Error> {
-        // Where nothing else would be tried, a batch that would be held back is not even signed.
+        // If backpressure would hold the batch back and no other cloud or retry is allowed, fail before signing it.
         if let Route::Only(cloud) = route
             && !patience.again
             && let Some((problem, _)) = self.cloud(cloud)?.backpressure.refusal()
@@ -232,7 +231,7 @@ impl Client {
             batch_signature: signer.sign_batch(&contents),
         };
         let path = ["v1", "tenants", signer.tenant().as_str(), "events", "batch"];
-        // Repeating it is safe: each event's key decides.
+        // Retries are safe, because events are deduplicated by key.
         let mut call = Call::new(Method::POST, &path).json(&batch).attempt_timeout(BATCH_TIMEOUT);
         if let Some(wait) = wait {
             call = waiting(call, wait);
@@ -254,9 +253,8 @@ impl Client {
         self.send(route, &event_call(tenant, key, &[])).await?.json()
     }
 
-    /// Waits until the event reaches the level, at whichever cloud answers. When the time is over,
-    /// or the event is QUARANTINED and will hardly move again, the view is returned as it is; the
-    /// caller looks at its level.
+    /// Waits until the event reaches the level, at whichever cloud answers. It also returns when the time is over, when
+    /// the event is QUARANTINED, or when it is FINAL and a cloud is down, so the caller must check the level.
     pub async fn wait_for(
         &self,
         route: &Route,
@@ -274,9 +272,9 @@ impl Client {
             match self.send_for(route, &call, patience).await {
                 Ok(answer) => {
                     let view: EventView = answer.json()?;
-                    // A level is about a content, which may still be on its way to this cloud.
+                    // A cloud can know the level before the content has reached it, so wait for the content too.
                     let met = wait.is_met_by(view.level) && view.content_hash.is_some();
-                    // Nothing is SEALED while a cloud is down.
+                    // An event cannot become SEALED while a cloud is down, so FINAL then ends the wait.
                     let is_best = view.level == Level::Final && view.content_hash.is_some();
                     if met || view.level == Level::Quarantined || over() || (is_best && self.down().await.is_some()) {
                         return Ok(view);
@@ -291,8 +289,8 @@ impl Client {
         }
     }
 
-    /// Waits until a quorum of clouds reports this level for this content, or for any. The level in a receipt or a view is one
-    /// cloud's word.
+    /// Waits until a quorum of clouds reports this level for `content`, or for any content if that is `None`. The level
+    /// in a receipt or a view comes from a single cloud, which could lie.
     pub async fn confirm_level(
         &self,
         tenant: &TenantId,
@@ -315,8 +313,8 @@ impl Client {
         }
     }
 
-    /// The levels of many contents in one question: `None` for events that the cloud does not know, QUARANTINED once another
-    /// content was confirmed under the same key.
+    /// Reads the levels of many contents in one request. A level is `None` for an event that the cloud does not know,
+    /// and QUARANTINED once another content was confirmed under the same key.
     pub async fn levels(
         &self,
         route: &Route,
@@ -339,7 +337,7 @@ impl Client {
         Err(Error::Protocol { node: answer.node, why: format!("{} levels for {} events", levels.len(), events.len()) })
     }
 
-    /// One page of a cloud's list of events, in its order of arrival there, and which cloud it is.
+    /// Reads one page of a cloud's events, in their order of arrival there. Also returns the cloud that answered.
     pub async fn list(
         &self,
         route: &Route,
@@ -359,12 +357,12 @@ impl Client {
         Ok((self.cloud_of(&answer).clone(), answer.json()?))
     }
 
-    /// The bytes of the event's certificate; only a leader hands it out.
+    /// Downloads the event's certificate. Only a Raft leader serves it.
     pub async fn certificate(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<Bytes, Error> {
         Ok(self.send(route, &event_call(tenant, key, &["certificate"])).await?.body)
     }
 
-    /// This cloud's operator confirms or rejects a content; it counts for that cloud alone.
+    /// Confirms or rejects a content as the operator of one cloud. It sets only that cloud's vote.
     pub async fn decide(
         &self,
         cloud: &CloudId,
@@ -386,7 +384,7 @@ fn read_plain(tenant: &TenantId, json: &RawValue) -> Result<Content, Error> {
     read.map(|(content, _)| content).map_err(|error| Error::Invalid(error.to_string()))
 }
 
-/// Answered once the event has the level, or after so long.
+/// Turns a call into a long poll, which is answered once the event has the level or after `limit`.
 fn waiting(call: Call, (wait, limit): (Wait, Duration)) -> Call {
     call.query("wait", wait.as_str()).query("timeoutMs", limit.as_millis()).attempt_timeout(limit + GRACE)
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tercet_api::evidence::{Evidence, EvidenceList};
 
-/// Not [`Evidence`] itself, because programs take its id and cloud as texts.
+/// A summary of one piece of evidence. Unlike [`Evidence`], it has its id and cloud as strings, which callers rely on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvidenceSummary {
     pub id: String,

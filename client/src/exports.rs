@@ -1,5 +1,6 @@
-//! Reads what a user passes on to others. A proof is verified, and must be about what was asked for. A closed invoice or a page of the
-//! audit log carries no proof, so it comes from a quorum of clouds.
+//! Reads proofs and records that a user passes on to third parties. A proof is verified, and must be about the
+//! requested subject. A closed invoice or a page of the audit log carries no proof, so it comes from a quorum of
+//! clouds.
 
 use crate::agreed::Agreed;
 use crate::client::{Client, Route};
@@ -30,19 +31,20 @@ pub enum Proof<'a> {
     Evidence(&'a str),
 }
 
-/// A proof that verifies, and is about what was asked for.
+/// A proof that verifies and is about the requested subject.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct CheckedProof {
     pub bytes: Bytes,
     /// The event, if the proof is its certificate.
     pub event: Option<Verified>,
-    /// The trust bundle that it needs, if the given one lacks a cloud's newer keys. Their root keys have signed those.
+    /// An updated trust bundle, if the proof needs keys that the given one lacks. The clouds' root keys have signed the
+    /// new keys.
     pub newer_trust: Option<TrustBundle>,
 }
 
 impl Proof<'_> {
-    /// Fails unless the bytes verify and prove exactly this.
+    /// Fails unless the bytes verify and prove exactly the requested subject.
     pub fn check(self, bytes: &[u8], trust: &TrustBundle) -> Result<(), String> {
         self.open(bytes, trust).map(drop)
     }
@@ -58,7 +60,7 @@ impl Proof<'_> {
             Self::Certificate(tenant, key) => {
                 is_of(certified.insert(Certificate::verify(bytes, trust).map_err(|refused| refused.0)?), tenant, key)
             }
-            // The text form may have any words around it.
+            // The text form is refused, because a cloud could surround it with arbitrary unverified text.
             Self::Evidence(_) if !is_binary(bytes) => return Err("it is not in the binary form".into()),
             Self::Evidence(id) => {
                 let checked = verify(bytes, trust).map_err(|why| why.to_string())?;
@@ -84,7 +86,8 @@ impl Proof<'_> {
         if matches { Ok(certified) } else { Err("it proves something other than what was asked for".into()) }
     }
 
-    /// The error for a false proof. It has a node's code, so that the CLI and the proxy report it as a refusal.
+    /// The error for an invalid proof. It uses the nodes' code `bad_signature`, so that the CLI and the proxy report it
+    /// as a refusal.
     fn refuse(self, why: &str) -> Error {
         let what = match self {
             Self::Certificate(..) | Self::Snapshot(_) => "certificate",
@@ -106,8 +109,8 @@ impl Proof<'_> {
 }
 
 impl Client {
-    /// Fetches a proof and checks it. After a false one or a refusal, the other clouds that the route allows are asked, so that one
-    /// cloud cannot hide a proof. If the only proofs are false, the error's code is `bad_signature`.
+    /// Fetches a proof and verifies it. After an invalid proof or a refusal, the other clouds that the route allows are
+    /// asked, so that one cloud cannot hide a proof. If all proofs are invalid, the error's code is `bad_signature`.
     pub async fn proof(&self, route: &Route, trust: &TrustBundle, proof: Proof<'_>) -> Result<CheckedProof, Error> {
         let mut outcome = self.checked_proof(route, trust, proof).await;
         // After any other error, every cloud has been asked already.
@@ -131,7 +134,7 @@ impl Client {
         outcome
     }
 
-    /// One cloud's answer as it came, for a caller without a trust bundle.
+    /// Fetches a proof from one cloud without verifying it, for a caller without a trust bundle.
     pub async fn unverified_proof(&self, route: &Route, proof: Proof<'_>) -> Result<Bytes, Error> {
         match proof {
             Proof::Certificate(tenant, key) => self.certificate(route, tenant, key).await,
@@ -154,12 +157,14 @@ impl Client {
         Ok(CheckedProof { bytes, event, newer_trust: Some(trust) })
     }
 
-    /// Like [`Client::invoice`]. A quorum gives the invoice's status, and all of a closed one. The lines of a draft are one cloud's.
+    /// Like [`Client::invoice`], but a quorum must agree on the invoice's status, and on the whole invoice once it is
+    /// closed. The lines of a draft come from one cloud.
     pub async fn confirmed_invoice(&self, customer: &str, month: Option<Month>) -> Result<InvoiceView, Error> {
         let read = |route| async move { self.invoice(&route, customer, month).await };
         let settled = |view: &InvoiceView| {
             let closed = (view.status != InvoiceStatus::Draft).then(|| view.invoice.clone());
-            // A draft's amounts move while it is read, but it names the seller and the bank account.
+            // A draft's amounts change while it is read, but its seller and bank account must agree, so that one cloud
+            // cannot redirect a payment.
             let payee = (view.invoice.seller.clone(), view.invoice.note.clone());
             Some((view.number.clone(), view.invoice.number(), view.status, closed, payee))
         };
@@ -178,7 +183,7 @@ impl Client {
     }
 }
 
-/// How much an answer tells. A cloud that does not know an event may only lag.
+/// Ranks answers by how informative they are, highest best. `unknown_event` ranks low, because that cloud may only lag.
 fn rank(answer: &Result<CheckedProof, Error>) -> u8 {
     match answer.as_ref().map_err(Error::code) {
         Err(None) => 0,

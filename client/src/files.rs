@@ -6,18 +6,18 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Who may read a new file.
+/// The read permissions of a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readers {
-    /// Whom the process's umask lets.
+    /// Any user that the process's umask allows.
     Anybody,
     Owner,
 }
 
-/// Writes the file, in place of one that is there. That one's permissions stay, unless the new one is for its owner alone.
-/// What is no regular file (`/dev/stdout`, a pipe) is written to as it is.
+/// Writes a file, atomically replacing an existing one. The old file's permissions are kept, unless `readers` is
+/// `Owner`. A path that is not a regular file (`/dev/stdout`, a pipe) is written to directly.
 pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
-    // A link stays one: the file that it names is replaced.
+    // Resolve symbolic links, so that the target is replaced and the link stays.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(path).ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
@@ -26,7 +26,7 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     let kept = old.as_ref().filter(|_| readers == Readers::Anybody).map(fs::Metadata::permissions);
     let placed = Fresh::write(path, bytes, readers, kept).and_then(|fresh| fresh.rename(path));
     match placed {
-        // The folder takes no other file, or this one is mounted by itself.
+        // Overwrite in place if the folder is not writable, or the file is a mount point.
         Err(error) if old.is_some() && is_about_the_folder(&error) => {
             let mut file = OpenOptions::new().write(true).truncate(true).open(path)?;
             file.write_all(bytes)?;
@@ -36,10 +36,10 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     }
 }
 
-/// Writes a file that is not there yet; one that is there stays, and is an error.
+/// Atomically creates a file. Fails if the file exists, and leaves it unchanged.
 pub fn create(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     let fresh = Fresh::write(path, bytes, readers, None)?;
-    // Unlike a rename, a link never replaces.
+    // Unlike a rename, a hard link never replaces an existing file.
     fs::hard_link(&fresh.0, path)?;
     sync_folder(path);
     Ok(())
@@ -49,7 +49,7 @@ fn is_about_the_folder(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy)
 }
 
-/// A complete file under a name of its own, which goes with it.
+/// A fully written temporary file. Dropping it removes the temporary name.
 struct Fresh(PathBuf);
 
 impl Fresh {
@@ -57,7 +57,7 @@ impl Fresh {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let name = format!(".tercet-{}-{}.new", std::process::id(), COUNT.fetch_add(1, Relaxed));
         let fresh = Self(folder(path).join(name));
-        // One may be left of a process that had this number.
+        // An earlier process with the same PID may have left a file of this name.
         let _ = fs::remove_file(&fresh.0);
         let mut options = OpenOptions::new();
         options.write(true).create_new(true);
@@ -83,7 +83,7 @@ impl Fresh {
 
 impl Drop for Fresh {
     fn drop(&mut self) {
-        // After a rename there is none.
+        // After a rename, the temporary name no longer exists.
         let _ = fs::remove_file(&self.0);
     }
 }
@@ -92,7 +92,8 @@ fn folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Not every file system can, and then the name is as durable as it gets there.
+/// Syncs the folder of `path`, to make a new name durable. Errors are ignored, because not every file system can sync a
+/// folder.
 fn sync_folder(path: &Path) {
     let _ = File::open(folder(path)).and_then(|folder| folder.sync_all());
 }

@@ -21,14 +21,14 @@ use tokio::time::Instant;
 
 /// The longest wait for a TCP connection and its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a connection may carry nothing until the other end is asked for a sign of life, and how long that may take.
+/// The idle time before an HTTP/2 keep-alive ping, and the timeout for its reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The largest answer that is read, in bytes.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 /// The longest pause that a server's Retry-After may ask of us.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A request, independent of the node that will get it.
+/// A request, independent of the node that it is sent to.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub method: Method,
@@ -46,7 +46,7 @@ pub struct Call {
 pub struct Answer {
     pub status: u16,
     pub body: Bytes,
-    /// Which node gave it, for messages.
+    /// The node that answered, for use in messages.
     pub node: String,
 }
 
@@ -55,17 +55,17 @@ pub struct Answer {
 pub enum Failure {
     /// No connection: the node certainly did not see the request.
     Unsent(String),
-    /// The request left, and no answer came back.
+    /// The request was sent, and no answer came back.
     Lost(String),
     /// The node refused.
     Refused { problem: Box<Problem>, retry_after: Option<Duration> },
 }
 
-/// The same, and what else was learnt by it.
+/// A `Failure`, and whether the node's certificate caused it.
 #[derive(Debug)]
 pub(crate) struct Missed {
     pub failure: Failure,
-    /// The node is there, and shows a certificate that cannot be used.
+    /// Whether the node is reachable but presented a certificate that cannot be used.
     pub untrusted: bool,
 }
 
@@ -75,11 +75,12 @@ impl From<Failure> for Missed {
     }
 }
 
-/// A time that one ordinary request may take.
+/// The default timeout of one attempt at one node.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Call {
-    /// Prefers any other cloud to one that is cut off. A queue's home does not learn there that it was replaced.
+    /// Prefers any other cloud to one that is cut off from the rest. A cut-off cloud would not learn that it was
+    /// replaced as a queue's home.
     #[must_use]
     pub fn avoiding_cut_off(mut self) -> Self {
         self.headers.push((tercet_api::health::UNLESS_CUT_OFF_HEADER, "true".into()));
@@ -107,7 +108,7 @@ impl Call {
         self
     }
 
-    /// As `query`, but only if the value says something.
+    /// Like `query`, but omits an empty value.
     #[must_use]
     pub fn query_unless_empty(self, name: &'static str, value: &str) -> Self {
         if value.is_empty() { self } else { self.query(name, value) }
@@ -120,7 +121,7 @@ impl Call {
         self
     }
 
-    /// Names the command, so that a repetition is answered and not executed again.
+    /// Adds a random idempotency key, so that a retry gets the first result instead of being executed again.
     #[must_use]
     pub fn once(mut self) -> Self {
         let mut key = [0; 16];
@@ -158,10 +159,10 @@ impl Answer {
 #[derive(Debug, Clone)]
 pub struct Transport {
     credentials: Arc<Mutex<Credentials>>,
-    /// Tells which cloud a node belongs to.
+    /// Maps each node to its cloud, to choose the bound token.
     addresses: Option<Arc<Addresses>>,
     https_only: bool,
-    /// By the node's address.
+    /// The connection pools, by node address.
     pools: Arc<Mutex<HashMap<Url, Arc<Pool>>>>,
     on_stale: Arc<OnceLock<StaleHook>>,
 }
@@ -180,9 +181,9 @@ impl std::fmt::Debug for StaleHook {
 #[derive(Debug)]
 struct Pool {
     client: reqwest::Client,
-    /// When the node answered last, or these connections were new.
+    /// When the node last answered, or else when this pool was created.
     heard: Mutex<Instant>,
-    /// The member lists that the node announced last, until the client has looked at them.
+    /// The versions of the member lists in the node's latest answer, until the client takes them.
     member_versions: Mutex<Option<HeaderValue>>,
 }
 
@@ -198,17 +199,17 @@ impl Transport {
         let credentials = Arc::new(Mutex::new(Credentials::new(ca_pem, token, files)?));
         let this =
             Self { credentials, addresses: None, https_only: true, pools: Arc::default(), on_stale: Arc::default() };
-        // What is wrong with the authority is told now, and not as a node that does not answer.
+        // Build a client now, so that a bad certificate authority is reported here and not as an unreachable node.
         this.client().map_err(|error| Error::Invalid(format!("cannot set up TLS: {}", cause(&error))))?;
         Ok(this)
     }
 
-    /// The same transport for the nodes of these clouds.
+    /// This transport, with the addresses that map nodes to clouds.
     pub(crate) fn among(self, addresses: Arc<Addresses>) -> Self {
         Self { addresses: Some(addresses), ..self }
     }
 
-    /// Sends these values in place of the token.
+    /// Sets the per-cloud values that are sent in place of the token.
     pub(crate) fn bind(&self, bound: Bound) {
         lock(&self.credentials).bound = Some(bound);
     }
@@ -226,7 +227,7 @@ impl Transport {
         }
     }
 
-    /// For nodes that a test plays without TLS.
+    /// A transport without TLS, for tests with mock nodes.
     #[cfg(test)]
     pub(crate) fn plain() -> Self {
         Self::plain_with("token", None)
@@ -277,8 +278,8 @@ impl Transport {
         versions.to_str().ok().map(str::to_owned)
     }
 
-    /// Nobody uses connections any more that brought nothing since then: whatever made one silent may have met them all. What
-    /// is under way on them goes on.
+    /// Drops the connection pools of all nodes that have not answered after `since`, because the fault that silenced
+    /// one connection may have hit them all. Requests in flight continue.
     pub fn forget_silent(&self, since: Instant) {
         lock(&self.pools).retain(|_, pool| *lock(&pool.heard) > since);
     }
@@ -288,7 +289,8 @@ impl Transport {
         self.attempt_noting(node, base, call, timeout).await.map_err(|missed| missed.failure)
     }
 
-    /// The same for who tells people what helps.
+    /// Like `attempt`, but the error also says whether the node's certificate was rejected, for better advice to the
+    /// user.
     pub(crate) async fn attempt_noting(
         &self,
         node: &str,
@@ -323,12 +325,12 @@ impl Transport {
         Err(Failure::Refused { problem: Box::new(problem(status.as_u16(), &headers, &body)), retry_after }.into())
     }
 
-    /// Opens an endless answer. Only the head is awaited, for at most `timeout`.
+    /// Opens a streaming response. Only the headers are awaited, for at most `timeout`.
     pub async fn open(&self, base: &Url, call: &Call, timeout: Duration) -> Result<reqwest::Response, Failure> {
         self.open_at("", base, call, timeout).await
     }
 
-    /// The same for a node whose name is known.
+    /// Like `open`, for a node whose name is known.
     pub(crate) async fn open_at(
         &self,
         node: &str,
@@ -356,7 +358,8 @@ impl Transport {
         Err(Failure::Refused { problem: Box::new(problem(status, &headers, &body)), retry_after })
     }
 
-    /// Sends the request, and once more if the credentials failed and have been replaced. The first attempt had no effect then.
+    /// Sends the request, and repeats it once if the credentials failed and have since been replaced. That is safe,
+    /// because a rejected token or certificate means that the first attempt had no effect.
     async fn start(
         &self,
         node: &str,
@@ -370,12 +373,12 @@ impl Transport {
             Ok(response) if response.status() == StatusCode::UNAUTHORIZED => lock(&self.credentials).reload_token(),
             Err(Missed { untrusted: true, .. }) => {
                 lock(&self.credentials).reload_authorities();
-                // A pool keeps the authority that it was built with.
+                // Drop the pool, because it keeps the certificate authority that it was built with.
                 lock(&self.pools).remove(base);
             }
             _ => return first,
         }
-        // A concurrent request may have been the one that read the new file.
+        // Compare generations, because a concurrent request may have been the one that reloaded the file.
         if lock(&self.credentials).generation == generation {
             return first;
         }
@@ -414,13 +417,14 @@ impl Transport {
         })?;
         *lock(&pool.heard) = Instant::now();
         *lock(&pool.member_versions) = response.headers().get(VERSIONS_HEADER).cloned();
-        // If it was forgotten meanwhile, it was only slow. A new connection for each request would double the wait.
+        // Restore the pool if `forget_silent` dropped it meanwhile: it was only slow. A new connection for each request
+        // would double the wait.
         lock(&self.pools).insert(base.clone(), pool);
         Ok(response)
     }
 }
 
-/// Without one no connection can be made, not even one without TLS.
+/// Installs the rustls crypto provider. reqwest needs one for every connection, even without TLS.
 pub(crate) fn install_provider() {
     static PROVIDER: Once = Once::new();
     PROVIDER.call_once(|| {
@@ -429,8 +433,8 @@ pub(crate) fn install_provider() {
     });
 }
 
-/// Decodes a refusal. An answer that is no problem document (a proxy's, say) becomes one whose
-/// outcome is unknown if the server failed.
+/// Decodes a refusal. A response that is not a problem document, such as a proxy's, is converted into one, with an
+/// unknown outcome if its status is 5xx.
 fn problem(status: u16, headers: &HeaderMap, body: &[u8]) -> Problem {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if content_type.starts_with(MEDIA_TYPE)
@@ -457,7 +461,8 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
 }
 
-/// The innermost cause: it names what happened, the outer ones only where and for which address.
+/// The message of an error's innermost cause. It names the fault, while the outer errors only add context such as the
+/// URL.
 pub(crate) fn cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(inner) = innermost.source() {

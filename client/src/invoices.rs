@@ -7,7 +7,8 @@ use tercet_api::billing::{InvoiceView, Invoices, UsageReport, UsageReports};
 use tercet_core::billing::Month;
 
 impl Client {
-    /// A customer's usage by each event's own month; by default in the current one.
+    /// Reads a customer's usage for a month, by default the current one. Each event counts in the month of its own
+    /// time.
     pub async fn usage_report(
         &self,
         route: &Route,

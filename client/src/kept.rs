@@ -14,19 +14,19 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 
-/// How long a keeper may take to end what it keeps, after it was told.
+/// How long the supervisor may take beyond the deadline to stop the command, before it is killed itself.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a command is run for.
+/// The kind of command that is supervised.
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     Role,
     Hook,
-    /// With its standard input.
+    /// A job, with the bytes for its standard input.
     Job(&'a [u8]),
 }
 
-/// A command that is kept.
+/// A command that runs under a supervisor process.
 pub struct Kept {
     child: Child,
     orders: ChildStdin,
@@ -34,8 +34,8 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Starts the command with these variables; it may run for so long at first. This process has no other children: if the
-    /// keeper is killed, it ends them all.
+    /// Starts the command with these environment variables and an initial deadline of `left` from now. This process
+    /// must have no other children: if the supervisor is killed, this process kills all of its descendants.
     pub async fn start<S: AsRef<OsStr>>(
         command: &[S],
         env: &[(&str, String)],
@@ -45,7 +45,8 @@ impl Kept {
         Self::launch(Purpose::Role, command, env, left).await
     }
 
-    /// The same for a job, which reads `input` on its standard input. Several may run at once; if a keeper is killed, all end.
+    /// Like `start`, for a job that reads `input` on its standard input. Several jobs may run at once, but if one's
+    /// supervisor is killed, all are killed.
     pub async fn job<S: AsRef<OsStr>>(
         command: &[S],
         env: &[(&str, String)],
@@ -56,7 +57,7 @@ impl Kept {
         Self::launch(Purpose::Job(input), command, env, left).await
     }
 
-    /// The same for a hook: it reads nothing, and what it leaves running when it ends by itself goes on.
+    /// Like `start`, for a hook. A hook gets no input, and its background processes keep running if it exits by itself.
     pub async fn hook(hook: &[String], env: &[(&str, String)], left: Duration) -> std::io::Result<Self> {
         Self::launch(Purpose::Hook, hook, env, left).await
     }
@@ -67,7 +68,7 @@ impl Kept {
         env: &[(&str, String)],
         left: Duration,
     ) -> std::io::Result<Self> {
-        // Counted from now, however long the start takes.
+        // Compute the deadline now, so that a slow start of the process does not extend it.
         let mut first = until(left);
         let (is_hook, is_job) = (matches!(purpose, Purpose::Hook), matches!(purpose, Purpose::Job(_)));
         if let Purpose::Job(input) = purpose {
@@ -81,9 +82,10 @@ impl Kept {
             .arg(std::process::id().to_string())
             .arg("--")
             .args(command);
-        // Signals for this process's group are not for it.
+        // A process group of its own keeps the supervisor from getting signals that are sent to this process's group.
         keeper.process_group(0).stdin(Stdio::piped());
-        // Writing where nobody reads any more would end the command, or let it fail. A job has to fail then: its output is lost.
+        // Discard output that has no reader, because writing it would kill the command or make it fail. A job keeps its
+        // closed stdout: its output is lost, so it has to fail.
         if !is_job && is_closed(std::io::stdout()) {
             keeper.stdout(Stdio::null());
         }
@@ -100,12 +102,13 @@ impl Kept {
         Ok(this)
     }
 
-    /// The command may run for so long from now.
+    /// Sets the command's deadline to `left` from now.
     pub async fn allow(&mut self, left: Duration) {
         self.tell(&until(left)).await;
     }
 
-    /// The exit code, once the command has ended by itself. Of a command without a keeper nothing is left either.
+    /// Waits for the command to exit, and returns its exit code. If the supervisor was killed, it returns 1, and first
+    /// kills the remaining descendants unless the command is a hook.
     pub async fn ended(&mut self) -> i32 {
         match self.child.wait().await.ok().and_then(|status| status.code()) {
             Some(code) => code,
@@ -118,12 +121,12 @@ impl Kept {
         }
     }
 
-    /// SIGTERM to all of it, and SIGKILL once the time is over.
+    /// Sends SIGTERM to the command and its descendants, and SIGKILL after `within`.
     pub async fn end(mut self, within: Duration) {
         self.allow(within).await;
         self.tell("end\n").await;
         if tokio::time::timeout(within + PATIENCE, self.child.wait()).await.is_err() {
-            // Even the keeper does not answer.
+            // The supervisor itself hangs, so kill its whole process group.
             if let Some(group) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
@@ -132,13 +135,13 @@ impl Kept {
     }
 
     async fn tell(&mut self, order: &str) {
-        // One that has ended cannot be told.
+        // Write errors are ignored: the supervisor may have exited.
         let _ = self.orders.write_all(order.as_bytes()).await;
         let _ = self.orders.flush().await;
     }
 }
 
-/// The order that allows so much from now.
+/// The line that tells the supervisor its deadline: `left` from now, in `boottime` milliseconds.
 fn until(left: Duration) -> String {
     format!("until {}\n", (boottime() + left).as_millis())
 }
@@ -149,7 +152,7 @@ fn is_closed(output: impl AsFd) -> bool {
     poll(&mut asked, PollTimeout::ZERO).is_ok_and(|gone| gone > 0)
 }
 
-/// Where this program is, to start it once more: also after another version took its place.
+/// The path from which to start this program again. It also works after an upgrade has replaced the executable.
 pub fn this_program() -> std::io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { "/proc/self/exe".into() })

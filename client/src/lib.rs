@@ -77,7 +77,7 @@ pub use metering::import_source;
 #[cfg(feature = "bench")]
 pub use tercet_bench::{load, plot, usage};
 
-/// A lock whose holder never panics halfway through a change.
+/// Locks a mutex and ignores poisoning. That is safe because no holder panics halfway through a change.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

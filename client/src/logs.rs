@@ -9,7 +9,7 @@ use std::time::Duration;
 use tercet_api::logs::{LogDevices, LogPage, LogQuery};
 use tercet_core::ids::CloudId;
 
-/// A node waits 8 s for the device.
+/// The timeout of a log request. It exceeds the 8 s that a node waits for the device.
 const ANSWER: Duration = Duration::from_secs(10);
 /// How long one cloud has before the next one is asked as well. A device answers within about a second.
 const HEAD_START: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ impl Client {
                 asked.push(self.logs_through(cloud, &call));
             }
         }
-        // A node's answer says more than a cloud that is down.
+        // Prefer a node's refusal to an unreachable cloud, because it explains more.
         let telling =
             errors.into_iter().max_by_key(|error| (error.code().is_some(), !matches!(error, Error::NoQuorum(_))));
         Err(telling.expect("one cloud was asked"))

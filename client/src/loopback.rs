@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq;
 /// The names under which a local server may be addressed.
 #[derive(Debug, Clone)]
 pub struct Guard {
-    /// Each as its scheme and its lower-case `HOST` or `HOST:PORT`.
+    /// The allowed origins, each as a scheme and a lower-case `HOST` or `HOST:PORT`.
     origins: Vec<(&'static str, String)>,
 }
 
@@ -49,7 +49,8 @@ impl Guard {
         Ok(self)
     }
 
-    /// A request without `Origin` passes, because programs and same-origin navigations send none.
+    /// Checks a request's `Host` and `Origin` headers. A request without `Origin` passes, because programs and
+    /// same-origin navigations send none.
     pub fn check(&self, host: Option<&str>, origin: Option<&str>) -> Result<(), Refusal> {
         let host = host.ok_or(Refusal::Host)?;
         if !self.origins.iter().any(|(scheme, known)| normalized(scheme, host) == *known) {
@@ -60,12 +61,12 @@ impl Guard {
     }
 }
 
-/// In lower case and without the scheme's default port, as browsers write it.
+/// Writes a host as browsers do: in lower case and without the scheme's default port.
 fn normalized(scheme: &str, host: &str) -> String {
     host.strip_suffix(if scheme == "https" { ":443" } else { ":80" }).unwrap_or(host).to_ascii_lowercase()
 }
 
-/// 32 random bytes in hex.
+/// Generates a token: 32 random bytes in hexadecimal.
 pub fn token() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("the operating system has random bytes");

@@ -68,7 +68,8 @@ impl Client {
     }
 }
 
-/// Whether the root key would sign only what was asked for.
+/// Whether the node's plan and member list match the requested change. The root key signs the list (PROTOCOL.md,
+/// "Member lists"), so without this check a faulty node could have a different set of voters signed.
 fn is_requested(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan, list: &MemberList) -> bool {
     let staying = plan.voters_now.iter().filter(|node| !change.remove.contains(node));
     let after: BTreeSet<_> = staying.chain(change.add.as_ref().map(|new| &new.node)).collect();

@@ -1,4 +1,4 @@
-//! Follows the counting of usage, and asks whether a customer may go on.
+//! The metering API: reads the progress of usage counting, and checks a customer's allowance.
 
 use crate::client::{Client, Patience, Route};
 use crate::error::Error;
@@ -10,7 +10,7 @@ use tercet_core::ids::TenantId;
 use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long counting may stand still before a wait fails.
+/// A wait for metering fails after this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// How long the other clouds get to count the same cut.
 const GRACE: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ impl Client {
         self.send(route, &call).await?.json()
     }
 
-    /// Where in the audit log a customer's counted usage from the first to the last of these days is.
+    /// Finds the audit log positions of a customer's counted usage in an inclusive range of days.
     pub async fn usage_positions(
         &self,
         route: &Route,
@@ -53,7 +53,8 @@ impl Client {
         self.send(route, &call).await?.json()
     }
 
-    /// One page of the usage events at these positions. Go on from its `next` until that is `to`.
+    /// Reads one page of the usage events between two audit log positions. Repeat from the page's `next` until that is
+    /// `to`.
     pub async fn usage_events(
         &self,
         route: &Route,
@@ -99,7 +100,8 @@ impl Client {
         }
     }
 
-    /// The caller's next read may go to any cloud. One that is down or far behind is not waited for.
+    /// Waits briefly until every cloud has counted the cut, because the caller's next read may go to any of them. It
+    /// gives up on a cloud that is down or far behind.
     async fn give_clouds_time(&self, cut: u64) {
         let wait = |route: Route| async move {
             let call = Call::get(&["v1", "metering"]);

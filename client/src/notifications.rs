@@ -6,16 +6,16 @@ use crate::http::{Answer, Call, Failure};
 use reqwest::Method;
 use tercet_api::notifications::{Receivers, TestResult};
 
-/// A receiver has 20 s to answer.
+/// The timeout of a test notification. It exceeds the 20 s that a node gives the receiver.
 const TEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
 
 impl Client {
-    /// Has the node read its file again.
+    /// Makes the node reload its notifications.toml, and lists its receivers.
     pub async fn receivers(&self, node: &Node) -> Result<Receivers, Error> {
         self.ask_once(node, &Call::get(&["v1", "receivers"])).await?.json()
     }
 
-    /// Has the node send one test notification.
+    /// Makes the node send one test notification.
     pub async fn test_receiver(&self, node: &Node, receiver: &str) -> Result<TestResult, Error> {
         let call = Call::new(Method::POST, &["v1", "receivers", receiver, "test"]).attempt_timeout(TEST_TIMEOUT);
         self.ask_once(node, &call).await?.json()

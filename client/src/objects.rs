@@ -21,31 +21,31 @@ use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::TenantSignature;
 use tokio::time::Instant;
 
-/// Names the file of the account's key, unless a caller does.
+/// The environment variable that names the account's key file. A path from the caller overrides it.
 pub const KEY_ENV: &str = "TERCET_ACCOUNT_KEY";
-/// The file next to the context that holds it otherwise.
+/// The default name of the account's key file, next to the context.
 pub const KEY_FILE: &str = "account.key";
 /// How long one request waits for a change to come into force.
 const TURN: Duration = Duration::from_secs(3);
 
-/// Who changes things: a key of an account, in one federation.
+/// The signer of changes: an account's key in one cluster.
 #[derive(Debug, Clone)]
 pub struct Author {
     fed: FedId,
     key: SigningKey,
-    /// Those of clouds that stand in for an administrator.
+    /// Clouds' root keys, which together can act as an administrator.
     roots: Vec<(CloudId, SigningKey)>,
 }
 
-/// What is to be changed: all of it, or nothing.
+/// A change before it is signed. Its operations are applied atomically.
 #[derive(Debug, Clone, Default)]
 pub struct Draft {
-    /// How long the list was when its author looked (`height` of an answer). Far behind it the change is void.
+    /// The register's height when the author read it (`height` of an answer). The change expires 10,000 links later.
     pub after: u64,
     pub operations: Vec<Operation>,
-    /// What the operations name by its hash and clouds do not have yet.
+    /// The secrets that the operations name by hash and that the clouds do not have yet.
     pub secrets: Vec<[u8; 32]>,
-    /// For whoever reads the history.
+    /// The reason for the change, shown in the history.
     pub why: String,
 }
 
@@ -54,14 +54,15 @@ impl Author {
         Self { fed, key, roots: Vec::new() }
     }
 
-    /// Signs with root keys of clouds as well: together they may everything, also if the key is no account's.
+    /// Also signs with clouds' root keys. A quorum of them may do anything, even if the author's key belongs to no
+    /// account.
     #[must_use]
     pub fn with_roots(self, roots: Vec<(CloudId, SigningKey)>) -> Self {
         Self { roots, ..self }
     }
 
-    /// The account of this context: the key in the given file, else in the one that the environment names, else in the one beside
-    /// the context.
+    /// Loads the author's key from the given file, else from the file that the environment names, else from the one
+    /// beside the context.
     pub fn of(context: &Context, key: Option<&Path>) -> Result<Self, Error> {
         let path = key_path(context, key);
         if !path.exists() {
@@ -108,13 +109,13 @@ impl Author {
     }
 }
 
-/// Where an account's key is looked for.
+/// The path of the account's key: the given one, else the environment's, else the default beside the context.
 pub fn key_path(context: &Context, given: Option<&Path>) -> PathBuf {
     let named = given.map(Path::to_owned).or_else(|| std::env::var_os(KEY_ENV).map(PathBuf::from));
     named.filter(|path| !path.as_os_str().is_empty()).unwrap_or_else(|| context.folder().join(KEY_FILE))
 }
 
-/// An object's spec as a type. The error names the object.
+/// Deserializes an object's spec. The error names the object.
 pub fn parse_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
     T::deserialize(object.spec.as_ref().unwrap_or(&serde_json::Value::Null)).map_err(|error| Error::Protocol {
         node: "the cluster".into(),
@@ -123,7 +124,7 @@ pub fn parse_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
 }
 
 impl Client {
-    /// All objects, or those of one kind; with the deleted ones if asked.
+    /// Lists all objects, or those of one kind. `deleted` includes deleted objects.
     pub async fn objects(&self, route: &Route, kind: Option<&str>, deleted: bool) -> Result<Objects, Error> {
         let mut all = self.page_of_objects(route, kind, deleted, None, MAX_OBJECTS).await?;
         while let Some(after) = all.next.take() {
@@ -134,7 +135,7 @@ impl Client {
         Ok(all)
     }
 
-    /// One page, behind the `next` of the one before.
+    /// Reads one page of objects. `after` is the `next` of the previous page.
     pub async fn page_of_objects(
         &self,
         route: &Route,
@@ -152,7 +153,7 @@ impl Client {
         self.send(route, &call).await?.json()
     }
 
-    /// `None` for what never was. One that was deleted has no `spec`.
+    /// Reads an object; `None` if it never existed. A deleted object has no `spec`.
     pub async fn object(&self, route: &Route, id: &ObjectId) -> Result<Option<Object>, Error> {
         match self.send(route, &Call::get(&["v1", "objects", &id.kind, &id.name])).await {
             Ok(answer) => answer.json().map(Some),
@@ -161,7 +162,7 @@ impl Client {
         }
     }
 
-    /// The versions of an object, the newest first; none of what never was.
+    /// Lists the versions of an object, newest first. The list is empty if the object never existed.
     pub async fn object_history(&self, route: &Route, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Error> {
         let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit.min(MAX_OBJECTS));
         match self.send(route, &call).await {
@@ -213,15 +214,16 @@ impl Client {
         self.agreed(&format!("the history of {id}"), read).await
     }
 
-    /// Makes a change, and waits until a quorum of clouds has it in force. At the end of this client's patience the answer says that it
-    /// still waits, which may be one cloud's word. Every cloud gets the change, so that none can swallow it; with [`Route::Only`], that
-    /// cloud must accept it first.
+    /// Submits a change, and waits until a quorum of clouds has it in force. On a timeout the answer says that the
+    /// change is still waiting, which may come from a single cloud. Every cloud gets the change, so that none can drop
+    /// it silently; with [`Route::Only`], that cloud must accept it first.
     pub async fn change(&self, route: &Route, author: &Author, draft: Draft) -> Result<ChangeAnswer, Error> {
         self.submit_change(route, &Call::new(Method::POST, &["v1", "objects"]).json(&author.sign(draft))).await
     }
 
-    /// Repeats a call that submits a change until a quorum of clouds gives the same outcome. One cloud's refusal is not final either: it
-    /// may have passed the change on, and the caller would delete the keys that it made for it.
+    /// Repeats a call that submits a change until a quorum of clouds gives the same outcome. Success means in force
+    /// (ordering.md, rule 3). One cloud's refusal is not final either: it may have forwarded the change, and the caller
+    /// would delete the keys that it created for a change that takes effect.
     pub(crate) async fn submit_change(&self, route: &Route, call: &Call) -> Result<ChangeAnswer, Error> {
         let (begun, is_accepted) = (Instant::now(), &AtomicBool::new(false));
         if matches!(route, Route::Only(_)) {
@@ -230,7 +232,7 @@ impl Client {
         let submit = |route| async move {
             let left = self.patience().after(begun.elapsed());
             let call = waiting(call.clone(), left.total.map_or(TURN, |left| left.min(TURN)));
-            // The answer may come at the very end of the wait.
+            // Allow extra time, because the answer may come at the very end of the long poll.
             let patience = Patience { total: left.total.map(|left| left + GRACE), ..left };
             let answer: ChangeAnswer = self.send_for(&route, &call, patience).await?.json()?;
             is_accepted.store(true, Relaxed);
@@ -262,7 +264,7 @@ impl Client {
         }
     }
 
-    /// What became of a change, as one cloud knows by then.
+    /// Reads a change's outcome at one cloud, and waits up to `limit` for it.
     pub async fn change_standing(
         &self,
         route: &Route,

@@ -16,40 +16,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// In this time a peak of latency fades to 1/e while better answers come.
+/// The time in which a latency peak decays to 1/e while faster answers arrive.
 const MEMORY: Duration = Duration::from_secs(10);
-/// The same while none come. It is longer, since each try of a slow endpoint is somebody's slow request.
+/// The time in which an idle endpoint's latency estimate decays to 1/e. It is long, because each retry of a slow
+/// endpoint slows a real request.
 const IDLE_MEMORY: Duration = Duration::from_secs(30);
-/// The second choice wins if it is so many times cheaper. Between endpoints that are alike the weights decide.
+/// The second choice wins only if it is cheaper by this factor, so the weights decide between similar endpoints.
 const MARGIN: f64 = 1.25;
-/// What an endpoint is taken for while its first answer is awaited, and the most that failures make of it.
+/// The latency assumed for an endpoint until its first answer, and the maximum that failures can raise it to.
 const WORST_MS: f64 = 60_000.0;
-/// What full load counts as in [`Policy::LeastLatencyPlusLoad`].
+/// The latency that a load of 1 is worth in [`Policy::LeastLatencyPlusLoad`].
 const FULL_LOAD_MS: f64 = 100.0;
-/// So many failures in a row eject an endpoint.
+/// This many consecutive failures eject an endpoint.
 const MAX_FAILURES: u32 = 5;
-/// The first ejection. Each further one is twice as long.
+/// The duration of an endpoint's first ejection. Each further one is twice as long.
 const EJECTION: Duration = Duration::from_secs(30);
-/// The longest one. An endpoint that has been back for so long starts anew.
+/// The longest ejection. An endpoint that has been back for this long starts again from the shortest.
 const MAX_EJECTION: Duration = Duration::from_secs(300);
-/// If more fail, the fault may be the caller's, and the rest could not carry the load.
+/// The largest share of endpoints that may be ejected. If more fail, the fault may be the caller's, and the rest could
+/// not carry the load.
 const MAX_EJECTED_PERCENT: usize = 50;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Draws two by weight, and takes the cheaper by latency (a peak-EWMA) and own requests in flight.
+    /// Draws two endpoints by weight, and takes the cheaper by latency (a peak-EWMA) and this client's requests in
+    /// flight.
     #[default]
     TwoChoices,
-    /// The least sum of what [`Picker::set_health`] was told, whatever the weights. Clients that were told the same all
-    /// go to one place.
+    /// Takes the endpoint with the least sum of the latency and load from [`Picker::set_health`], ignoring weights.
+    /// Clients with the same figures all pick the same endpoint.
     LeastLatencyPlusLoad,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Whatever the caller finds it by, such as its address.
+    /// The caller's name for the endpoint, such as its address.
     pub name: String,
-    /// Its share beside others that are as fast. With 0 it gets nothing.
+    /// The endpoint's share of requests among equally fast endpoints. With 0 it gets none.
     pub weight: u32,
     pub country: Option<String>,
 }
@@ -60,7 +63,7 @@ impl Endpoint {
     }
 }
 
-/// A request in flight. One that is dropped teaches nothing, so a timeout belongs to [`Picker::failed`].
+/// A request in flight. Dropping it records nothing, so report a timeout with [`Picker::failed`].
 #[derive(Debug)]
 #[must_use]
 pub struct Pick {
@@ -79,21 +82,21 @@ pub struct Picker {
     policy: Policy,
     chance: Chance,
     countries: Option<Vec<String>>,
-    /// In the order of their names.
+    /// All endpoints, sorted by name.
     places: Vec<Place>,
-    /// Those that can be picked, each with the sum of the weights up to and with its own.
+    /// The indexes of the endpoints that can be picked, each with the cumulative weight up to and including its own.
     open: Vec<(usize, u64)>,
     /// When the next ejection ends.
     next_return: Option<Instant>,
 }
 
 impl Picker {
-    /// Each process needs a seed of its own, or all draw alike.
+    /// Creates a picker. Give each process its own seed, or all make the same draws.
     pub fn new(policy: Policy, seed: u64) -> Self {
         Self { policy, chance: Chance(seed), countries: None, places: Vec::new(), open: Vec::new(), next_return: None }
     }
 
-    /// Picks only what is known to be in one of these countries, even if nothing else answers.
+    /// Restricts picks to endpoints known to be in one of these countries, even if none of them answers.
     #[must_use]
     pub fn only_in(mut self, countries: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.countries = Some(countries.into_iter().map(Into::into).collect());
@@ -101,7 +104,8 @@ impl Picker {
         self
     }
 
-    /// Replaces the list. What was learnt of a name stays while it is listed; of two with one name the last counts.
+    /// Replaces the list of endpoints. A name that stays listed keeps its statistics. Of two endpoints with one name,
+    /// the last counts.
     pub fn set_endpoints(&mut self, endpoints: impl IntoIterator<Item = Endpoint>) {
         let mut known: BTreeMap<_, _> = self.places.drain(..).map(|place| (place.name.clone(), place)).collect();
         let named: BTreeMap<_, _> = endpoints.into_iter().map(|one| (one.name, (one.weight, one.country))).collect();
@@ -112,14 +116,15 @@ impl Picker {
         self.reopen();
     }
 
-    /// What an endpoint's `/health` says, with a load from 0 to 1. Only [`Policy::LeastLatencyPlusLoad`] asks for it.
+    /// Records the latency and the load (0 to 1) from an endpoint's `/health`. Only [`Policy::LeastLatencyPlusLoad`]
+    /// uses them.
     pub fn set_health(&mut self, name: &str, latency: Duration, load: f64) {
         if let Some(place) = self.place(name) {
             place.health_ms = millis(latency) + load * FULL_LOAD_MS;
         }
     }
 
-    /// `None` if no endpoint with a weight is in an allowed country.
+    /// Picks an endpoint for one request; `None` if no endpoint with a weight is in an allowed country.
     pub fn pick(&mut self, now: Instant) -> Option<Pick> {
         if self.next_return.is_some_and(|at| at <= now) {
             self.places.iter_mut().for_each(|place| place.is_ejected &= place.returns > Some(now));
@@ -141,12 +146,12 @@ impl Picker {
         }
     }
 
-    /// For what is the endpoint's fault: no connection, no answer in time, an error of the server.
+    /// Records a failure that is the endpoint's fault: no connection, a timeout or a server error.
     pub fn failed(&mut self, pick: Pick, now: Instant) {
         let Some(place) = self.place(&pick.name) else { return };
-        // To fail at once must not look fast.
+        // A failure at least doubles the latency estimate, so that an endpoint that fails at once does not look fast.
         place.learn(millis(now - pick.begun).max(2.0 * place.latency_ms).clamp(1.0, WORST_MS), now);
-        // What was sent before the end of an ejection does not lead to the next.
+        // Requests sent before the last ejection ended do not count towards the next one.
         place.failures += u32::from(place.returns <= Some(pick.begun));
         if place.failures >= MAX_FAILURES {
             place.eject(now);
@@ -163,14 +168,15 @@ impl Picker {
         if weight == total {
             return Some(first);
         }
-        // Never the same twice, or the worst of three would get a ninth of all requests.
+        // Draw the second endpoint without the first. Otherwise the worst of three would still get a ninth of all
+        // requests.
         let lot = self.chance.below(total - weight);
         let second = &self.places[holder(if lot < end - weight { lot } else { lot + weight }).0];
         let mean_weight = total as f64 / self.open.len() as f64;
         Some(if second.cost(mean_weight, now) * MARGIN < first.cost(mean_weight, now) { second } else { first })
     }
 
-    /// Works out who can be picked, so that a pick need not look at everybody.
+    /// Rebuilds the list of endpoints that can be picked, so that a pick need not scan all endpoints.
     fn reopen(&mut self) {
         let allowed = self.places.iter().enumerate().filter(|(_, place)| place.is_allowed(self.countries.as_deref()));
         let mut ejected: Vec<_> = allowed.clone().filter(|(_, place)| place.is_ejected).collect();
@@ -191,10 +197,11 @@ impl Picker {
     }
 }
 
-/// An endpoint, and what was learnt of it.
+/// An endpoint with its latency and failure statistics.
 #[derive(Debug, Default)]
 struct Place {
-    /// Each [`Pick`] holds it too. That counts the requests in flight, also if one is cancelled.
+    /// Each [`Pick`] holds a clone, so the reference count gives the requests in flight, and stays right when one is
+    /// cancelled.
     name: Arc<str>,
     weight: u32,
     country: Option<String>,
@@ -202,9 +209,9 @@ struct Place {
     measured: Option<Instant>,
     health_ms: f64,
     failures: u32,
-    /// It is picked all the same while too many others are out.
+    /// Whether the endpoint is ejected. It is still picked while too many others are ejected too.
     is_ejected: bool,
-    /// How long its last ejection was, and its end.
+    /// The duration of the endpoint's last ejection. `returns` is its end.
     ejection: Duration,
     returns: Option<Instant>,
 }
@@ -217,16 +224,18 @@ impl Place {
 
     fn cost(&self, mean_weight: f64, now: Instant) -> f64 {
         let in_flight = Arc::strong_count(&self.name) - 1;
-        // An idle one looks better and better, until one request finds out how it is. One that hangs does not.
+        // An idle endpoint's cost decays until one request measures it again. An endpoint that hangs has requests in
+        // flight, so its cost does not decay.
         if in_flight == 0 {
             return self.latency_ms * self.remembered(IDLE_MEMORY, now);
         }
         let latency_ms = if self.measured.is_some() { self.latency_ms } else { WORST_MS };
-        // The root, since a place serves many at a time: a second request does not take twice as long.
+        // Use the square root, because an endpoint serves requests concurrently: a second one does not double the
+        // latency.
         latency_ms * (1.0 + in_flight as f64 * mean_weight / f64::from(self.weight)).sqrt()
     }
 
-    /// Bad news count at once, good ones by and by.
+    /// Updates the latency estimate: a slower answer raises it at once, and faster answers lower it gradually.
     fn learn(&mut self, took_ms: f64, now: Instant) {
         self.latency_ms = took_ms + (self.latency_ms - took_ms).max(0.0) * self.remembered(MEMORY, now);
         self.measured = Some(now);
@@ -247,7 +256,7 @@ fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// Numbers that follow from a seed (SplitMix64). Not for secrets.
+/// A seeded pseudo-random number generator (SplitMix64). Not for secrets.
 #[derive(Debug, Clone)]
 pub struct Chance(pub u64);
 

@@ -1,5 +1,5 @@
-//! The planner of the command line, the proxy and the dashboard. An [`Edit`] starts from an object that a quorum of clouds gave, and both
-//! what the user is shown and what is signed are computed from it.
+//! The planner of the command line, the proxy and the dashboard. An [`Edit`] starts from an object that a quorum of
+//! clouds returned. Both the plan that the user sees and the change that is signed are computed from it.
 
 use crate::agreed::Agreed;
 use crate::client::{Client, Route};
@@ -26,7 +26,7 @@ pub struct Edit {
     pub id: ObjectId,
     /// The latest version, also if it is a deletion; `None` if the object never existed.
     pub before: Option<Agreed<Object>>,
-    /// `None` deletes the object.
+    /// The new spec; `None` deletes the object.
     pub after: Option<Spec>,
 }
 
@@ -74,13 +74,14 @@ impl Edit {
         differences(self.held().as_ref(), self.after.as_ref())
     }
 
-    /// The consequences, for the reader of a plan.
+    /// Describes the consequences of this edit, for the reader of a plan.
     pub fn effects(&self) -> Vec<String> {
         let effects = |kind: &kinds::Kind| kind.effects(&self.id, self.held().as_ref(), self.after.as_ref());
         kinds::find(&self.id.kind).map(effects).unwrap_or_default()
     }
 
-    /// What is signed. It is refused if a number is too large for other readers of JSON, as in `memory = "16384TiB"`.
+    /// Builds the operation to sign. Fails if a number is too large for other JSON readers, as in
+    /// `memory = "16384TiB"`.
     pub fn operation(&self) -> Result<Operation, Error> {
         let invalid = |why: String| Error::Invalid(format!("{}: {why}", self.id));
         let spec = self.after.as_ref().map(to_raw_value).transpose().map_err(|error| invalid(error.to_string()))?;
@@ -104,7 +105,7 @@ pub fn replaces(id: &ObjectId, before: &Agreed<Object>) -> Result<Hash, Error> {
 pub fn spec_of(object: Option<&Object>) -> Option<Spec> {
     let object = object?;
     let Some(Value::Object(spec)) = &object.spec else { return None };
-    // A later version of the clouds may have fields that this program does not know.
+    // Fall back to the raw spec: newer clouds may have fields that this program does not know.
     Some(kinds::find(&object.kind).and_then(|kind| kind.canonical(spec.clone()).ok()).unwrap_or_else(|| spec.clone()))
 }
 
@@ -133,7 +134,8 @@ pub fn removed_credential(after: &Spec, versions: &[Object]) -> Option<String> {
     credentials(kind, after).into_iter().find(|it| former.contains(it) && !current.contains(it))
 }
 
-/// Gives a spec that would restore a [`removed_credential`] the current credentials instead. Returns whether it did.
+/// If `after` would restore a [`removed_credential`], replaces its credentials with the current ones. Returns whether
+/// it did.
 pub fn keep_credentials(after: &mut Spec, versions: &[Object]) -> bool {
     let latest = versions.iter().find(|version| version.spec.is_some());
     let Some(latest) = latest.filter(|_| removed_credential(after, versions).is_some()) else { return false };
@@ -146,7 +148,7 @@ pub fn keep_credentials(after: &mut Spec, versions: &[Object]) -> bool {
     true
 }
 
-/// What changed from one spec to another, field by field.
+/// Lists the fields that differ between two specs.
 pub fn differences(before: Option<&Spec>, after: Option<&Spec>) -> Vec<Difference> {
     let (before, mut after) = (before.map(flat).unwrap_or_default(), after.map(flat).unwrap_or_default());
     let mut out: Vec<Difference> = before
@@ -159,7 +161,7 @@ pub fn differences(before: Option<&Spec>, after: Option<&Spec>) -> Vec<Differenc
     out
 }
 
-/// Fields and the members of maps in them (`rights.shop`), by name.
+/// Flattens a spec by one level: each member of a map becomes a field of its own, such as `rights.shop`.
 pub fn flat(spec: &Spec) -> BTreeMap<String, Value> {
     let mut out = BTreeMap::new();
     for (name, value) in spec {
@@ -174,7 +176,8 @@ pub fn flat(spec: &Spec) -> BTreeMap<String, Value> {
 }
 
 impl Client {
-    /// Why a quorum of clouds would refuse these edits, if it would. Nothing is signed. Nodes too old for a dry run refuse nothing.
+    /// Dry-runs the edits, and returns the reason if a quorum of clouds would refuse them. Nothing is signed. Nodes too
+    /// old for a dry run refuse nothing.
     pub async fn check_edits(&self, author: &Author, edits: &[Edit]) -> Result<Option<Problem>, Error> {
         let request = DryRunRequest::new(Some(author.public()), vec![operations(edits)?]);
         Ok(self.agreed_dry_run(&request).await?.and_then(|mut answer| answer.refusals.pop()).map(|it| it.problem))

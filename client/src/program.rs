@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 use tercet_core::quote;
 
-/// Where the system looks without a PATH, as execvp(3) says.
+/// The search path if PATH is not set, as in execvp(3).
 const PATH: &str = "/bin:/usr/bin";
 
 /// Whether this program can be started, as execvp(3) finds it. An error says why not.

@@ -27,7 +27,8 @@ const BATCHES: Limits = Limits { items: MAX_BATCH, bytes: usize::MAX, wait: Dura
 
 type Batched<Item, Done> = Arc<Batcher<Item, Result<Done, Error>>>;
 
-/// One queue. It is cheap to clone, and what clones publish, receive or acknowledge at the same time goes in one request.
+/// A handle to one queue. It is cheap to clone. Concurrent publishes, receives and acknowledgements of its clones are
+/// batched.
 #[derive(Debug, Clone)]
 pub struct Queue(Arc<Opened>);
 
@@ -37,9 +38,10 @@ struct Opened {
     name: QueueName,
     guarantee: Guarantee,
     lease: Duration,
-    /// Each target cloud delivers its own copy, so consumers of a queue with targets do not fail over.
+    /// The route for consumer calls. Each target cloud delivers its own copy, so consumers of a queue with targets do
+    /// not fail over.
     consuming: Route,
-    /// Why it cannot sign is told to who publishes, and to no consumer.
+    /// The tenant's signer. An error here is reported only on publishing, because consumers need no key.
     signer: Result<Signer, Error>,
     publishing: Batched<Outgoing, Accepted>,
     receiving: Batched<usize, Vec<Message>>,
@@ -47,7 +49,7 @@ struct Opened {
 }
 
 impl Client {
-    /// All queues, and where they live.
+    /// Lists all queues, each with its home cloud.
     pub async fn queues(&self, route: &Route) -> Result<Vec<QueueStats>, Error> {
         self.pages(route, "queues", |page: Queues| (page.queues, page.next)).await
     }
@@ -62,7 +64,7 @@ impl Client {
         self.queue_with(name, signer.map_err(Error::from)).await
     }
 
-    /// The same with a key from elsewhere. Only publishing to a global-quorum queue needs one.
+    /// Like `queue`, with a signer from the caller. Only publishing to a global-quorum queue needs one.
     pub async fn queue_with(&self, name: QueueName, signer: Result<Signer, Error>) -> Result<Queue, Error> {
         let QueueStats { guarantee, lease_ms, behind, .. } = self.queue_stats(&Route::Any, &name).await?;
         let consuming = if behind.is_empty() { Route::Any } else { Route::Only(self.preferred().clone()) };
@@ -119,14 +121,15 @@ impl Queue {
         matches!(self.0.consuming, Route::Only(_))
     }
 
-    /// How long a delivery lasts unless it is extended, as the queue was declared when it was opened.
+    /// The visibility timeout of a delivery, as the queue was declared when it was opened.
     pub fn lease(&self) -> Duration {
         self.0.lease
     }
 
-    /// Up to `max` messages, or none after `wait`, which is a minute at most.
+    /// Receives up to `max` messages. Returns none if none arrives within `wait`, which is capped at a minute.
     pub async fn receive(&self, max: usize, wait: Duration) -> Result<Vec<Message>, Error> {
-        // What is there already is fetched for all who ask. Whoever gets none of it waits by itself.
+        // One shared request fetches the ready messages for all concurrent callers. A caller that gets none then
+        // long-polls alone.
         let queue = self.clone();
         let fetch = |shares: Vec<usize>| async move {
             let all = MAX_BATCH.min(shares.iter().sum());
@@ -139,17 +142,18 @@ impl Queue {
         }
     }
 
-    /// The same with a lease of its own.
+    /// Like `receive`, with the given lease (visibility timeout) and without batching.
     pub async fn receive_for(&self, max: usize, wait: Duration, lease: Duration) -> Result<Vec<Message>, Error> {
         let (client, wait) = (&self.0.client, wait.min(Duration::from_secs(60)));
         let asked = Receive { max: Some(max), lease_ms: Some(millis(lease)), wait_ms: Some(millis(wait)) };
         let call = self.post("messages:receive", &asked).attempt_timeout(ATTEMPT_TIMEOUT + wait);
-        // One cloud gets half of what is left.
+        // Add twice the wait to the timeout, because one attempt gets only half of the remaining time.
         let patience = Patience { total: client.patience().total.map(|total| total + 2 * wait), ..client.patience() };
         Ok(client.send_for(&self.0.consuming, &call, patience).await?.json::<Messages>()?.messages)
     }
 
-    /// It fails with `stale_receipt` if the delivery is over: the message comes again, or came.
+    /// Acknowledges a message. Fails with `stale_receipt` if the delivery has ended, so that the message is or was
+    /// delivered again.
     pub async fn acknowledge(&self, message: &Message) -> Result<(), Error> {
         let queue = self.clone();
         let send = |receipts: Vec<String>| async move {
@@ -161,46 +165,48 @@ impl Queue {
         self.0.acknowledging.call(message.receipt.clone(), send).await
     }
 
-    /// Up to 1,024 at once. It returns the receipts that were refused, each with the reason.
+    /// Acknowledges up to 1,024 messages at once. Returns the receipts that were refused, each with the reason.
     pub async fn acknowledge_all(&self, messages: &[Message]) -> Result<BTreeMap<String, Problem>, Error> {
         self.settle("messages:acknowledge", receipts(messages)).await
     }
 
-    /// It comes again after the delay, or goes to the dead letters.
+    /// Returns a message to the queue. It is delivered again after `delay`, or becomes a dead letter.
     pub async fn give_back(&self, message: &Message, delay: Duration) -> Result<(), Error> {
         let asked = Settle { delay_ms: Some(millis(delay)), ..receipts([message]) };
         taken(self.settle("messages:give-back", asked).await?.values().next())
     }
 
-    /// Keeps it for so long from now on.
+    /// Extends a message's lease to `lease` from now.
     pub async fn extend(&self, message: &Message, lease: Duration) -> Result<(), Error> {
         let asked = Settle { lease_ms: Some(millis(lease)), ..receipts([message]) };
         taken(self.settle("messages:extend", asked).await?.values().next())
     }
 
-    /// Messages behind the `seq` `after`: those of a stage, or all but the dead letters. None are left if none come.
+    /// Lists messages whose `seq` is above `after`, without receiving them: those of one stage, or all but the dead
+    /// letters. An empty page is the end of the list.
     pub async fn peek(&self, stage: Option<Stage>, after: u64, limit: usize) -> Result<Vec<Message>, Error> {
         let call = call(Method::GET, self.name(), &["messages"]).query("after", after).query("limit", limit);
         let call = call.query_unless_empty("stage", stage.map_or("", Stage::as_str));
         Ok(self.0.client.send(&self.0.consuming, &call).await?.json::<Messages>()?.messages)
     }
 
-    /// What became of a message.
+    /// Reads a message and its current stage by id.
     pub async fn message(&self, id: &str) -> Result<Message, Error> {
         self.0.client.send(&Route::Any, &call(Method::GET, self.name(), &["messages", id])).await?.json()
     }
 
-    /// Sends these dead letters again, or all. How many it were.
+    /// Requeues the dead letters with these ids, or all of them. Returns how many were requeued.
     pub async fn redrive(&self, ids: Option<Vec<String>>) -> Result<u64, Error> {
         self.move_all(ids.is_none(), &self.post("messages:redrive", &Redrive { ids })).await
     }
 
-    /// Ends all dead letters, or all other messages. How many it were.
+    /// Purges all dead letters if `dead` is set, and otherwise all other messages. Returns how many were purged.
     pub async fn purge(&self, dead: bool) -> Result<u64, Error> {
         self.move_all(true, &self.post("messages:purge", &Purge { dead })).await
     }
 
-    /// It ends though new ones keep coming.
+    /// Sends a redrive or purge, repeatedly if asked, and returns the number of messages moved. It stops at the
+    /// smallest total that the node reported, so it ends even if new messages keep arriving.
     async fn move_all(&self, goes_on: bool, call: &Call) -> Result<u64, Error> {
         let (mut moved, mut all) = (0, u64::MAX);
         loop {

@@ -20,7 +20,7 @@ use tercet_core::register::values;
 use tercet_core::secrets::{SECRET, SaltedValue, SecretSpec, Shares};
 use tercet_sealing::Subject;
 
-/// How long the third cloud may take to contradict two that know no sealing keys.
+/// How long to wait for the third cloud to contradict two that report no sealing keys.
 const OBJECTION: Duration = Duration::from_secs(1);
 
 /// How a value is stored.
@@ -38,7 +38,7 @@ pub enum Storage {
 }
 
 impl Storage {
-    /// Why the value is stored whole, and what helps. `None` if it is shared.
+    /// Why the value is stored whole, and how to change that. `None` if it is shared.
     pub fn warning(self) -> Option<&'static str> {
         match self {
             Self::Shared => None,
@@ -60,11 +60,11 @@ pub struct NewSecret {
     id: ObjectId,
     value: SaltedValue,
     shares: Shares,
-    /// `None` until it is sealed.
+    /// How the value is stored; `None` until it is sealed.
     storage: Option<Storage>,
-    /// Stores the value so that every cloud can read it, and one cloud is enough to fetch it.
+    /// Whether to store the value unencrypted, so that every cloud can read it and one cloud is enough to fetch it.
     pub whole: bool,
-    /// The hash of the version that it replaces, even of a deleted one.
+    /// The hash of the version that this value replaces, even if that version is a deletion.
     pub replaces: Option<Hash>,
     /// The height of the register when `replaces` was read.
     pub after: u64,
@@ -93,7 +93,8 @@ impl NewSecret {
         })
     }
 
-    /// The operation that sets it, for a dry run. It holds no value. After [`Client::seal_secret`] it is the one that is submitted.
+    /// The operation that sets the secret, for a dry run. It does not contain the value. After [`Client::seal_secret`]
+    /// it equals the operation that is submitted.
     pub fn operation(&self) -> Result<Operation, Error> {
         let (_, mut spec) = values::event(&self.id.name, &self.value).map_err(Error::Invalid)?;
         spec.shares = self.shares.clone();
@@ -155,7 +156,9 @@ impl Client {
         Ok(Storage::Shared)
     }
 
-    /// A liar and a cloud that lags can agree that there are no keys. Root signatures from the third cloud prove them wrong.
+    /// Fails if any cloud shows root-signed sealing keys for all clouds (PROTOCOL.md, "The register"). Otherwise a
+    /// Byzantine cloud and a lagging one could agree that there are no keys, and the secret would be stored
+    /// unencrypted.
     async fn expect_no_sealing_keys(&self, genesis: &Genesis) -> Result<(), Error> {
         let ask = |cloud: &CloudId| self.sealing(Route::Only(cloud.clone()), Patience::once(OBJECTION));
         for (cloud, answer) in genesis.clouds().zip(join_all(genesis.clouds().map(ask)).await) {
@@ -169,7 +172,8 @@ impl Client {
         Ok(())
     }
 
-    /// An older node lacks the route. Without keys, devices make no difference, so such a node agrees with a newer one.
+    /// Reads one cloud's sealing keys. Every answer without keys becomes the default, so that an older node, which
+    /// lacks the route, agrees with a newer one.
     async fn sealing(&self, route: Route, patience: Patience) -> Result<Sealing, Error> {
         let sealing: Sealing = match self.send_for(&route, &Call::get(&["v1", "sealing"]), patience).await {
             Err(error) if error.code() == Some("not_found") => Sealing::default(),
@@ -178,7 +182,7 @@ impl Client {
         Ok(if sealing.keys.is_empty() { Sealing::default() } else { sealing })
     }
 
-    /// From the context's trust bundle, or else from a quorum of clouds.
+    /// The genesis with the clouds' root keys: from the context's trust bundle, or else from a quorum of clouds.
     async fn genesis_for_sealing(&self) -> Result<Genesis, Error> {
         if let Some(genesis) = self.addresses().genesis() {
             return Ok(genesis.clone());

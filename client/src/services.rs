@@ -25,7 +25,7 @@ impl Client {
         self.pages(route, "services", |page: Services| (page.services, page.next)).await
     }
 
-    /// A service is named `TENANT/NAME`.
+    /// Reads the status of a service, which is named `TENANT/NAME`.
     pub async fn service(&self, route: &Route, service: &str) -> Result<Service, Error> {
         self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
     }
@@ -40,7 +40,7 @@ impl Client {
         self.send(route, &of_service(Method::GET, service, &[])?).await?.json()
     }
 
-    /// How far a service is from its declared version.
+    /// Reads the progress of a service's rollout to its declared version.
     pub async fn rollout(&self, route: &Route, service: &str) -> Result<Rollout, Error> {
         self.send(route, &of_service(Method::GET, service, &["rollout"])?).await?.json()
     }
@@ -49,7 +49,7 @@ impl Client {
         self.send(route, &of_service(Method::GET, service, &["compliance"])?).await?.json()
     }
 
-    /// Waits for at most so long until a service that is declared has its devices.
+    /// Waits up to `wait` until a declared service is placed on devices.
     pub async fn provisioned(&self, route: &Route, service: &str, wait: Duration) -> Result<Provisioned, Error> {
         Ok(self.provision_details(route, service, wait).await?.summary)
     }
@@ -65,7 +65,7 @@ impl Client {
             (of_service(Method::POST, service, &["provision"])?.json(&ProvisionRequest::default()), Instant::now());
         loop {
             let turn = wait.saturating_sub(begun.elapsed()).min(PROVISION_TURN);
-            // A cloud gets half of the patience, so a node that waits as it was asked to must not use that up.
+            // Add twice the long poll to the timeout, because one attempt gets only half of the remaining time.
             let patience = Patience { total: self.patience().total.map(|total| total + 2 * turn), ..self.patience() };
             let answer: ProvisionDetails =
                 self.send_for(route, &crate::objects::waiting(call.clone(), turn), patience).await?.json()?;

@@ -28,9 +28,9 @@ pub struct Signer {
 #[derive(Debug)]
 struct Keys {
     current: Option<Arc<SigningKey>>,
-    /// The key before the file changed. It is used again if the clouds do not know the file's key yet.
+    /// The key from before the file changed. It is used again if the clouds do not know the file's key yet.
     former: Option<Arc<SigningKey>>,
-    /// The key that the file held when it was last read, and when that was.
+    /// The public key that the file held when it was last read.
     filed: Option<PublicKey>,
     read_at: Instant,
 }
@@ -49,7 +49,8 @@ impl Signer {
         Self { key_file: Some(Arc::new(path)), ..self }
     }
 
-    /// Waiting for a refusal would be too late: one cloud could accept an event just before the others remove its key.
+    /// The current key, after a periodic reload of the key file. Reloading only after a refusal would be too late: one
+    /// cloud could accept an event just before the others remove its key.
     fn key(&self) -> Option<Arc<SigningKey>> {
         let mut keys = lock(&self.keys);
         if self.key_file.is_some() && keys.current.is_some() && keys.read_at.elapsed() >= KEY_FILE_INTERVAL {
@@ -91,12 +92,12 @@ impl Signer {
         &self.tenant
     }
 
-    /// Whether both sign alike.
+    /// Whether both signers have the same cluster, tenant and key.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.fed, &self.tenant, self.public()) == (&other.fed, &other.tenant, other.public())
     }
 
-    /// `None` for an unsigned tenant.
+    /// Signs one content hash; `None` for an unsigned tenant.
     pub fn sign(&self, content: &Hash) -> Option<TenantSignature> {
         self.key().map(|key| TenantSignature::sign(&self.fed, content, &key))
     }

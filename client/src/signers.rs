@@ -14,7 +14,8 @@ impl Client {
         self.send(route, &Call::get(&["v1", "signers"])).await?.json()
     }
 
-    /// Lets the nodes generate their next keys, and returns the set for the root key to sign. `nodes` default to the current signers.
+    /// Makes the nodes generate their next keys, and returns the set for the root key to sign. `nodes` defaults to the
+    /// current signers.
     pub async fn prepare_signers(&self, route: &Route, nodes: Option<&[NodeId]>) -> Result<SignerSet, Error> {
         let mut request = KeysRequest::default();
         request.nodes = nodes.map(<[NodeId]>::to_vec);

@@ -61,7 +61,7 @@ impl Client {
         Ok(self.audit_rows_with_erased(route, snapshot, from, limit, bodies).await?.0)
     }
 
-    /// Like [`Self::audit_rows`], with those of the rows that the cloud says are erased.
+    /// Like [`Self::audit_rows`], and also returns the entries that the cloud reports as erased.
     pub async fn audit_rows_with_erased(
         &self,
         route: &Route,

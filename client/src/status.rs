@@ -21,8 +21,8 @@ pub use verdict::CloudState;
 /// How long one node may take to answer before it counts as unreachable.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// One node's own view, as `/v1/status` gives it. Not `tercet_api::status::Status`: programs take names and hashes as texts, and an
-/// answer that lacks something is read all the same.
+/// One node's own view, from `/v1/status`. Unlike `tercet_api::status::Status`, it has names and hashes as strings,
+/// which callers rely on, and tolerates missing fields.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
@@ -42,14 +42,14 @@ pub struct NodeStatus {
     #[serde(default)]
     pub counts: BTreeMap<String, u64>,
     pub signed_size: Option<u64>,
-    /// Why its cloud refuses to sign, if it does.
+    /// The reasons why the node's cloud refuses to sign, if it does.
     #[serde(default)]
     pub refusals: Vec<String>,
-    /// What the node lacks to take submissions.
+    /// The condition that the node waits for before it accepts submissions.
     pub waits_for: Option<String>,
     pub pid: Option<u32>,
     pub addr: Option<String>,
-    /// What its wall clock said.
+    /// The time on the node's wall clock.
     pub now: Option<String>,
     pub disk: Option<Disk>,
     #[serde(default)]
@@ -94,10 +94,10 @@ pub struct CloudSeen {
 pub struct ClusterStatus {
     pub fed_id: Option<String>,
     pub clouds: Vec<CloudStatus>,
-    /// Events by level, as the ready cloud counts that has seen the fewest SEALED: no other is behind it, but one that lacks
-    /// tenants. If none is ready, as the cloud counts that holds the most.
+    /// The number of events by level, from the ready cloud with the fewest SEALED, ignoring clouds that lack tenants.
+    /// If no cloud is ready, they come from the one with the most events.
     pub counts: BTreeMap<String, u64>,
-    /// This machine's clock beside that of most nodes.
+    /// This machine's clock, compared with that of most nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<Clock>,
 }
@@ -106,20 +106,20 @@ pub struct ClusterStatus {
 #[serde(rename_all = "camelCase")]
 pub struct CloudStatus {
     pub cloud: CloudId,
-    /// It has a leader that says it is ready, and enough nodes that can sign.
+    /// Whether the cloud has a ready leader and enough nodes that can sign, and is not convicted.
     pub ready: bool,
     pub leader: Option<String>,
     pub epoch: Option<String>,
-    /// The cloud's own log head; if the cloud does not answer, the longest that another one holds.
+    /// The size of the cloud's log. If the cloud does not answer, it is that of the longest mirror.
     pub size: Option<u64>,
     pub root: Option<String>,
     pub weight: Option<u64>,
     pub lives_without: Option<bool>,
     pub safe_if_it_lies: Option<bool>,
     pub flagged: bool,
-    /// What the other clouds hold of this log and have audited of it.
+    /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
     pub mirrors: Vec<MirrorStatus>,
-    /// How many it knows.
+    /// The number of tenants that the cloud knows.
     pub tenants: Option<u64>,
     pub counts: BTreeMap<String, u64>,
     pub nodes: Vec<NodeLine>,
@@ -145,17 +145,18 @@ pub struct NodeLine {
     pub pid: Option<u32>,
     pub reachable: bool,
     pub ready: bool,
-    /// Since it last answered its leader; absent for the leader, and where none answers.
+    /// The time since the node last answered its leader. It is absent for the leader itself, and if no leader answers.
     pub heard_ms_ago: Option<u64>,
-    /// It takes connections. If it is not reachable all the same, it is slow, hangs, or refuses to tell its status.
+    /// Whether the node accepts connections. One that does but is not `reachable` is slow, hangs, or refuses the status
+    /// request.
     pub listens: bool,
-    /// Why it is not reachable, or not ready, for people.
+    /// A readable reason why the node is not reachable or not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// It answers, and refuses to tell its status: the code, such as `unauthenticated` for a wrong token.
+    /// The error code if the node refuses the status request, such as `unauthenticated` for a wrong token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
-    /// Its clock beside that of most nodes and this machine.
+    /// The node's clock, compared with that of most nodes and of this machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<Clock>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -172,24 +173,24 @@ struct Asked<'a> {
     refusal: Option<String>,
     clock: Option<Clock>,
     listens: bool,
-    /// It told its status, or that it cannot yet.
+    /// Whether the node returned its status, or a retryable refusal.
     answers: bool,
     ready: bool,
 }
 
 impl CloudStatus {
-    /// Whether its nodes refuse to tell how it is, all that answer: it may be well.
+    /// Whether every listening node of the cloud refuses the status request. The cloud may still be healthy.
     pub fn is_untold(&self) -> bool {
         let mut answering = self.nodes.iter().filter(|node| node.listens).peekable();
         answering.peek().is_some() && answering.all(|node| node.refusal.is_some())
     }
 
-    /// Whether another cloud knows more tenants. It refuses the events of those that it lacks.
+    /// Whether another cloud knows more tenants. This cloud refuses the events of the tenants that it lacks.
     pub fn lacks_tenants(&self, clouds: &[Self]) -> bool {
         self.tenants.is_some() && self.tenants < clouds.iter().filter_map(|cloud| cloud.tenants).max()
     }
 
-    /// Whether it is ready, and so is another cloud, but none that it exchanges logs with.
+    /// Whether this cloud and at least one other are ready, but this one exchanges logs with no ready cloud.
     pub fn is_cut_off(&self, clouds: &[Self]) -> bool {
         let hears = |by: &Self, of: &Self| of.mirrors.iter().any(|mirror| mirror.by == by.cloud && mirror.connected);
         let mut others = clouds.iter().filter(|other| other.ready && other.cloud != self.cloud).peekable();
@@ -203,11 +204,11 @@ impl Client {
         self.cluster_status_within(NODE_TIMEOUT).await
     }
 
-    /// The same, where a node that takes longer than `timeout` counts as unreachable.
+    /// Like `cluster_status`, but a node that takes longer than `timeout` counts as unreachable.
     pub async fn cluster_status_within(&self, timeout: Duration) -> ClusterStatus {
         let before = self.clouds();
         let mut clouds = join_all(before.iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
-        // An answer has announced other members.
+        // Ask again if an answer announced a change of members.
         if !std::ptr::eq(before, self.clouds()) {
             clouds = join_all(self.clouds().iter().map(|cloud| self.ask_cloud(cloud, timeout))).await;
         }
@@ -244,7 +245,7 @@ impl Client {
                 Err(_) => false,
             };
             let refusal = match &status {
-                // Whoever is starting tells as much as there is to tell.
+                // A 5xx answer, as from a node that is starting, describes the node's state and is not a refusal.
                 Err(Failure::Refused { problem, .. }) if problem.status < 500 => Some(problem.code.clone()),
                 _ => None,
             };
@@ -260,7 +261,7 @@ impl Client {
     }
 }
 
-/// Puts the nodes' clocks beside that of most, and returns this machine's.
+/// Compares each node's clock with that of most nodes, and returns the result for this machine's clock.
 fn compare_clocks<'a, 'n: 'a>(nodes: impl Iterator<Item = &'a mut Asked<'n>>) -> Option<Clock> {
     let mut nodes: Vec<_> = nodes.collect();
     let mut clocks: Vec<Option<Clock>> = nodes.iter().map(|asked| asked.clock).chain([Some(Clock::OWN)]).collect();
@@ -281,7 +282,7 @@ fn counts(clouds: &[CloudStatus]) -> BTreeMap<String, u64> {
     shown.map(|cloud| cloud.counts.clone()).unwrap_or_default()
 }
 
-/// The view that speaks for a cloud: its leader's of the latest term, else the most advanced one.
+/// The node status that represents a cloud: that of its leader with the latest term, else the most advanced one.
 fn best<'a>(nodes: &'a [Asked<'_>]) -> Option<&'a NodeStatus> {
     let answered = nodes.iter().filter_map(|asked| asked.status.as_ref().ok());
     answered.max_by_key(|status| (status.role == "leader", status.term, status.applied))

@@ -19,7 +19,7 @@ use tercet_core::tenants::{Confirm, MAX_KEYS, Tenant};
 /// The most events of a new tenant that may wait for FINAL in one cloud, unless asked otherwise.
 pub const DEFAULT_MAX_PENDING: u64 = 100_000;
 
-/// What a new tenant shall be like.
+/// The settings of a new tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTenant {
     pub id: TenantId,
@@ -28,9 +28,9 @@ pub struct NewTenant {
     pub max_pending: u64,
 }
 
-/// Writes the tenant's key and description next to the context, or reads them back if they are
-/// there: so a creation that reached only some clouds is completed with the same secret. A key that
-/// is lost is replaced by a new one, which the clouds take beside the former.
+/// Writes the tenant's key and description next to the context, or reads them if they exist, so that a creation that
+/// reached only some clouds is completed with the same secret. A lost key is replaced by a new one, which the clouds
+/// accept beside the former. Also returns whether the description is new.
 pub fn prepare(context: &Context, new: &NewTenant) -> Result<(Tenant, bool), Error> {
     prepare_from(context, described(context, &new.id)?, new)
 }
@@ -41,7 +41,7 @@ pub fn described(context: &Context, tenant: &TenantId) -> Result<Option<Tenant>,
     if description.exists() { Ok(Some(context.tenant_description(&description)?)) } else { Ok(None) }
 }
 
-/// As `prepare`, for who has looked already what is described.
+/// Like `prepare`, for a caller that has already read the description.
 pub fn prepare_from(context: &Context, known: Option<Tenant>, new: &NewTenant) -> Result<(Tenant, bool), Error> {
     let (key_path, description) = context.tenant_files(&new.id);
     if let Some(mut tenant) = known {
@@ -67,7 +67,7 @@ pub fn prepare_from(context: &Context, known: Option<Tenant>, new: &NewTenant) -
     Ok((describe(&description, new, key.iter().map(SigningKey::public).collect())?, true))
 }
 
-/// The same for a tenant whose keys others have: no key is made here.
+/// Like `prepare`, for a tenant whose private keys are held elsewhere. No key is generated.
 pub fn prepare_with_keys(context: &Context, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
     let (_, description) = context.tenant_files(&new.id);
     if description.exists() {
@@ -84,7 +84,7 @@ fn describe(path: &Path, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant
     Ok(tenant)
 }
 
-/// The key that is there, else a new one in its place.
+/// Reads the key file, or generates a key and writes it there.
 pub fn read_or_make_key(path: &Path) -> Result<SigningKey, Error> {
     if path.exists() {
         return Ok(crate::context::read_signing_key(path)?);
@@ -94,7 +94,8 @@ pub fn read_or_make_key(path: &Path) -> Result<SigningKey, Error> {
     Ok(key)
 }
 
-/// What the former keys signed may still wait for its votes, so they stay; only where there is no room the oldest goes.
+/// Adds a key to a tenant's keys. Former keys stay, because events that they signed may still await votes. The oldest
+/// is dropped only when the list is full.
 pub fn add_key(keys: &mut Vec<PublicKey>, key: PublicKey) {
     if keys.len() >= MAX_KEYS {
         keys.remove(0);
@@ -102,7 +103,7 @@ pub fn add_key(keys: &mut Vec<PublicKey>, key: PublicKey) {
     keys.push(key);
 }
 
-/// Replaces the tenant's description next to the context, after a change that the clouds shall hear of.
+/// Overwrites the tenant's description next to the context. The caller sends the change to the clouds.
 pub fn describe_again(context: &Context, tenant: &Tenant) -> Result<(), Error> {
     let (_, description) = context.tenant_files(&tenant.id);
     let why = |error: std::io::Error| ContextError::Unreadable { path: description.clone(), why: error.to_string() };
@@ -114,12 +115,12 @@ fn to_json(tenant: &Tenant) -> Vec<u8> {
 }
 
 impl Client {
-    /// Tells one cloud about the tenant.
+    /// Creates or updates the tenant at one cloud.
     pub async fn put_tenant(&self, cloud: &CloudId, tenant: &Tenant) -> Result<(), Error> {
         self.put_request(cloud, &TenantRequest::from(tenant)).await
     }
 
-    /// Lets one cloud take events that this key signs, too, for a tenant that it knows. Nobody has to know the tenant's secret for it.
+    /// Adds a signing key to an existing tenant at one cloud. It does not need the tenant's secret.
     pub async fn add_tenant_key(&self, cloud: &CloudId, tenant: &TenantId, key: PublicKey) -> Result<(), Error> {
         let add = |keys: &mut Vec<PublicKey>| {
             if !keys.contains(&key) {
@@ -152,7 +153,8 @@ impl Client {
         Ok(answer.json::<TenantAnswer>()?.tenant)
     }
 
-    /// Whether a cloud knows a tenant by this secret, which no cloud shows: it is given what it has already, so nothing changes.
+    /// Whether this is the tenant's secret at one cloud. Clouds never return secrets, so it sends the tenant's current
+    /// settings with this secret, which changes nothing and fails if the secret differs.
     pub async fn is_secret_of(&self, cloud: &CloudId, tenant: &TenantId, secret: &TenantSecret) -> Result<bool, Error> {
         let Known { id, confirm, keys, unsigned, max_pending } = self.tenant(cloud, tenant).await?;
         let request = TenantRequest { id, secret: Some(secret.clone()), confirm, keys, unsigned, max_pending };
@@ -194,8 +196,7 @@ fn random() -> [u8; 32] {
     bytes
 }
 
-/// Writes a file that only its owner may see. It never overwrites: losing a key would lose the
-/// tenant.
+/// Writes a file that only its owner may read. It never overwrites, because a lost key would mean a lost tenant.
 pub fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let why = |error: std::io::Error| ContextError::Unreadable { path: path.to_owned(), why: error.to_string() };
     if let Some(folder) = path.parent() {

@@ -7,7 +7,7 @@ use tercet_api::credentials::TokenStatus;
 use tercet_core::ids::FedId;
 use tercet_core::register::tokens::SecretToken;
 
-/// A new token, which nobody can guess.
+/// Generates a random token that can be bound to each cloud.
 pub fn new_token(fed: FedId) -> String {
     SecretToken::new(fed, &random()).to_text()
 }
@@ -21,8 +21,8 @@ impl Client {
         }
     }
 
-    /// A new token for this cluster. It is an unbound one only if two clouds say that they accept no other, so that no single cloud can
-    /// obtain a token that works at the others.
+    /// Generates a token for this cluster. It is an unbound token only if two clouds say that they accept no bound
+    /// ones, so that no single cloud can obtain a token that works at the others.
     pub async fn new_token(&self, fed: FedId) -> Result<String, Error> {
         let accepts_bound = |route: Route| async move { Ok(self.token_status(&route).await?.is_some()) };
         if *self.agreed("whether they accept bound tokens", accepts_bound).await? {

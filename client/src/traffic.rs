@@ -12,12 +12,12 @@ use tercet_core::services::Range;
 const LOOK: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// One host or all, for clients in a range or for any.
+    /// Reads the routes of one host or of all hosts. `from` selects the routes for clients in that address range.
     pub async fn routes(&self, route: &Route, host: Option<&str>, from: Option<Range>) -> Result<HostRoutes, Error> {
         Ok(self.weighted_routes(route, host, from).await?.routes)
     }
 
-    /// The same, with the weights that the adaptive policy has set.
+    /// Like `routes`, with the weights that the adaptive policy has set.
     pub async fn weighted_routes(
         &self,
         route: &Route,
@@ -28,7 +28,8 @@ impl Client {
         self.send(route, &call.query_unless_empty("from", &from.map(String::from).unwrap_or_default())).await?.json()
     }
 
-    /// The cloud that the other two see as down, unless it says so itself: then it hears them again, and is about to be back.
+    /// A cloud that the other two have declared down, if any. A cloud that reports its own outage is not counted: it is
+    /// in contact with the others again, and about to be back.
     pub async fn down(&self) -> Option<CloudId> {
         let ask = |cloud: CloudId| async move {
             let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(LOOK)).await;

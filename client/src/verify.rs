@@ -32,7 +32,7 @@ pub enum VerifyError {
     Evidence(String),
 }
 
-/// What was verified, and what it says.
+/// A verified certificate or piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Checked {
     Certificate(Box<Verified>),
@@ -47,15 +47,16 @@ pub struct CheckedEvidence {
     pub kind: &'static str,
 }
 
-/// Reads a trust bundle and checks that it is consistent in itself. `pinned` is the federation that
-/// the caller expects; without it the bundle itself is what is trusted.
+/// Reads a trust bundle and checks it as PROTOCOL.md, "Trust bundle", requires. `pinned` is the expected `fed_id`.
+/// Without it, the bundle itself is trusted, and a forged one would make forged certificates verify.
 pub fn read_trust(json: &[u8], pinned: Option<&FedId>) -> Result<TrustBundle, VerifyError> {
     let bad = |why: String| VerifyError::BadTrust(why);
     let json = text::decode(json).map_err(|error| bad(error.to_string()))?;
     let trust: TrustBundle = serde_json::from_str(&json).map_err(|error| {
         bad(format!("{error}. If it was changed in transit or cut short, copy it again as a file or an attachment"))
     })?;
-    // Readers of JSON take arrays for objects and upper case for lower; what a bundle says is written in one way.
+    // Accept only the one spelling that PROTOCOL.md, "Trust bundle", allows. serde also accepts arrays for objects and
+    // upper-case hexadecimal, which another verifier could read differently.
     let written = serde_json::to_vec(&trust).map_err(|error| bad(error.to_string()))?;
     let [found, one_form] = [json.as_bytes(), &written].map(canonicalise);
     if found.map_err(|error| bad(error.to_string()))? != one_form.map_err(|error| bad(error.to_string()))? {
@@ -127,7 +128,8 @@ enum Kind {
 impl Kind {
     const ALL: [Self; 2] = [Self::Certificate, Self::Evidence];
 
-    /// Also recognises a file to which a text transfer has added a byte order mark or zero bytes.
+    /// Recognises a binary file by its domain string, even if a text transfer has added a byte order mark or zero
+    /// bytes.
     fn of_binary(bytes: &[u8]) -> Option<Self> {
         let head = bytes.iter().take(HEAD_BYTES).filter(|byte| byte.is_ascii_graphic());
         let head: String = head.copied().map(char::from).collect();

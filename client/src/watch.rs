@@ -11,12 +11,12 @@ use tercet_core::ids::{CloudId, TenantId};
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// How long a node may take until it begins to stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node says every 15 s that the stream is alive; after this long without a word it is not.
+/// A stream that is silent for this long is considered dead. A node sends a heartbeat every 15 s.
 const SILENCE: Duration = Duration::from_secs(45);
-/// The pause between rounds over the nodes when none streams.
+/// The pause after every node of the cloud has failed to open a stream.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// One fact, or `reset`: facts before it are compacted and will not come.
+/// One message of the stream: a fact, or `reset`, which means that earlier facts were compacted and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     pub id: Option<String>,
@@ -33,9 +33,9 @@ pub struct Watch<'a> {
     stream: Option<reqwest::Response>,
     parser: Parser,
     node: usize,
-    /// Set while no node streams, so that it is told once.
+    /// The reason while no stream is open, so that the caller can report it once.
     pub interrupted: Option<String>,
-    /// Whether what comes now happens now. After an interruption, what was missed comes first.
+    /// Whether the stream has caught up. After an interruption, the missed facts are replayed first.
     pub is_live: bool,
 }
 
@@ -45,15 +45,15 @@ impl<'a> Watch<'a> {
         Self { client, cloud, tenant, last_id, stream: None, parser, node: 0, interrupted: None, is_live: false }
     }
 
-    /// One step: a message, or `None` when the connection was lost or could not be made (then
-    /// `interrupted` says why, and the next call tries again after a pause).
+    /// Returns the next message, or `None` if the connection was lost or could not be made. In that case `interrupted`
+    /// says why, and the next call tries to reconnect.
     pub async fn next(&mut self) -> Result<Option<Message>, Error> {
         loop {
             if let Some(message) = self.parser.pop() {
                 if message.id.is_some() {
                     self.last_id.clone_from(&message.id);
                 }
-                // The node says where the stream is, and that it is alive.
+                // An empty message is a heartbeat with the stream's position, and means that the stream has caught up.
                 if message.event.is_empty() && message.data.is_empty() {
                     self.is_live = true;
                     continue;
@@ -117,11 +117,11 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Cuts a byte stream into messages, as the HTML standard defines it for the fields used here.
+/// Parses a byte stream into server-sent events, as the HTML standard defines it for the fields used here.
 #[derive(Default)]
 struct Parser {
     buffer: Vec<u8>,
-    /// Everything before this was searched and holds no end of a line.
+    /// The length of the buffer's prefix that is known to hold no line end.
     searched: usize,
     id: Option<String>,
     event: String,

@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const EPOCHS_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of services named in one log message.
 const MAX_NAMED: usize = 3;
-/// The file of accepted heights in the device's folder. The dot keeps its name apart from tenants' folders.
+/// The file of accepted heights in the device's folder. The leading dot keeps it apart from services' folders.
 const FILE: &str = ".heights";
 
 pub struct Assignments {

@@ -108,7 +108,7 @@ pub async fn run(
         };
         // A holder may act only until its lease expires (PROTOCOL.md, "Leases", Time). The deadline is watched
         // concurrently with the work, so that a hung engine or cloud cannot leave two leaders running. The agent stops
-        // with a quarter of the lease left; the last eighth is reserved for the watchdog.
+        // with a quarter of the lease left; the watchdog takes over with an eighth left.
         let reserve = held.duration() / 8;
         let ended = tokio::select! {
             biased;

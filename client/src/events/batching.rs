@@ -12,13 +12,13 @@ use std::time::Duration;
 use tercet_core::events::Level;
 use tokio::time::Instant;
 
-/// How long the events of one request wait for their level together. One that takes longer waits on by itself.
+/// How long a shared request waits for its events' level. An event that takes longer continues to wait on its own.
 const WAIT_TOGETHER: Duration = Duration::from_secs(2);
-/// Half of the bytes that the server takes leaves room for the wrapping. Requests that take longer than the wait may have met a node
-/// that hangs.
+/// The limits of a batch. Half of the server's byte limit leaves room for the JSON around the events. A batch waits
+/// only briefly for a free slot, because the requests in flight may be stuck at a node that hangs.
 const LIMITS: Limits = Limits { items: MAX_BATCH_EVENTS, bytes: MAX_BATCH_BYTES / 2, wait: Duration::from_millis(250) };
 
-/// What submissions that go together have in common.
+/// The parameters that submissions must share to be batched together.
 #[derive(Debug, Clone)]
 pub(super) struct Kind {
     pub route: Route,
@@ -26,7 +26,7 @@ pub(super) struct Kind {
     pub wait: Option<(Wait, Duration)>,
 }
 
-/// The kinds that are in use.
+/// One batcher for each combination of route, signer and wait that is in use.
 #[derive(Debug, Default)]
 pub(crate) struct Lanes(Mutex<Vec<Arc<Lane>>>);
 
@@ -37,11 +37,12 @@ struct Lane {
     batcher: Arc<Batcher<(Instant, BatchItem), Told>>,
 }
 
-/// What a shared request brought for one submission.
+/// The outcome of a shared request for one of its submissions.
 #[derive(Debug)]
 enum Told {
     Answer(Result<Receipt, Error>),
-    /// Nothing that is about this one, which therefore goes by itself. It may have been taken all the same if that is `unknown`.
+    /// The shared request did not settle this submission, so it is sent again alone. With `unknown`, it may have been
+    /// accepted already.
     Alone {
         unknown: bool,
     },
@@ -50,7 +51,7 @@ enum Told {
 impl Lanes {
     fn of(&self, kind: &Kind) -> Arc<Lane> {
         let mut lanes = lock(&self.0);
-        // Whoever submits holds its lane.
+        // Drop unused lanes: every submission in progress holds a reference to its lane.
         lanes.retain(|lane| Arc::strong_count(lane) > 1);
         if let Some(lane) = lanes.iter().find(|lane| lane.kind.is_same(kind)) {
             return lane.clone();
@@ -66,7 +67,7 @@ impl Kind {
         (&self.route, self.wait) == (&other.route, other.wait) && self.signer.is_same(&other.signer)
     }
 
-    /// The same after so much of its time.
+    /// These parameters with `elapsed` subtracted from the wait.
     fn after(&self, elapsed: Duration) -> Self {
         let wait = self.wait.map(|(wait, limit)| (wait, limit.saturating_sub(elapsed)));
         Self { wait, ..self.clone() }
@@ -83,7 +84,7 @@ impl Client {
         let item = draft.item(kind.signer.tenant())?;
         let (bytes, client, shared) = (item.json.get().len(), self.clone(), lane.clone());
         let told = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
-        // Without an answer the task that sent it is gone, as when a runtime ends.
+        // There is no answer if the sending task was dropped, as when the runtime shuts down.
         match told.await.unwrap_or(Told::Alone { unknown: true }) {
             Told::Answer(Ok(receipt)) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await),
             Told::Answer(Err(error)) => Err(error),
@@ -106,13 +107,13 @@ impl Client {
         }
     }
 
-    /// For who did not reach the level with the others.
+    /// Continues the wait for an event that did not reach its level during the shared request.
     async fn wait_on(&self, kind: &Kind, draft: &Draft, mut receipt: Receipt) -> Receipt {
         let Some((wait, left)) = kind.wait else { return receipt };
         if wait.is_met_by(receipt.level) || receipt.level == Level::Quarantined || left.is_zero() {
             return receipt;
         }
-        // The cloud that took it knows it first.
+        // Ask the origin cloud first, because other clouds may not know the event yet.
         let near = Route::Prefer(receipt.origin_cloud.clone());
         if let Ok(view) = self.wait_for(&near, kind.signer.tenant(), &draft.key, wait, Some(left)).await {
             receipt.learn(&view);
@@ -121,7 +122,7 @@ impl Client {
     }
 }
 
-/// One request for all of these.
+/// Submits the queued events in one request, and returns the outcome for each.
 async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchItem)>) -> Vec<Told> {
     let Kind { route, signer, wait } = &lane.kind;
     let wait = wait.map(|(wait, limit)| (wait, limit.min(WAIT_TOGETHER)));
@@ -130,9 +131,9 @@ async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchI
     let sent = client.submit_batch(route, signer, &items, wait, client.patience().after(waited)).await;
     match sent {
         Ok(results) => results.into_iter().map(Told::from).collect(),
-        // Their time is over as well.
+        // A retryable error means that the retries have used up the timeout, so every submission gets that error.
         Err(error) if error.is_retryable() => items.iter().map(|_| Told::Answer(Err(error.clone()))).collect(),
-        // It may be about one of them.
+        // A single event may have caused the error, so each is sent again alone.
         Err(error) => items.iter().map(|_| Told::Alone { unknown: error.outcome() == Outcome::Unknown }).collect(),
     }
 }

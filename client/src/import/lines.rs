@@ -12,39 +12,40 @@ use tercet_core::text;
 
 /// The longest event in a file, in bytes: the largest payload as base64, its attributes, and some spaces.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
-/// A longer line is skipped, up to this many bytes. Beyond them it may have no end, and the input is refused.
+/// An overlong line is skipped, up to this many bytes. Beyond that it may never end, so the input is refused.
 pub const MAX_SKIPPED_BYTES: usize = 16 << 20;
 
-/// An event of the file.
+/// An event read from the file, ready to send.
 #[derive(Debug, Clone)]
 pub struct Prepared {
     pub line: u64,
     pub key: EventKey,
     pub item: BatchItem,
-    /// The event with its time as it was typed, if that is another spelling than the one that is sent: earlier versions sent it so.
+    /// The event with its time spelled as in the file, if that differs from the normalized spelling in `item`. Earlier
+    /// versions sent this form.
     pub as_typed: Option<BatchItem>,
 }
 
-/// A line that is no event.
+/// A line that is not a valid event, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadLine {
     pub line: u64,
     pub why: String,
 }
 
-/// Lines up to a limit of bytes or events.
+/// A batch of input lines, limited in bytes and in events.
 #[derive(Debug, Default)]
 pub struct Chunk {
     pub events: Vec<Prepared>,
     pub bad: Vec<BadLine>,
-    /// Further events in a wrong encoding: the first such line tells of the whole file.
+    /// The number of wrongly encoded events that are not in `bad`. Only the file's first one is reported.
     pub unreadable: u64,
-    /// Bytes of the input that were consumed for it.
+    /// The number of input bytes consumed for this chunk.
     pub bytes: u64,
 }
 
 impl Prepared {
-    /// Reads one CloudEvent in JSON that begins in this line.
+    /// Parses one CloudEvent in JSON. `line` is the number of its first line.
     pub fn new(tenant: &TenantId, line: u64, text: &str) -> Result<Self, BadLine> {
         prepare(tenant, line, text).map_err(|error| {
             let (line, why) = explain(line, text, error);
@@ -54,7 +55,7 @@ impl Prepared {
 }
 
 impl Chunk {
-    /// The next of these events; `None` at their end.
+    /// Collects the next chunk from the iterator; `None` at its end.
     pub(super) fn of(
         events: &mut impl Iterator<Item = io::Result<Result<Prepared, BadLine>>>,
         max_events: usize,
@@ -105,12 +106,13 @@ impl<R: BufRead> Lines<R> {
         Ok(if empty { None } else { Some(chunk) })
     }
 
-    /// The next text with its line, for whoever reads something else than events; `None` at the end of the input.
+    /// Returns the next JSON text with its line number, for callers that read something other than events; `None` at
+    /// the end of the input.
     pub fn text(&mut self) -> io::Result<Option<Result<(u64, &str), BadLine>>> {
         Ok(self.texts.next()?.map(|(line, cut)| Ok((line, decoded(&self.texts, line, cut)?))))
     }
 
-    /// An event, or why it is none; without a reason if that was told before.
+    /// Parses one event. The error is `None` for an encoding fault after the first, which is not reported again.
     fn prepare(&mut self, line: u64, cut: Cut) -> Result<Prepared, Option<BadLine>> {
         let is_whole = matches!(cut, Cut::Text(_));
         let was_told = |told: &mut bool| is_whole && std::mem::replace(told, true);
@@ -136,7 +138,7 @@ fn decoded<R: BufRead>(texts: &Texts<R>, line: u64, cut: Cut) -> Result<&str, Ba
 
 fn prepare(tenant: &TenantId, line: u64, text: &str) -> Result<Prepared, EventError> {
     let typed = cloudevents::from_structured(tenant, text.as_bytes())?;
-    // The text is sent as it is: the server reads it with the same code and finds the same content.
+    // The text is sent unchanged: the server parses it with the same code and gets the same content.
     let item = |text: &str, content| {
         let json = RawValue::from_string(format!(r#"{{"cloudEvent":{text}}}"#));
         BatchItem { json: json.expect("canonical JSON is parsed more strictly"), content }
@@ -153,7 +155,8 @@ fn prepare(tenant: &TenantId, line: u64, text: &str) -> Result<Prepared, EventEr
     Ok(Prepared { line, key: typed.key, item, as_typed })
 }
 
-/// The line of an event on several, and the place in that line.
+/// The line number and message for an error. A JSON error in a multi-line event gets its own line, and its offset in
+/// that line.
 fn explain(line: u64, text: &str, error: EventError) -> (u64, String) {
     let EventError::Json(JsonError { at, problem }) = error else { return (line, error.to_string()) };
     let before = &text.as_bytes()[..at.min(text.len())];

@@ -28,42 +28,43 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracker::{Tracked, Tracker};
 
-/// Events of a batch, unless asked otherwise.
+/// The default number of events in a batch.
 pub const DEFAULT_BATCH: usize = 256;
-/// The most batches that are on their way at a time.
+/// The maximum number of batches in flight.
 const MAX_IN_FLIGHT: usize = 4;
-/// The most events that may wait for FINAL before more are sent, and the most bytes of them, which are kept in memory.
+/// Reading pauses while this many events, or this many bytes of them, are held in memory waiting for FINAL.
 const MAX_UNSETTLED: usize = 50_000;
 const MAX_UNSETTLED_BYTES: usize = 256 << 20;
-/// Bytes of events in one batch; half of what the server takes leaves room for the wrapping.
+/// The maximum size of the events in one batch: half of the server's limit, which leaves room for the JSON around them.
 const BATCH_BYTES: usize = MAX_BATCH_BYTES / 2;
-/// How often the import looks what is due.
+/// The interval at which the import checks for due resends and polls.
 const TICK: Duration = Duration::from_millis(50);
-/// The shortest and the longest pause between two polls. Questions compete with the work that they
-/// ask about, so the pause grows while the answers bring little.
+/// The shortest and the longest pause between two polls of levels. Polls compete with submissions, so the pause grows
+/// while they settle few events.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(100);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The most questions about levels of one poll.
+/// The maximum number of level requests in one poll.
 const POLL_CHUNKS: usize = 4;
-/// How long one question about levels may take.
+/// The timeout of one level request.
 const POLL_PATIENCE: Duration = Duration::from_secs(3);
-/// The pause before events are sent again that were refused for now.
+/// The default pause before events are sent again after a retryable refusal.
 const RESEND_PAUSE: Duration = Duration::from_millis(500);
-/// The longest that a cloud may ask for.
+/// The longest pause before a resend that a cloud may ask for.
 const RESEND_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long an import that ends early waits for what is under way, which may go on until an outage is over.
+/// How long an import that ends early waits for requests in flight. Without a limit they could last as long as an
+/// outage.
 const COLLECT: Duration = Duration::from_secs(5);
 
 pub struct Options {
     pub batch: usize,
     pub wait: Option<Wait>,
-    /// Overall; `None` waits through any outage.
+    /// The timeout of the whole import; `None` waits through any outage.
     pub timeout: Option<Duration>,
-    /// Sends everything to this cloud first; otherwise batches are spread over the clouds.
+    /// The cloud that is asked first for every batch. Without it, batches are spread over the clouds.
     pub prefer: Option<CloudId>,
 }
 
-/// How far the import is; read by whoever draws it.
+/// The import's live counters, for a progress display.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub bytes: AtomicU64,
@@ -75,7 +76,7 @@ pub struct Progress {
     pub failed: AtomicU64,
     pub again: AtomicU64,
     pub quarantined: AtomicU64,
-    /// Why events were last put off.
+    /// The latest retryable error that postponed events.
     pub refusal: Mutex<Option<String>>,
 }
 
@@ -89,39 +90,39 @@ impl Progress {
     }
 }
 
-/// What became of the file.
+/// The final counts of an import.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
     pub total: u64,
     pub new: u64,
     pub existing: u64,
-    /// FINAL or better at the end.
+    /// The number of events that were FINAL or SEALED at the end.
     #[serde(rename = "final")]
     pub finals: u64,
     pub sealed: u64,
     pub failed: u64,
 }
 
-/// The summary, and why the import ended before all was done, if it did.
+/// The result of an import: its summary, and the reason if it ended early.
 #[derive(Debug)]
 pub struct Ended {
     pub summary: Summary,
     pub quarantined: u64,
     pub timed_out: bool,
-    /// Why events were last put off, if some were.
+    /// The latest retryable error that postponed events, if any.
     pub refusal: Option<String>,
     pub stopped: Option<Error>,
 }
 
 type Report = dyn Fn(&BadLine) + Send + Sync;
 
-/// What a background task brought back.
+/// The result of a background task: a submitted batch, or a poll of levels.
 enum Done {
     Batch { events: Vec<Tracked>, first: bool, result: Result<Vec<ItemResult>, Error> },
     Poll { cloud: CloudId, asked: Vec<Tracked>, levels: Vec<Option<Level>> },
 }
 
-/// Imports everything that `input` holds. `report` hears of each line that failed.
+/// Imports all events in `input`. `report` is called for each line that fails.
 pub async fn import(
     client: Arc<Client>,
     signer: Signer,
@@ -135,13 +136,14 @@ pub async fn import(
     import_chunks(client, signer, chunks, Reuse::Fails, options, progress, report).await
 }
 
-/// What it means if an event's ID already names another content.
+/// How to treat an event whose ID already names another content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reuse {
     /// The event fails.
     Fails,
-    /// The event exists: its ID is derived from its meaning, so the other content is another spelling of it.
+    /// The event counts as existing: its ID is derived from its meaning, so the other content is another spelling of
+    /// it.
     Exists,
 }
 
@@ -199,12 +201,12 @@ struct Run {
     reuse: Reuse,
     tracker: Tracker,
     tasks: JoinSet<Done>,
-    /// Rotates over the clouds, for batches and for polls.
+    /// The round-robin counter that chooses the cloud for batches and polls.
     turn: usize,
     polling: usize,
     poll_pause: Duration,
     poll_at: Instant,
-    /// Asked and settled by the current poll.
+    /// How many events the current poll has asked about, and how many of them it has settled.
     polled: (usize, usize),
     in_flight: usize,
     reading: bool,
@@ -221,7 +223,7 @@ impl Run {
         !self.reading && self.in_flight == 0 && self.tracker.is_done()
     }
 
-    /// Reads, sends and asks until everything is where it shall be, or the time is over.
+    /// Reads, submits and polls until every event has reached the wanted level, or the deadline passes.
     async fn drive(&mut self, mut chunks: mpsc::Receiver<std::io::Result<Chunk>>) -> Result<(), Error> {
         let (deadline, limited) = (self.deadline.unwrap_or_else(Instant::now), self.deadline.is_some());
         let mut tick = tokio::time::interval(TICK);
@@ -249,11 +251,11 @@ impl Run {
         Ok(())
     }
 
-    /// Takes in what is still under way when the import ends early.
+    /// Processes the results of the tasks that are still running when the import ends early.
     async fn collect(&mut self) {
         while let Some(done) = self.tasks.join_next().await {
             if let Ok(done) = done {
-                // The first error is already the reason for the end.
+                // Further errors are ignored: the import already has a reason for ending.
                 let _ = self.finish(done);
             }
         }
@@ -305,7 +307,7 @@ impl Run {
         });
     }
 
-    /// Sends again what was refused for now or is lost from sight.
+    /// Resubmits the events that are due: those with a retryable refusal, and those that a polled cloud does not know.
     fn send_again(&mut self) {
         while self.in_flight < MAX_IN_FLIGHT {
             let Some((cloud, first, events)) = self.tracker.due(self.options.batch.clamp(1, MAX_BATCH_EVENTS)) else {
@@ -317,7 +319,7 @@ impl Run {
         }
     }
 
-    /// Asks one cloud, another each time, for the levels of the oldest open events.
+    /// Asks the next cloud in turn for the levels of the oldest open events.
     fn poll(&mut self) {
         if self.polling > 0 || Instant::now() < self.poll_at {
             return;
@@ -333,7 +335,7 @@ impl Run {
             self.polling += 1;
             self.tasks.spawn(async move {
                 let events: Vec<_> = asked.iter().map(|event| (&event.key, &event.content)).collect();
-                // Only this cloud: what another one answers would be taken for its knowledge.
+                // Do not fail over: another cloud's answer would be recorded as this cloud's report.
                 let route = Route::Only(cloud.clone());
                 let patience =
                     Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_PATIENCE) };
@@ -364,7 +366,7 @@ impl Run {
                             self.settle(event, first, result)?;
                         }
                     }
-                    // Too many wait for FINAL: the events keep their turn.
+                    // The refusal is temporary, as when too many events await FINAL, so the batch is sent again later.
                     Err(error) if error.is_retryable() => {
                         self.progress.put_off(error.to_string());
                         let pause =
@@ -391,7 +393,8 @@ impl Run {
     fn settle(&mut self, mut event: Tracked, first: bool, result: ItemResult) -> Result<(), Error> {
         match result {
             Ok(receipt) => {
-                // The id names the same event with its time in another spelling.
+                // Track the receipt's hash, which differs if the id already names this event with another spelling of
+                // its time.
                 event.content = receipt.content_hash;
                 if first {
                     let count = if receipt.new { &self.progress.new } else { &self.progress.existing };
@@ -403,7 +406,7 @@ impl Run {
                 self.progress.put_off(problem.to_string());
                 self.tracker.later(vec![event], first, pause_after(&problem));
             }
-            // These fail for every event, so going on would only repeat them.
+            // These errors would hit every event, so stop the import.
             Err(problem) if matches!(problem.code.as_str(), "unknown_tenant" | "bad_signature" | "forbidden") => {
                 return Err(Error::Refused(problem));
             }
@@ -412,13 +415,13 @@ impl Run {
                 self.progress.existing.fetch_add(1, Relaxed);
             }
             Err(problem) if first => self.fail(&BadLine { line: event.line, why: problem.to_string() }),
-            // Accepted once and refused now: another content won the race for this key.
+            // The event was accepted once and is refused now: another content won the race for its key.
             Err(problem) => self.tracker.accepted_elsewhere(event, &problem),
         }
         Ok(())
     }
 
-    /// Looks once more at everything that was not seen SEALED, for the summary.
+    /// Reads the levels of all events that were not seen SEALED once more, for the summary.
     async fn count_levels(&mut self) {
         let open = self.tracker.drain();
         let tenant = self.signer.tenant().clone();
@@ -451,13 +454,13 @@ impl Progress {
     }
 }
 
-/// When to send again what was refused for now: when the cloud named a time, then.
+/// The pause before a resend after a retryable refusal: the one that the cloud asked for, or else the default.
 fn pause_after(problem: &Problem) -> Duration {
     let named = problem.extra.get("retryAfterS").and_then(serde_json::Value::as_u64);
     named.map_or(RESEND_PAUSE, |seconds| Duration::from_secs(seconds).min(RESEND_PAUSE_MAX))
 }
 
-/// Reads and prepares on a thread of its own: parsing and hashing would stall the sockets.
+/// Reads and parses the input on a blocking thread, because parsing and hashing would stall the async runtime.
 fn read_chunks(
     mut next: impl FnMut(usize) -> std::io::Result<Option<Chunk>> + Send + 'static,
     options: &Options,

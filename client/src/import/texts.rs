@@ -11,40 +11,40 @@ use tercet_core::text::{self, Encoding, HEAD_BYTES};
 
 pub struct Texts<R> {
     input: R,
-    /// Known after the first bytes.
+    /// The input's encoding; `None` until its first bytes have been read.
     encoding: Option<Encoding>,
-    /// Read and not decoded yet.
+    /// Input bytes that are not decoded yet.
     raw: Vec<u8>,
-    /// Decoded; what lies before `at` is done with.
+    /// The decoded text. The bytes before `at` are consumed.
     held: Vec<u8>,
     at: usize,
-    /// Of `at`, from 1.
+    /// The line number at `at`, counted from 1.
     line: u64,
-    /// The line where an array began that has not ended.
+    /// The line on which the top-level array began, while it is open.
     array: Option<u64>,
     bytes: u64,
 }
 
-/// What was cut out.
+/// One piece of the input: the range of an event's text, or a fault.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Cut {
     Text(Range<usize>),
-    /// Longer than an event can be.
+    /// The text is longer than the limit for an event.
     TooLong,
-    /// The array that begins here does not end.
+    /// The array that begins at this line is never closed.
     Endless,
 }
 
-/// Where a scan is in its text.
+/// The state of the scan for the end of one event's text.
 #[derive(Default)]
 struct Scan {
-    /// The brackets that are open.
+    /// The stack of open brackets.
     open: Vec<u8>,
     in_string: bool,
     escaped: bool,
-    /// A string ended with its line, so brackets say nothing any more.
+    /// Whether a string was cut off by a line end, after which brackets can no longer be trusted.
     broken: bool,
-    /// The last byte that is no space.
+    /// The last byte that was not white space.
     last: u8,
     line_begins: bool,
 }
@@ -60,7 +60,7 @@ impl<R: BufRead> Texts<R> {
         self.bytes
     }
 
-    /// What a cut holds; only until the next one.
+    /// The bytes of a `Cut::Text`. The range is valid only until the next call of `next`.
     pub fn text(&self, cut: Range<usize>) -> &[u8] {
         &self.held[cut]
     }
@@ -91,7 +91,7 @@ impl<R: BufRead> Texts<R> {
             scan.take(byte);
             length += 1;
             if length > MAX_LINE_BYTES {
-                // Its end is still looked for, and nothing of it kept.
+                // Discard the overlong text so far, and keep scanning for its end.
                 skipped += length;
                 if skipped > MAX_SKIPPED_BYTES {
                     let why = format!("line {line} does not end within the limit of {MAX_SKIPPED_BYTES} bytes");
@@ -112,7 +112,7 @@ impl<R: BufRead> Texts<R> {
         self.at += length;
     }
 
-    /// The byte so far ahead, if there is one.
+    /// Peeks at the byte `ahead` positions on, reading more input if necessary; `None` at the end of the input.
     fn byte(&mut self, ahead: usize) -> io::Result<Option<u8>> {
         while self.at + ahead >= self.held.len() {
             if !self.read()? && self.at + ahead >= self.held.len() {
@@ -122,7 +122,7 @@ impl<R: BufRead> Texts<R> {
         Ok(Some(self.held[self.at + ahead]))
     }
 
-    /// Decodes some more; false at the end.
+    /// Reads and decodes more input. Returns false at the end of the input.
     fn read(&mut self) -> io::Result<bool> {
         self.held.drain(..self.at);
         self.at = 0;
@@ -163,19 +163,20 @@ impl<R: BufRead> Texts<R> {
 }
 
 impl Scan {
-    /// Whether the text is over, and this byte no part of it.
+    /// Whether the current text ends just before this byte.
     fn ends_before(&self, byte: u8, in_array: bool) -> bool {
         if self.in_string && byte != b'\n' {
             return false;
         }
         if self.open.is_empty() && !self.broken {
-            // One event a line: what follows it there belongs to it, and is refused with it.
+            // Outside an array, a line holds one event. Trailing text on that line counts as part of the event, and
+            // makes it invalid.
             return match in_array {
                 true => matches!(byte, b',' | b']' | b'\n') || matches!(self.last, b'}' | b']'),
                 false => byte == b'\n',
             };
         }
-        // An inner object begins a line only in arrays that are not indented.
+        // A `{` at the start of a line begins the next event, unless it is an element of an unindented inner array.
         let is_inner = self.open.last() == Some(&b'[') && matches!(self.last, b'[' | b',') && !self.broken;
         self.line_begins && byte == b'{' && !is_inner
     }

@@ -10,14 +10,14 @@ use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
 use tokio::time::Instant;
 
-/// After this long an accepted event that a cloud has never heard of is submitted there: soon if
-/// the cloud that accepted it is silent, else only when it seems to be cut off from the others.
+/// How long after its acceptance an event is resubmitted to a cloud that does not know it. The short time applies if
+/// the accepting cloud is silent. The long one applies otherwise, in case that cloud is cut off from the others.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(120);
-/// A cloud is silent once it has not answered for this long; a busy one misses a question or two.
+/// A cloud counts as silent once it has not answered for this long. A busy cloud may miss a poll or two.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
-/// How far an event was counted in the progress.
+/// The highest level at which an event has been counted in the progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Counted {
     Nothing,
@@ -25,27 +25,27 @@ pub enum Counted {
     Sealed,
 }
 
-/// One event on its way.
+/// An event that the import is tracking.
 #[derive(Debug, Clone)]
 pub struct Tracked {
     pub line: u64,
     pub key: EventKey,
     pub content: Hash,
-    /// What to send again, kept until the event is FINAL.
+    /// The event as it is submitted, kept for resending until it is FINAL.
     pub item: Option<BatchItem>,
-    /// The same with its time as it was typed, for an event that was sent so before.
+    /// The event with its time spelled as in the file, in case an earlier version already submitted it that way.
     pub as_typed: Option<BatchItem>,
     counted: Counted,
     /// The level that each cloud reported last.
     reported: BTreeMap<CloudId, Level>,
     sent: Instant,
-    /// The cloud that accepted it.
+    /// The cloud that accepted the event.
     home: Option<CloudId>,
 }
 
 struct Later {
     at: Instant,
-    /// Where it was found missing, if that is why it is sent again.
+    /// The cloud that did not know the event, if that is why it is sent again.
     cloud: Option<CloudId>,
     first: bool,
     event: Tracked,
@@ -53,27 +53,27 @@ struct Later {
 
 pub struct Tracker {
     wait: Option<Wait>,
-    /// Accepted and below the wanted level, oldest first: those that are not FINAL yet hold their
-    /// bytes, the others do not.
+    /// The accepted events below the wanted level, oldest first. Those in `open` are not FINAL and keep their JSON for
+    /// resending; those in `open_final` do not.
     open: VecDeque<Tracked>,
     open_final: VecDeque<Tracked>,
-    /// Taken out of `open` by a poll that has not returned.
+    /// The number of events that polls in flight have taken out of the open queues.
     asked: usize,
-    /// In the order of their times.
+    /// The events to send again, sorted by the time at which they are due.
     again: VecDeque<Later>,
-    /// What all of these hold.
+    /// The total size of the JSON held for resending.
     bytes: usize,
-    /// Since when a cloud does not answer.
+    /// For each cloud that does not answer polls, the time of its first failure.
     silent_since: BTreeMap<CloudId, Instant>,
-    /// Where they shall be, but not seen SEALED: looked at once more at the end.
+    /// Events that need no more waiting but were not seen SEALED. Their levels are read once more at the end.
     rest: Vec<Rest>,
-    /// Lines of events that were found QUARANTINED, until somebody reports them.
+    /// The line numbers of events that were found QUARANTINED and are not reported yet.
     pub quarantined: Vec<u64>,
 }
 
-/// An event that is done but for being counted: the level is that of its content.
+/// An event that needs no more waiting, and is kept only to count its content's level in the summary.
 pub struct Rest {
-    /// `None` if somebody was told that it is QUARANTINED.
+    /// The event's line number; `None` if it was already reported as QUARANTINED.
     pub line: Option<u64>,
     pub key: EventKey,
     pub content: Hash,
@@ -101,7 +101,8 @@ impl Tracked {
         [&self.item, &self.as_typed].into_iter().flatten().map(|item| item.json.get().len()).sum()
     }
 
-    /// Sends what was typed instead, if that is the content which its id names already.
+    /// Switches to the event's original spelling if the `id_reuse` error shows that its id already names that content.
+    /// Returns whether it did.
     pub fn was_sent_as_typed(&mut self, problem: &Problem) -> bool {
         let first = problem.text("firstContentHash").filter(|_| problem.code == "id_reuse");
         let Some(typed) = self.as_typed.take_if(|typed| first == Some(&typed.content.to_string())) else {
@@ -112,7 +113,8 @@ impl Tracked {
         true
     }
 
-    /// Notes what a cloud says, and returns the level that two clouds have reported. One alone may have swallowed the event.
+    /// Records one cloud's report, and returns the level that two clouds have reported. A single Byzantine cloud could
+    /// report FINAL for an event that it dropped.
     fn report(&mut self, cloud: &CloudId, level: Level) -> Level {
         self.reported.insert(cloud.clone(), level);
         let is_confirmed = |has: &dyn Fn(Level) -> bool| self.reported.values().filter(|it| has(**it)).count() >= 2;
@@ -128,7 +130,7 @@ impl Tracked {
     }
 }
 
-/// Adds what a level says beyond what was counted before.
+/// Adds an event's newly reached level to the progress counters, and returns the level up to which it is now counted.
 pub fn count(counted: Counted, level: Level, progress: &Progress) -> Counted {
     let reached = match level {
         Level::Sealed => Counted::Sealed,
@@ -163,32 +165,33 @@ impl Tracker {
         self.open.is_empty() && self.open_final.is_empty() && self.asked == 0 && self.again.is_empty()
     }
 
-    /// How many events hold their bytes because they are not FINAL, at most.
+    /// An upper bound on the number of events that are held in memory because they are not FINAL.
     pub fn unsettled(&self) -> usize {
         self.open.len() + self.asked + self.again.len()
     }
 
-    /// How many bytes they hold.
+    /// The total size of the events held for resending.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A cloud has it, at this level.
+    /// Records that a cloud has accepted the event, at this level.
     pub fn accepted(&mut self, mut event: Tracked, home: CloudId, level: Level, progress: &Progress) {
         event.sent = Instant::now();
         event.home = Some(home);
         event.as_typed = None;
-        // A receipt names its own origin, so it cannot count as any cloud's report.
+        // When waiting for a level, ignore the receipt's: the answering cloud chooses the origin that it names, so a
+        // receipt cannot count as any cloud's report.
         self.place(event, if self.wait.is_some() { Level::Pending } else { level }, progress);
     }
 
-    /// It was accepted before, and this cloud refuses it now: its level is looked at in the end.
+    /// Records that a resend of an accepted event was refused. Its level is read once more at the end.
     pub fn accepted_elsewhere(&mut self, event: Tracked, problem: &Problem) {
         tracing::debug!(line = event.line, %problem, "refused when sent again");
         self.rest.push(event.rest());
     }
 
-    /// These have to be sent again after a pause.
+    /// Schedules these events to be sent again after a pause.
     pub fn later(&mut self, events: Vec<Tracked>, first: bool, pause: Duration) {
         let at = Instant::now() + pause;
         self.bytes += events.iter().map(Tracked::bytes).sum::<usize>();
@@ -219,7 +222,7 @@ impl Tracker {
         Some((cloud, first, events))
     }
 
-    /// The oldest open events; they return by `learn`.
+    /// Takes the oldest open events for a poll. The caller hands them back through `learn`.
     pub fn take_open(&mut self, max: usize) -> Vec<Tracked> {
         let count = max.min(self.open.len());
         let mut events: Vec<Tracked> = self.open.drain(..count).collect();
@@ -229,8 +232,8 @@ impl Tracker {
         events
     }
 
-    /// What a cloud said about the events that were taken; nothing if it did not answer. Returns
-    /// how many need not be asked about again.
+    /// Applies a cloud's answer to a poll of the events from `take_open`. `levels` is empty if the cloud did not
+    /// answer. Returns how many events are no longer open.
     pub fn learn(
         &mut self,
         asked: Vec<Tracked>,
@@ -265,7 +268,7 @@ impl Tracker {
         count - (self.open.len() + self.open_final.len() - open_before)
     }
 
-    /// All that was not seen SEALED.
+    /// Removes and returns all accepted events that were not seen SEALED.
     pub fn drain(&mut self) -> Vec<Rest> {
         let again = self.again.drain(..).filter(|later| !later.first).map(|later| later.event);
         let mut rest = std::mem::take(&mut self.rest);
@@ -278,7 +281,7 @@ impl Tracker {
         if is_final(level) {
             event.item = None;
         }
-        // A quarantined event will hardly move again: nobody waits for it.
+        // A quarantined event is unlikely to change its level, so the import does not wait for it.
         let quarantined = level == Level::Quarantined;
         if quarantined {
             self.quarantined.push(event.line);

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 /// The most open connections, and so the most requests at once. Further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 512;
-/// The most of them that are anonymous.
+/// The maximum number of anonymous connections.
 const MAX_ANONYMOUS: usize = 256;
 /// A new connection has at least this long for its first request, so a burst of real clients does not displace itself.
 const GRACE: Duration = Duration::from_millis(250);
@@ -27,10 +27,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause while no connection can be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Who can connect to a listener.
+/// The users that can connect to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// Only its owner, so no connection is anonymous.
+    /// Only the listener's owner, so no connection is anonymous.
     Owner,
     AllLocalUsers,
 }
@@ -61,7 +61,8 @@ where
     loop {
         while tasks.try_join_next().is_some() {}
         anonymous.retain(|(_, admitted, task)| !admitted.0.load(Ordering::Relaxed) && !task.is_finished());
-        // Accepting fails when no more files can be opened.
+        // `accept` fails when the process is out of file descriptors, which also makes the code below close an
+        // anonymous connection.
         if tasks.len() < MAX_CONNECTIONS
             && anonymous.len() < MAX_ANONYMOUS
             && let Ok(stream) = accept().await

@@ -28,7 +28,7 @@ pub struct Decision {
 #[non_exhaustive]
 pub struct Update {
     pub id: ObjectId,
-    /// The version that it replaces.
+    /// The version that this update replaces.
     pub before: Option<Object>,
     pub spec: Value,
 }
@@ -96,7 +96,8 @@ impl Client {
         Ok(Decision { customer: customer.into(), proposal, updates })
     }
 
-    /// The record of a decision. It is a new version even if it says the same, because a rejection lasts from the time of its version.
+    /// Builds the update that records a decision. It is a new version even if its spec is unchanged, because a
+    /// rejection lasts from the time of its version.
     pub async fn decision_record(
         &self,
         _route: &Route,
@@ -109,7 +110,8 @@ impl Client {
         Ok(Update::new(id, stored, spec))
     }
 
-    /// An update as an edit that can be signed, if a quorum of clouds still has the version that it was computed from.
+    /// Converts an update into an edit that can be signed. Fails unless a quorum of clouds still has the version that
+    /// the update was computed from.
     pub async fn edit_of(&self, Update { id, before, spec }: Update) -> Result<Edit, OperationError> {
         let stored = self.agreed_object(&id).await?;
         if stored.as_deref() != before.as_ref() {
@@ -126,7 +128,7 @@ pub fn spec_or_default<T: DeserializeOwned + Default>(object: Option<&Object>) -
         .map_err(|error| OperationError::Failed(format!("cannot read a stored object: {error}; upgrade tercet")))
 }
 
-/// Customer and topic. A customer's name may contain dots.
+/// Splits a proposal id into customer and topic. A customer's name may contain dots.
 fn parse(id: &str) -> Option<(&str, &str)> {
     let ids = [Some(id), id.rsplit_once('.').map(|(without_hash, _)| without_hash)];
     ids.into_iter().flatten().filter_map(|id| id.rsplit_once('.')).find(|(_, it)| topic::ALL.contains(it))

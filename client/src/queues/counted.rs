@@ -20,7 +20,7 @@ impl Client {
     /// its counts, and `counted_at` tells which cloud they come from.
     pub async fn count_at_homes(&self, route: &Route, mut queues: Vec<QueueStats>) -> Vec<QueueStats> {
         let mut by_home = BTreeMap::<CloudId, Vec<&mut QueueStats>>::new();
-        // Each target of a broadcast counts its own deliveries.
+        // Skip queues with targets: each target of a broadcast counts its own deliveries.
         for queue in queues.iter_mut().filter(|queue| queue.counted_at != queue.home && queue.behind.is_empty()) {
             by_home.entry(queue.home.clone()).or_default().push(queue);
         }
@@ -43,7 +43,8 @@ impl Client {
             }
             return;
         }
-        // Another cloud may reach a home that this client cannot. If it does not, asking on would take seconds for each batch.
+        // Ask for each queue through any cloud, which may reach a home that this client cannot. Stop after a batch in
+        // which the home never answered, because each further batch would cost seconds.
         for batch in queues.chunks_mut(FEW) {
             let mut asking = Vec::new();
             for queue in batch.iter_mut() {
@@ -55,7 +56,7 @@ impl Client {
         }
     }
 
-    /// Whether the home answered.
+    /// Refreshes one queue's counts, and returns whether they come from its home.
     async fn count_one(&self, route: &Route, queue: &mut QueueStats) -> bool {
         if let Ok(name) = queue.name.parse()
             && let Ok(counted) = self.queue_stats(route, &name).await

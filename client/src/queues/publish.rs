@@ -14,10 +14,10 @@ use tercet_core::ids::{CloudId, Hash};
 use tercet_core::queues::{MAX_BATCH_BYTES, QueueSpec};
 use tokio::time::{Instant, sleep};
 
-/// Before a queue that was full is tried again.
+/// The pause before publishing to a full queue is retried.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// A message that was found sound, and has its id.
+/// A validated message with its id, ready to publish.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
     pub id: String,
@@ -27,11 +27,11 @@ pub struct Outgoing {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Publishing {
-    /// It counts as accepted only once a second cloud holds it.
+    /// Whether a message counts as accepted only once a second cloud holds it.
     pub copied: bool,
-    /// How often it may be passed from cloud to cloud.
+    /// How many times a message may be forwarded from cloud to cloud.
     pub hops: Option<u8>,
-    /// How long its quorum may take.
+    /// How long to wait for a message's quorum.
     pub quorum_timeout: Option<Duration>,
 }
 
@@ -39,12 +39,12 @@ pub struct Publishing {
 #[serde(rename_all = "camelCase")]
 pub struct Accepted {
     pub id: String,
-    /// False if it was there already, also from an attempt whose answer was lost.
+    /// False if the queue already had the message, possibly from an attempt whose answer was lost.
     pub new: bool,
-    /// The clouds that it went through; the last one is the queue's home.
+    /// The clouds that the message passed through; the last one is the queue's home.
     pub path: Vec<CloudId>,
     pub held_by: Vec<CloudId>,
-    /// Targets of a broadcast that do not hold it yet.
+    /// The targets of a broadcast that do not hold the message yet.
     pub missing: Vec<CloudId>,
 }
 
@@ -65,12 +65,12 @@ impl Queue {
         self.read(&serde_json::to_string(message).map_err(invalid)?)
     }
 
-    /// The same with these bytes as its payload.
+    /// Like `prepare`, with these bytes as the payload.
     pub fn prepare_bytes(&self, message: NewMessage, bytes: &[u8]) -> Result<Outgoing, Error> {
         self.prepare(&NewMessage { payload_base64: Some(BASE64_STANDARD.encode(bytes)), ..message })
     }
 
-    /// The same from the text of a message: the plain form, or a CloudEvent.
+    /// Like `prepare`, from a message's JSON text: the plain form, or a CloudEvent.
     pub fn read(&self, text: &str) -> Result<Outgoing, Error> {
         let mut json = canonical::parse(text.as_bytes()).map_err(invalid)?;
         if let Json::Object(members) = &mut json
@@ -85,7 +85,8 @@ impl Queue {
         Ok(Outgoing { id: content.key.id().to_owned(), json: text, content: content.hash() })
     }
 
-    /// Any number, in this order; each has its own answer. While the queue is full it tries on, as long as the client's patience lasts.
+    /// Publishes any number of messages in order, and returns one result for each. While the queue is full, it retries
+    /// until the client's timeout.
     pub async fn publish_all(
         &self,
         messages: &[Outgoing],

@@ -34,7 +34,7 @@ pub fn read(label: &str, file: &[u8]) -> Option<Result<Vec<u8>, Fault>> {
         .copied()
         .map(char::from)
         .collect();
-    // A mail that is saved raw has the padding in quoted-printable.
+    // An e-mail saved as raw source has the padding in quoted-printable, as `=3D`.
     let text = text.replace("=3D", "").replace('=', "");
     let (begin, end) = (format!("BEGINTERCET{label}"), format!("ENDTERCET{label}"));
     let mut blocks = text.split(&begin).skip(1).map(|rest| decode(rest.split_once(&end)?.0));
