@@ -18,9 +18,9 @@ use tercet_core::certificate::TrustBundle;
 use tercet_core::ids::{CloudId, FedId, Hash, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Change, Grant, Release, SignedClaim, SignedVote, Spec};
 
-/// A call is resent if it has no answer after 1/`SILENT` of its timeout. Time is short: renewal starts after a third of
+/// A call is resent if it has no answer after an eighth of its timeout. Time is short: renewal starts after a third of
 /// the lease's duration, and the holder's workload is stopped after three quarters.
-const SILENT: u32 = 8;
+const RESEND_DIVISOR: u32 = 8;
 
 /// A lease's holder and candidates, as one cloud knows them. This is separate from [`Leader`], whose extra fields would
 /// break programs that destructure this type.
@@ -129,7 +129,7 @@ impl Client {
     /// a connection that a NAT has dropped.
     async fn send_soon(&self, cloud: &CloudId, call: Call, patience: Patience) -> Result<Answer, Error> {
         let (route, call) = (Route::Only(cloud.clone()), bounded(call, patience));
-        let silence = patience.total.map_or(call.attempt_timeout, |total| total / SILENT);
+        let silence = patience.total.map_or(call.attempt_timeout, |total| total / RESEND_DIVISOR);
         self.send_in_time(&route, &call, patience, silence).await
     }
 

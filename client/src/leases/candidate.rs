@@ -18,23 +18,23 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum interval at which a waiting candidate polls the clouds, since the holder may release early.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of one poll of the clouds, and the extra wait for the remaining clouds once enough have answered.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-const LOOK_GRACE: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_GRACE: Duration = Duration::from_millis(50);
 /// The maximum backoff after too few clouds answered, and the minimum backoff after a split vote.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
 const SPLIT_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout for sending a grant or a release to a cloud.
-const TELL_TIMEOUT: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a release waits for requests that are still showing the grant to clouds. A cloud that never sees the
 /// grant omits the tenure from its history.
 const SHOW_GRACE: Duration = Duration::from_millis(500);
 /// The maximum time that a candidate spends withdrawing its claim when it gives up.
-const WITHDRAW: Duration = Duration::from_secs(2);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum interval between a holder's reads of its clock. Timers stop while the machine is suspended, but that
 /// clock does not.
-const CLOCK_LOOK: Duration = Duration::from_millis(100);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A process that tries to acquire a lease.
 pub struct Candidate {
@@ -135,7 +135,7 @@ impl Candidate {
     /// Withdraws a claim that got too few votes. Call this after cancelling `acquire`.
     pub async fn withdraw(&self) {
         // After the timeout, background tasks keep sending the release to the remaining clouds.
-        let _ = timeout(WITHDRAW, self.shared.give_back(None)).await;
+        let _ = timeout(WITHDRAW_TIMEOUT, self.shared.send_release(None)).await;
     }
 
     /// Waits until the lease is free, and acquires it. If `patience` is set, gives up after that time with an error
@@ -157,9 +157,9 @@ impl Candidate {
             }
         }
         // Reset the reason for waiting, so that subscribers are notified if it recurs in the next `acquire`.
-        self.wait_for(Waiting::Turn);
+        self.set_waiting(Waiting::Turn);
         lock(&self.shared.unaware).extend(self.shared.voters.iter().cloned());
-        self.shared.tell();
+        self.shared.announce_grant();
         let renewing = tokio::spawn(renew(self.shared.clone()));
         Ok(Held { shared: self.shared.clone(), renewing })
     }
@@ -167,23 +167,23 @@ impl Candidate {
     /// Returns once enough clouds have voted for this candidate. Each poll stores its reason for waiting in `found`.
     async fn win(&self, found: &mut Option<Waiting>) {
         loop {
-            let (plan, waiting) = self.look().await;
+            let (plan, waiting) = self.poll_voters().await;
             *found = Some(waiting.clone());
             let pause = match plan {
                 Plan::Ask if self.shared.round().await => return,
                 Plan::Ask => {
                     if let Some(why) = lock(&self.shared.forbidden).take() {
-                        self.wait_for(Waiting::Clouds(why));
+                        self.set_waiting(Waiting::Clouds(why));
                     }
-                    self.shared.give_back(None).await;
+                    self.shared.send_release(None).await;
                     random(SPLIT_PAUSE.max(self.shared.duration / 2))
                 }
                 Plan::Wait(wait) => {
-                    self.wait_for(waiting);
-                    wait.min(LOOK_AGAIN)
+                    self.set_waiting(waiting);
+                    wait.min(POLL_INTERVAL)
                 }
                 Plan::Unreachable => {
-                    self.wait_for(waiting);
+                    self.set_waiting(waiting);
                     random(UNREACHABLE_PAUSE)
                 }
             };
@@ -202,22 +202,22 @@ impl Candidate {
         })
     }
 
-    fn wait_for(&self, what: Waiting) {
+    fn set_waiting(&self, what: Waiting) {
         self.waiting.send_if_modified(|waiting| {
-            let news = std::mem::discriminant(waiting) != std::mem::discriminant(&what);
+            let has_changed = std::mem::discriminant(waiting) != std::mem::discriminant(&what);
             *waiting = what;
-            news
+            has_changed
         });
     }
 
     /// Polls all voters for the lease's state. Returns as soon as enough are ready to vote, or shortly after enough
     /// have answered that the candidate must wait.
-    async fn look(&self) -> (Plan, Waiting) {
-        let patience = Patience::once(LOOK_TIMEOUT.min(self.shared.duration));
+    async fn poll_voters(&self) -> (Plan, Waiting) {
+        let patience = Patience::once(POLL_TIMEOUT.min(self.shared.duration));
         let ask = |cloud| self.shared.client.lease(cloud, &self.tenant, &self.lease, Some(&self.holder), patience);
         let mut asked: FuturesUnordered<_> = self.shared.voters.iter().map(ask).collect();
         let (mut looks, mut frozen, mut why): (Vec<Look>, _, _) = (Vec::new(), false, None);
-        let mut until = Instant::now() + LOOK_TIMEOUT;
+        let mut until = Instant::now() + POLL_TIMEOUT;
         let mut plan = Plan::Unreachable;
         loop {
             let answer = match timeout_at(until, asked.next()).await {
@@ -238,7 +238,7 @@ impl Candidate {
             plan = self.shared.campaign().plan(&looks);
             match plan {
                 Plan::Ask => break,
-                Plan::Wait(_) => until = until.min(Instant::now() + LOOK_GRACE),
+                Plan::Wait(_) => until = until.min(Instant::now() + POLL_GRACE),
                 Plan::Unreachable => {}
             }
         }
@@ -308,7 +308,7 @@ impl Shared {
                             }
                         } else if let Some(release) = shared.released_meanwhile(&vote) {
                             // The release may have reached this cloud before the claim did, so send it again.
-                            let _ = shared.client.release_lease(&cloud, &release, TELL_TIMEOUT).await;
+                            let _ = shared.client.release_lease(&cloud, &release, SEND_TIMEOUT).await;
                         }
                     }
                     Err(error) => {
@@ -352,13 +352,13 @@ impl Shared {
     }
 
     /// Shows the grant to every cloud that may not know it.
-    fn tell(self: &Arc<Self>) {
+    fn announce_grant(self: &Arc<Self>) {
         let grant = self.campaign().holds(boottime()).cloned();
         let Some(grant) = grant.map(Arc::new) else { return };
         for cloud in std::mem::take(&mut *lock(&self.unaware)) {
             let (shared, grant, showing) = (self.clone(), grant.clone(), self.showing.subscribe());
             tokio::spawn(async move {
-                if let Err(error) = shared.client.show_grant(&cloud, &grant, TELL_TIMEOUT).await {
+                if let Err(error) = shared.client.show_grant(&cloud, &grant, SEND_TIMEOUT).await {
                     tracing::debug!(%cloud, %error, "the grant was not shown");
                 }
                 drop(showing);
@@ -368,25 +368,25 @@ impl Shared {
 
     /// Releases the tenure, or the votes of a failed claim. Returns once enough clouds have the release for a successor
     /// to get a grant, or when all requests have ended or timed out.
-    async fn give_back(self: &Arc<Self>, to: Option<HolderId>) {
+    async fn send_release(self: &Arc<Self>, to: Option<HolderId>) {
         let Some(release) = self.campaign().release(to) else { return };
         let release: Arc<Release> = Arc::new(release);
         *lock(&self.released) = Some(release.clone());
-        let (told, mut tellings) = mpsc::unbounded_channel();
+        let (confirm, mut confirmations) = mpsc::unbounded_channel();
         for cloud in self.voters.clone() {
-            let (shared, release, told) = (self.clone(), release.clone(), told.clone());
+            let (shared, release, confirm) = (self.clone(), release.clone(), confirm.clone());
             tokio::spawn(async move {
-                match shared.client.release_lease(&cloud, &release, TELL_TIMEOUT).await {
+                match shared.client.release_lease(&cloud, &release, SEND_TIMEOUT).await {
                     Ok(()) => {
-                        let _ = told.send(cloud);
+                        let _ = confirm.send(cloud);
                     }
                     Err(error) => tracing::debug!(%cloud, %error, "not released"),
                 }
             });
         }
-        drop(told);
+        drop(confirm);
         let mut know = BTreeSet::new();
-        while let Some(cloud) = tellings.recv().await {
+        while let Some(cloud) = confirmations.recv().await {
             know.insert(cloud);
             if self.campaign().spec().scope.is_met(&self.trust.genesis, &know.iter().collect()) {
                 return;
@@ -406,7 +406,7 @@ async fn renew(shared: Arc<Shared>) {
         if shared.round().await {
             shared.renewed.send_replace(());
         }
-        shared.tell();
+        shared.announce_grant();
     }
 }
 
@@ -435,7 +435,7 @@ impl Held {
                 return;
             }
             tokio::select! {
-                () = tokio::time::sleep(CLOCK_LOOK.min(left - margin)) => {}
+                () = tokio::time::sleep(CLOCK_CHECK_INTERVAL.min(left - margin)) => {}
                 _ = renewed.changed() => {}
             }
         }
@@ -449,7 +449,7 @@ impl Held {
     /// Releases the lease to any candidate, or only to `to`. The caller must already have stopped acting.
     pub async fn release(self, to: Option<HolderId>) {
         self.renewing.abort();
-        self.shared.give_back(to).await;
+        self.shared.send_release(to).await;
         let _ = timeout(SHOW_GRACE, self.shared.showing.closed()).await;
     }
 }

@@ -40,11 +40,11 @@ pub struct FencedResource {
     /// (PROTOCOL.md section 14, "Fencing").
     scope: Scope,
     highest: Option<(u64, PublicKey)>,
-    file: Option<Kept>,
+    file: Option<TokenFile>,
 }
 
 /// The token file and its exclusive lock. Two guards that shared a file would miss each other's highest token.
-struct Kept {
+struct TokenFile {
     path: PathBuf,
     _lock: fs::File,
 }
@@ -72,7 +72,7 @@ impl FencedResource {
                 Some(text::decode(&bytes).ok().and_then(|text| parse(&text)).ok_or_else(|| damaged(&file))?)
             }
         };
-        let file = Some(Kept { path: file, _lock: lock });
+        let file = Some(TokenFile { path: file, _lock: lock });
         Ok(Self { highest, file, ..Self::new(trust, tenant, lease, scope) })
     }
 

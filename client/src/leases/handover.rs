@@ -13,7 +13,7 @@ use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
 use tercet_core::leases::{Asked, Spec};
 use tokio::time::Instant;
 
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a successor may take to reach the highest epoch. Epochs have no common unit, so "far behind" is measured in time.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
@@ -141,7 +141,7 @@ impl Handover {
                 };
                 return Err(TimedOut(format!("{why}; the handover is cancelled")));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -184,7 +184,7 @@ where
     reason.map_or(Ok(()), |why| Err(Refused(why)))
 }
 
-async fn standing(client: &Client, route: &Route, (tenant, name): (&TenantId, &LeaseId)) -> Result<Leader, Error> {
+async fn election(client: &Client, route: &Route, (tenant, name): (&TenantId, &LeaseId)) -> Result<Leader, Error> {
     client.send(route, &Call::get(&["federation", "leader"]).query("tenant", tenant).query("lease", name)).await?.json()
 }
 
@@ -196,7 +196,7 @@ async fn obstacle(
     from: Option<&HolderId>,
     to: &HolderId,
 ) -> Result<Option<String>, Error> {
-    let (candidates, agents) = (standing(client, &route, role).await?.candidates, client.agents(&route, tenant).await?);
+    let (candidates, agents) = (election(client, &route, role).await?.candidates, client.agents(&route, tenant).await?);
     let keeps = |holder: &&HolderId| !agents.iter().any(|agent| agent.agent == **holder);
     let kept = from.filter(keeps).map(|holder| {
         format!("{holder} holds {name} but is not an agent, and tercet role run cannot hand over; stop it so that the next candidate takes over")
@@ -225,7 +225,7 @@ async fn lag(
     role @ (_, name): (&TenantId, &LeaseId),
     to: &HolderId,
 ) -> Result<Option<String>, Error> {
-    let (begun, mut candidates) = (Instant::now(), standing(client, &route, role).await?.candidates);
+    let (begun, mut candidates) = (Instant::now(), election(client, &route, role).await?.candidates);
     let Some(ahead) = candidates.iter().max_by_key(|candidate| candidate.epoch).cloned() else { return Ok(None) };
     while let Some(epoch) = candidates.iter().find(|it| it.agent == *to && it.epoch < ahead.epoch).map(|it| it.epoch) {
         if begun.elapsed() >= CATCH_UP {
@@ -235,8 +235,8 @@ async fn lag(
                 ahead.agent, ahead.epoch
             )));
         }
-        tokio::time::sleep(LOOK).await;
-        candidates = standing(client, &route, role).await?.candidates;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        candidates = election(client, &route, role).await?.candidates;
     }
     Ok(None)
 }

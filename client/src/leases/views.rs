@@ -208,13 +208,13 @@ impl Views {
     /// The role's holder and fencing token, in a cluster of `clouds` clouds. If only one cloud answers and claims to be
     /// the role's only voter, it is believed, so check [`Views::unconfirmed`] before you act.
     pub fn holder(&self, clouds: usize) -> Option<(&HolderId, u64)> {
-        if let Holder::Held(holder, token) = self.standing(clouds) { Some((holder, token)) } else { None }
+        if let Holder::Held(holder, token) = self.derive_holder(clouds) { Some((holder, token)) } else { None }
     }
 
     /// Returns an error if the answers show neither a holder nor a vacancy: too many voters are silent, or the scope is
     /// disputed.
     pub fn unknown(&self, clouds: usize) -> Option<Error> {
-        if self.standing(clouds) != Holder::Unknown {
+        if self.derive_holder(clouds) != Holder::Unknown {
             return None;
         }
         let mut why = Vec::from_iter(self.disputed_scope());
@@ -240,7 +240,7 @@ impl Views {
         Some(format!("the clouds disagree on the scope of role {} ({})", other.name, said.join(", ")))
     }
 
-    fn standing(&self, clouds: usize) -> Holder<'_> {
+    fn derive_holder(&self, clouds: usize) -> Holder<'_> {
         match self.answers()[..] {
             // Accept a lone answer, because a role of scope `cloud` must stay readable while the other two clouds are
             // down.
@@ -372,7 +372,7 @@ mod tests {
             (["aws cloud:aws ann", "", "silent"], "ann"),
         ] {
             let views = listed(said);
-            let found = match views.standing(3) {
+            let found = match views.derive_holder(3) {
                 Holder::Held(holder, _) => holder.as_str(),
                 Holder::Vacant => "vacant",
                 Holder::Unknown => "unknown",

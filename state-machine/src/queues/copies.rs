@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const FULL_BYTES: u64 = 512 << 10;
 /// The delay before changes received from one cloud are relayed. By then the third cloud normally has them directly,
 /// unless those two are partitioned.
-const PASS_ON_MS: u64 = 500;
+const RELAY_MS: u64 = 500;
 /// A retry backoff up to this long is not replicated, because it ends before another cloud could become the home.
 pub(super) const LOCAL_BACKOFF_MS: u64 = 1_000;
 
@@ -194,7 +194,7 @@ impl Journal {
     /// the minimum age of such a page in a parcel, so that relayed pages are batched into few parcels.
     pub fn is_overdue(&self, records: &dyn Records, after: u64, now: Millis) -> Result<bool, Broken> {
         let next = if after < self.end.page { PAGES.get(records, &(after + 1).to_be_bytes())? } else { None };
-        Ok(after < self.trimmed.page || next.is_some_and(|page| page.mark.at.0 + 2 * PASS_ON_MS <= now.0))
+        Ok(after < self.trimmed.page || next.is_some_and(|page| page.mark.at.0 + 2 * RELAY_MS <= now.0))
     }
 
     /// Packs the messages on the pages following `after` into a parcel; `None` if no page is due.
@@ -210,7 +210,7 @@ impl Journal {
         for number in (after + 1..=self.end.page).take(MAX_BATCH) {
             let page = PAGES.get(records, &number.to_be_bytes())?;
             let page = page.ok_or_else(|| Broken(format!("the journal of queues lacks page {number}")))?;
-            if count >= MAX_BATCH || bytes >= FULL_BYTES || (number > self.own && now.0 < page.mark.at.0 + PASS_ON_MS) {
+            if count >= MAX_BATCH || bytes >= FULL_BYTES || (number > self.own && now.0 < page.mark.at.0 + RELAY_MS) {
                 break;
             }
             upto = Some(page.mark);
@@ -242,7 +242,7 @@ impl Work<'_, '_> {
     /// ends one request at one home, and the publisher's retry may have succeeded at another home.
     pub(super) fn merge(&mut self, copied: &Copied) -> Result<(), Broken> {
         match copied {
-            Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.outlives(*key, ended)? => {}
+            Copied::Ended(key, ended) if ended.stage < Stage::Acknowledged || self.overrides(*key, ended)? => {}
             Copied::Ended(key, ended) if self.is_reused(*key, || ended.content)? => {}
             Copied::Ended(key, ended) => match self.line.find(*key).map(|held| held.seq) {
                 Some(seq) => {
@@ -256,7 +256,7 @@ impl Work<'_, '_> {
                     self.forget(&held);
                     self.note_end(*key, &Ended { receipt, ..ended.clone() });
                 }
-                None if self.make_way(*key)? => self.note_end(*key, ended),
+                None if self.clear_for_copy(*key)? => self.note_end(*key, ended),
                 None => {}
             },
             Copied::Held { message, turns, targets, done, delay_ms, ttl_ms } => {
@@ -270,7 +270,7 @@ impl Work<'_, '_> {
                     .map(|it| (it.seq, it.stage != Stage::Voting && it.turns >= *turns && it.done.holds_all(*done)));
                 let mut held = match known {
                     Some((seq, false)) => self.line.remove(seq),
-                    None if self.make_way(key)? => {
+                    None if self.clear_for_copy(key)? => {
                         let mut held = self.draft(key, message.hash(), message, &terms)?;
                         (held.not_before, held.expires) = (self.after(*delay_ms), ttl_ms.map(|ms| self.after(ms)));
                         held.targets = *targets;
@@ -316,7 +316,7 @@ impl Work<'_, '_> {
 
     /// Whether the local state overrides another cloud's tombstone. A quorum timeout never replaces a known message,
     /// and a message that is in flight here does not expire by another cloud's clock.
-    fn outlives(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
+    fn overrides(&self, key: Key, ended: &Ended) -> Result<bool, Broken> {
         Ok(match ended.stage {
             Stage::TimeoutExceeded => self.known(key)?.is_some(),
             Stage::Expired => self.line.find(key).is_some_and(|held| held.stage == Stage::InFlight),
@@ -326,7 +326,7 @@ impl Work<'_, '_> {
 
     /// Whether a copy may be stored under a key that is not held: the key has no tombstone, or only that of a quorum
     /// timeout, which this deletes.
-    fn make_way(&mut self, key: Key) -> Result<bool, Broken> {
+    fn clear_for_copy(&mut self, key: Key) -> Result<bool, Broken> {
         match self.name.ended(self.tx.records, key)?.map(|ended| ended.stage) {
             Some(Stage::TimeoutExceeded) => {
                 forget::remove(self.tx.records, self.name, key)?;

@@ -90,7 +90,7 @@ impl QueueSpec {
     /// The default TTL in a queue with targets, so that no message waits for a cloud forever.
     const FAN_OUT_TTL_MS: u64 = DAY_MS;
 
-    pub(super) fn life_ms(&self) -> Option<u64> {
+    pub(super) fn default_ttl_ms(&self) -> Option<u64> {
         self.ttl_ms.or(self.fans_out().then_some(Self::FAN_OUT_TTL_MS))
     }
 

@@ -17,12 +17,12 @@ use crate::finality::events::{self, Level, Submission};
 
 /// The default quorum timeout is this multiple of the recent quorum latency. Its minimum leaves a cloud time to elect a
 /// leader.
-const PATIENCE: u64 = 4;
+const HEADROOM: u64 = 4;
 const MIN_TIMEOUT_MS: u64 = 3_000;
 
 impl Line {
     pub fn timeout_ms(&self, spec: &QueueSpec) -> u64 {
-        spec.timeout_ms.unwrap_or((PATIENCE * self.counters.quorum_ms).clamp(MIN_TIMEOUT_MS, QueueSpec::MAX_TIMEOUT_MS))
+        spec.timeout_ms.unwrap_or((HEADROOM * self.counters.quorum_ms).clamp(MIN_TIMEOUT_MS, QueueSpec::MAX_TIMEOUT_MS))
     }
 }
 
@@ -74,7 +74,7 @@ impl Work<'_, '_> {
         (held.targets, held.done) = (ledger.genesis.everybody(), ledger.genesis.set(votes.map(|vote| &vote.cloud)));
         // The latency between the clouds may have risen, so the next message gets twice the timeout.
         let given = held.until.map_or(0, |until| until.0 - held.since.0);
-        self.line.counters.quorum_ms = self.line.counters.quorum_ms.max(2 * given / PATIENCE);
+        self.line.counters.quorum_ms = self.line.counters.quorum_ms.max(2 * given / HEADROOM);
         self.tell(&held, Stage::TimeoutExceeded)?;
         self.end(&held, Stage::TimeoutExceeded);
         Ok(())

@@ -82,7 +82,7 @@ impl Work<'_, '_> {
             }
             None => {}
         }
-        let life_ms = terms.ttl_ms.or(spec.life_ms());
+        let life_ms = terms.ttl_ms.or(spec.default_ttl_ms());
         if let Some(life_ms) = life_ms.filter(|life_ms| *life_ms <= terms.delay_ms) {
             let why = format!("the message would expire after {life_ms} ms, before its delay ends; use a longer ttl");
             return Err(Rejection::InvalidContent(why).into());

@@ -112,7 +112,7 @@ impl Work<'_, '_> {
         let key = held.key;
         self.keep(held);
         if stage.is_done() {
-            self.free_effects(key);
+            self.unblock_dependents(key);
         }
     }
 
@@ -133,10 +133,10 @@ impl Work<'_, '_> {
         ENDED.put(self.tx.records, &self.name.row(&key.0.to_be_bytes()), ended);
         *self.line.counters.totals.of(ended.stage) += 1;
         self.news.push(key);
-        self.free_effects(key);
+        self.unblock_dependents(key);
     }
 
-    fn free_effects(&mut self, cause: Key) {
+    fn unblock_dependents(&mut self, cause: Key) {
         for seq in self.line.effects_of(cause) {
             let mut held = self.line.remove(seq);
             held.after.retain(|key| *key != cause);
@@ -147,13 +147,13 @@ impl Work<'_, '_> {
     /// Requeues a message whose delivery was not acknowledged, or makes it a dead letter after `max_deliveries`.
     pub fn take_back(&mut self, held: Box<Held>) -> Result<(), Broken> {
         if self.declared.is_some_and(|it| held.tries >= it.spec.max_deliveries) {
-            return self.bury(held);
+            return self.dead_letter(held);
         }
         self.place(held);
         Ok(())
     }
 
-    fn bury(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
+    fn dead_letter(&mut self, mut held: Box<Held>) -> Result<(), Broken> {
         self.tell(&held, Stage::Dead)?;
         held.turns |= 1;
         self.news.push(held.key);
@@ -188,7 +188,7 @@ impl Work<'_, '_> {
                 _ if self.has_expired(&held) => self.expire(&held)?,
                 Stage::InFlight if mutant!(QueueLapseAcknowledges) => self.end(&held, Stage::Acknowledged),
                 Stage::InFlight => self.take_back(held)?,
-                Stage::Waiting if is_stuck => self.bury(held)?,
+                Stage::Waiting if is_stuck => self.dead_letter(held)?,
                 _ => self.place(held),
             }
         }

@@ -41,8 +41,8 @@ impl SignedMark {
 pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     match command {
         Command::Put(agent) => put(scope, agent),
-        Command::Report(report) => take(scope, report, None),
-        Command::SignedReport { report, key } => take(scope, report, Some(key)),
+        Command::Report(report) => apply_report(scope, report, None),
+        Command::SignedReport { report, key } => apply_report(scope, report, Some(key)),
         Command::Remove { tenant, agent } => {
             let name = named(tenant, agent.as_str());
             AGENTS.remove(scope.records, &name);
@@ -74,7 +74,7 @@ fn put(mut scope: Scope<'_, Fact>, agent: &Agent) -> Answer {
     Ok(())
 }
 
-fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) -> Answer {
+fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) -> Answer {
     let Report { tenant, agent, boot, sequence, sent_at, standing, .. } = report.clone();
     let Some(mut record) = find(scope.records, &tenant, &agent)? else {
         return Err(Rejection::UnknownAgent { tenant, agent }.into());
@@ -100,14 +100,14 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) ->
         let (boot, sequence) = mark.unwrap_or_default();
         return Err(Rejection::ReplayedReport { agent, boot, sequence }.into());
     }
-    let news = record.status(scope.now) != Status::Alive
+    let has_changed = record.status(scope.now) != Status::Alive
         || record.heard.as_ref().is_none_or(|heard| heard.standing != standing);
     record.heard = Some(Heard { boot, sequence, sent_at, at: scope.now, standing });
     keep(scope.records, &record);
     if let Some(key) = key {
         MARKS.put(scope.records, &named(&tenant, agent.as_str()), &SignedMark { key: *key, boot, sequence });
     }
-    if news {
+    if has_changed {
         scope.tell(Fact::AgentHeard { tenant, agent });
     }
     Ok(())

@@ -24,7 +24,7 @@ impl Lease {
         let never = elsewhere || self.spec.frozen || !cloud.may_vote;
         let left = match self.is_free_for(candidate) {
             true => Duration::ZERO,
-            false => (wait_for(self.spec.duration_ms) + self.courtesy(candidate, election)).saturating_sub(known_for),
+            false => (wait_for(self.spec.duration_ms) + self.rank_delay(candidate, election)).saturating_sub(known_for),
         };
         // Round up, because a candidate that claims too early is refused and has to retry.
         let left = left.as_nanos().div_ceil(1_000_000) as u64;

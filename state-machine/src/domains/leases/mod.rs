@@ -47,7 +47,7 @@ const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
 const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
-const MAX_COURTESY: Duration = Duration::from_secs(1);
+const MAX_RANK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum tolerated error in a clock's rate, r = 1 %, as (numerator, denominator).
 const DRIFT: (u64, u64) = (1, 100);
@@ -433,7 +433,7 @@ impl Lease {
     /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15). Ready
     /// agents rank in election order, followed by candidates that send no reports. A holder that failed to renew ranks
     /// last, so no one waits for it.
-    fn courtesy(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
+    fn rank_delay(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);
         let awaited: Vec<&HolderId> = ready.filter(|agent| Some(*agent) != lapsed).collect();
@@ -444,7 +444,7 @@ impl Lease {
             None => awaited.len() + usize::from(preferred.is_some()),
         };
         let step = u64::from(self.spec.duration_ms) / 4;
-        MAX_COURTESY.min(Duration::from_millis(step.saturating_mul(place as u64)))
+        MAX_RANK_DELAY.min(Duration::from_millis(step.saturating_mul(place as u64)))
     }
 
     /// The time until the latest vote expires, given that the Raft leader has known that vote for `known_for`.
