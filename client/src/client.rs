@@ -262,8 +262,8 @@ impl Client {
                         ever_listened |= miss.listened;
                         pause = pause.max(miss.retry_after);
                         // Prefer a refusal as the reported error: it explains more than a cloud that does not answer.
-                        let told = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
-                        if !told || miss.problem.is_some() {
+                        let refused = last.as_ref().is_some_and(|(_, last): &(CloudId, Miss)| last.problem.is_some());
+                        if !refused || miss.problem.is_some() {
                             last = Some((cloud.name.clone(), miss));
                         }
                     }
@@ -308,10 +308,10 @@ impl Client {
         silence: Duration,
     ) -> Result<Answer, Error> {
         let begun = Instant::now();
-        let send = || Box::pin(self.send_for(route, call, patience).map(told));
+        let send = || Box::pin(self.send_for(route, call, patience).map(refusal_as_answer));
         let mut first = send();
-        if let Ok(told) = timeout(silence, &mut first).await {
-            return told?;
+        if let Ok(answer) = timeout(silence, &mut first).await {
+            return answer?;
         }
         self.transport.forget_silent(begun);
         select_ok([first, send()]).await?.0
@@ -471,10 +471,10 @@ impl Cloud {
 }
 
 /// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.
-fn told(answer: Result<Answer, Error>) -> Result<Result<Answer, Error>, Error> {
+fn refusal_as_answer(answer: Result<Answer, Error>) -> Result<Result<Answer, Error>, Error> {
     match answer {
         Err(error) if !matches!(error, Error::Refused(_)) => Err(error),
-        told => Ok(told),
+        answer => Ok(answer),
     }
 }
 

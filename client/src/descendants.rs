@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The interval between checks for processes that survived SIGKILL.
-const AGAIN: Duration = Duration::from_millis(10);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// After this long, surviving processes are logged, and the checks slow to this interval.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes this process a subreaper: an orphaned descendant becomes its child.
 pub fn adopt_orphans() -> std::io::Result<()> {
@@ -43,24 +43,24 @@ pub fn signal_all(child: Option<u32>, signal: Signal) {
 /// while one of them still runs.
 pub async fn kill_all(child: Option<u32>) {
     let begun = Instant::now();
-    let mut said = false;
+    let mut is_logged = false;
     loop {
         collect(child);
         let left = running(child);
         let Some(first) = left.first() else { return };
         signal_all(child, Signal::SIGKILL);
-        if begun.elapsed() < PATIENCE {
-            sleep(AGAIN).await;
+        if begun.elapsed() < WARN_AFTER {
+            sleep(RECHECK_INTERVAL).await;
             continue;
         }
-        if !std::mem::replace(&mut said, true) {
+        if !std::mem::replace(&mut is_logged, true) {
             let why = match kill(*first, None) {
                 Err(Errno::EPERM) => "it runs as another user; do not change the user in a role's command",
                 _ => "it has not exited after SIGKILL",
             };
             crate::tell!("cannot kill process {first}: {why}; retrying");
         }
-        sleep(PATIENCE).await;
+        sleep(WARN_AFTER).await;
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 
 /// How long the supervisor may take beyond the deadline to stop the command, before it is killed itself.
-const PATIENCE: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The kind of command that is supervised.
 #[derive(Clone, Copy)]
@@ -98,13 +98,13 @@ impl Kept {
         let mut child = keeper.spawn()?;
         let orders = child.stdin.take().ok_or_else(|| std::io::Error::other("no pipe to the keeper"))?;
         let mut this = Self { child, orders, is_hook };
-        this.tell(&first).await;
+        this.send_line(&first).await;
         Ok(this)
     }
 
     /// Sets the command's deadline to `left` from now.
     pub async fn allow(&mut self, left: Duration) {
-        self.tell(&until(left)).await;
+        self.send_line(&until(left)).await;
     }
 
     /// Waits for the command to exit, and returns its exit code. If the supervisor was killed, it returns 1, and first
@@ -124,8 +124,8 @@ impl Kept {
     /// Sends SIGTERM to the command and its descendants, and SIGKILL after `within`.
     pub async fn end(mut self, within: Duration) {
         self.allow(within).await;
-        self.tell("end\n").await;
-        if tokio::time::timeout(within + PATIENCE, self.child.wait()).await.is_err() {
+        self.send_line("end\n").await;
+        if tokio::time::timeout(within + EXIT_TIMEOUT, self.child.wait()).await.is_err() {
             // The supervisor itself hangs, so kill its whole process group.
             if let Some(group) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
@@ -134,7 +134,7 @@ impl Kept {
         self.ended().await;
     }
 
-    async fn tell(&mut self, order: &str) {
+    async fn send_line(&mut self, order: &str) {
         // Write errors are ignored: the supervisor may have exited.
         let _ = self.orders.write_all(order.as_bytes()).await;
         let _ = self.orders.flush().await;

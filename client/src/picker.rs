@@ -100,7 +100,7 @@ impl Picker {
     #[must_use]
     pub fn only_in(mut self, countries: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.countries = Some(countries.into_iter().map(Into::into).collect());
-        self.reopen();
+        self.rebuild_open();
         self
     }
 
@@ -113,7 +113,7 @@ impl Picker {
             let place = known.remove(name.as_str()).unwrap_or_else(|| Place { name: name.into(), ..Place::default() });
             self.places.push(Place { weight, country, ..place });
         }
-        self.reopen();
+        self.rebuild_open();
     }
 
     /// Records the latency and the load (0 to 1) from an endpoint's `/health`. Only [`Policy::LeastLatencyPlusLoad`]
@@ -128,7 +128,7 @@ impl Picker {
     pub fn pick(&mut self, now: Instant) -> Option<Pick> {
         if self.next_return.is_some_and(|at| at <= now) {
             self.places.iter_mut().for_each(|place| place.is_ejected &= place.returns > Some(now));
-            self.reopen();
+            self.rebuild_open();
         }
         let place = match self.policy {
             Policy::TwoChoices => self.better_of_two(now)?,
@@ -155,7 +155,7 @@ impl Picker {
         place.failures += u32::from(place.returns <= Some(pick.begun));
         if place.failures >= MAX_FAILURES {
             place.eject(now);
-            self.reopen();
+            self.rebuild_open();
         }
     }
 
@@ -177,7 +177,7 @@ impl Picker {
     }
 
     /// Rebuilds the list of endpoints that can be picked, so that a pick need not scan all endpoints.
-    fn reopen(&mut self) {
+    fn rebuild_open(&mut self) {
         let allowed = self.places.iter().enumerate().filter(|(_, place)| place.is_allowed(self.countries.as_deref()));
         let mut ejected: Vec<_> = allowed.clone().filter(|(_, place)| place.is_ejected).collect();
         ejected.sort_by_key(|(_, place)| place.returns);

@@ -9,7 +9,7 @@ use tercet_api::traffic::{HostRoutes, WeightedRoutes};
 use tercet_core::ids::CloudId;
 use tercet_core::services::Range;
 
-const LOOK: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Reads the routes of one host or of all hosts. `from` selects the routes for clients in that address range.
@@ -32,12 +32,12 @@ impl Client {
     /// in contact with the others again, and about to be back.
     pub async fn down(&self) -> Option<CloudId> {
         let ask = |cloud: CloudId| async move {
-            let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(LOOK)).await;
+            let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(TIMEOUT)).await;
             answer.and_then(|answer| answer.json::<Health>()).ok()
         };
         let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
-        let told: Vec<Health> = futures::future::join_all(asked).await.into_iter().flatten().collect();
-        let is_back = |cloud: &CloudId| told.iter().any(|own| own.cloud == *cloud && own.down.contains(cloud));
-        told.iter().flat_map(|health| &health.down).find(|cloud| !is_back(cloud)).cloned()
+        let answers: Vec<Health> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let is_back = |cloud: &CloudId| answers.iter().any(|own| own.cloud == *cloud && own.down.contains(cloud));
+        answers.iter().flat_map(|health| &health.down).find(|cloud| !is_back(cloud)).cloned()
     }
 }

@@ -24,9 +24,9 @@ use tercet_core::services::agreement::{Heights, Offer};
 use tokio::time::{Instant, timeout};
 
 /// How long a cloud may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without agreement among the clouds, the device logs and reports the stall.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALL_AFTER: Duration = Duration::from_secs(60);
 /// The minimum interval between two reads of the clouds' epochs.
 const EPOCHS_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of services named in one log message.
@@ -80,7 +80,7 @@ impl Assignments {
         let asked = join_all(host.shared.client.clouds().iter().map(|cloud| ask(&host, &cloud.name, &held)));
         let (answers, ()) = tokio::join!(asked, async {
             if is_due {
-                self.look_at_epochs().await;
+                self.refresh_epochs().await;
             }
         });
         let (mut offers, mut silent) = (Vec::new(), String::new());
@@ -120,7 +120,7 @@ impl Assignments {
 
     /// Clouds apply a change at different times, so only a lasting lack of agreement is an error.
     fn stall(&mut self, why: &str) -> Result<(), String> {
-        if self.stalled_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
+        if self.stalled_since.get_or_insert_with(Instant::now).elapsed() < STALL_AFTER {
             return Ok(());
         }
         let text = format!("no agreed answer for over a minute: {why}");
@@ -141,11 +141,11 @@ impl Assignments {
         Ok(())
     }
 
-    async fn look_at_epochs(&mut self) {
+    async fn refresh_epochs(&mut self) {
         let client = &self.host.shared.client;
         let shown = join_all(client.clouds().iter().map(|cloud| async move {
             let (route, call) = (Route::Only(cloud.name.clone()), Call::get(&["v1", "trust"]));
-            let answer = timeout(ANSWER, client.send_for(&route, &call, Patience::once(ANSWER))).await.ok()?;
+            let answer = timeout(TIMEOUT, client.send_for(&route, &call, Patience::once(TIMEOUT))).await.ok()?;
             Some((&cloud.name, answer.ok()?.json::<TrustBundle>().ok()?))
         }));
         let mut answered = Vec::new();
@@ -212,7 +212,7 @@ async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Of
         }
         client.send(&route, &call.clone().query("removed", missing.join(","))).await?.json()
     };
-    let mut details = timeout(ANSWER, read).await.map_err(|_| Error::NoQuorum("no answer".into()))??;
+    let mut details = timeout(TIMEOUT, read).await.map_err(|_| Error::NoQuorum("no answer".into()))??;
     // A node before rules 6 sends no assignments.
     if details.assignments.is_empty() {
         let assignment = |(name, spec)| Some((String::clone(name), Assignment::new(revision_of_spec(spec)?, None)));

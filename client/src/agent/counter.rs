@@ -1,7 +1,7 @@
 //! Counts the probe results of a device's services and sends them to each cloud separately. A cloud that was unreachable receives the
 //! counts later.
 
-use super::{Shared, patience};
+use super::{Shared, try_once};
 use crate::client::Route;
 use crate::http::Call;
 use crate::{clock, lock};
@@ -40,28 +40,28 @@ impl Counter {
 
     /// Returns the next batch of minutes that changed after the given sequence number, and the last sequence number in
     /// that batch.
-    fn after(&self, told: u64) -> (Vec<Minute>, u64) {
-        let mut news: Vec<_> = self.minutes.values().filter(|(changed, _)| *changed > told).collect();
-        news.sort_unstable_by_key(|(changed, _)| *changed);
-        news.truncate(MAX_MINUTES);
-        (news.iter().map(|(_, minute)| minute.clone()).collect(), news.last().map_or(told, |(changed, _)| *changed))
+    fn after(&self, sent: u64) -> (Vec<Minute>, u64) {
+        let mut unsent: Vec<_> = self.minutes.values().filter(|(changed, _)| *changed > sent).collect();
+        unsent.sort_unstable_by_key(|(changed, _)| *changed);
+        unsent.truncate(MAX_MINUTES);
+        (unsent.iter().map(|(_, minute)| minute.clone()).collect(), unsent.last().map_or(sent, |(changed, _)| *changed))
     }
 }
 
 pub async fn run(shared: Arc<Shared>, device: DeviceId, counter: Arc<Mutex<Counter>>) {
-    join_all(shared.client.clouds().iter().map(|cloud| tell(&shared, &cloud.name, &device, &counter))).await;
+    join_all(shared.client.clouds().iter().map(|cloud| send_counts(&shared, &cloud.name, &device, &counter))).await;
 }
 
-async fn tell(shared: &Shared, cloud: &CloudId, device: &DeviceId, counter: &Mutex<Counter>) {
-    let (boot, mut told, mut complained) = (clock::now().0, 0, false);
+async fn send_counts(shared: &Shared, cloud: &CloudId, device: &DeviceId, counter: &Mutex<Counter>) {
+    let (boot, mut sent, mut complained) = (clock::now().0, 0, false);
     loop {
-        let (minutes, upto) = lock(counter).after(told);
+        let (minutes, upto) = lock(counter).after(sent);
         let is_full = minutes.len() == MAX_MINUTES;
         if !minutes.is_empty() {
             let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "counts"])
                 .json(&CountsRequest { boot, minutes });
-            match shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await {
-                Ok(_) => (told, complained) = (upto, false),
+            match shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await {
+                Ok(_) => (sent, complained) = (upto, false),
                 Err(_) if std::mem::replace(&mut complained, true) => {}
                 Err(error) => crate::tell!("cannot send probe counts to cloud {cloud}: {error}; retrying"),
             }
@@ -80,11 +80,11 @@ mod tests {
     fn a_cloud_that_was_away_is_told_each_minute_that_it_would_still_take() {
         let mut counter = Counter::default();
         (0..2_000).for_each(|half| counter.at(WallMillis(half * MINUTE_MS / 2), "a/b").counts.probed(Some(3)));
-        let (mut all, mut told) = (Vec::new(), 0);
-        while told < counter.changes {
-            let (minutes, upto) = counter.after(told);
+        let (mut all, mut sent) = (Vec::new(), 0);
+        while sent < counter.changes {
+            let (minutes, upto) = counter.after(sent);
             all.extend(minutes.into_iter().map(|minute| (minute.minute, minute.counts.good)));
-            told = upto;
+            sent = upto;
         }
         assert_eq!(all, (999 - MAX_LATE_MINUTES..1_000).map(|minute| (minute, 2)).collect::<Vec<_>>());
     }

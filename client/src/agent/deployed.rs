@@ -22,7 +22,7 @@ use tercet_core::ids::{CloudId, LeaseId};
 use tercet_core::leases::Grant;
 use tokio::time::timeout;
 
-const EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a cloud may take to answer.
 const CALL: Duration = Duration::from_secs(2);
 /// A majority of the three clouds. Any two majorities overlap, so every next leader finds a recorded deployment.
@@ -68,7 +68,7 @@ impl Deployed {
                 let behind = answers.iter().filter(|(_, known)| latest.is_later_than(known.deployment.as_ref()));
                 join_all(behind.map(|(cloud, _)| self.send(cloud, &latest))).await;
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -79,7 +79,7 @@ impl Deployed {
         // Each read gets half of the time, because it may need a second request for the signer's key.
         let limit = (limit / 2).min(CALL);
         let answers = self.read(&voters, limit).await;
-        if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_news(it))) {
+        if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_newer(it))) {
             // A cloud returned a newer deployment without a valid signature, so a second cloud must confirm it.
             self.read(&self.clouds(), limit).await;
         }
@@ -135,7 +135,7 @@ impl Deployed {
     /// witness signed it (PROTOCOL.md, "Agents' reports"). Otherwise one Byzantine cloud could choose the image.
     async fn authentic(&self, answer: &DeploymentAnswer, all: &[(CloudId, DeploymentAnswer)]) -> Option<Deployment> {
         let Shared { client, fed, tenant, .. } = &*self.shared;
-        let deployment = answer.deployment.clone().filter(|it| self.is_news(it) && check_image(&it.image).is_ok())?;
+        let deployment = answer.deployment.clone().filter(|it| self.is_newer(it) && check_image(&it.image).is_ok())?;
         if client
             .is_quorum(all.iter().filter(|(_, other)| other.deployment == answer.deployment).map(|(cloud, _)| cloud))
         {
@@ -148,7 +148,7 @@ impl Deployed {
         deployment.is_signed_by(fed, tenant, &self.role, &key, &signed.signature).then_some(deployment)
     }
 
-    fn is_news(&self, deployment: &Deployment) -> bool {
+    fn is_newer(&self, deployment: &Deployment) -> bool {
         deployment.is_later_than(lock(&self.known).latest.as_ref())
     }
 

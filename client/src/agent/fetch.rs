@@ -33,16 +33,16 @@ impl Fetch {
     ) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = tokio::spawn(async move {
-            let (mut pause, mut said) = (FIRST_PAUSE, String::new());
+            let (mut pause, mut last_logged) = (FIRST_PAUSE, String::new());
             loop {
                 let fetched = attempt(&host, &tenant, &service, &revision, former.as_deref()).await;
                 let fetched = fetched.map(Arc::new).map_err(|why| host.secrets.redact(&service, &why));
                 sender.send_replace(Some(fetched.clone()));
                 wake.notify_one();
                 let Err(why) = fetched else { return };
-                if why != said {
+                if why != last_logged {
                     crate::tell!("{service}: {why}; retrying");
-                    said = why;
+                    last_logged = why;
                 }
                 tokio::time::sleep(pause).await;
                 pause = MAX_PAUSE.min(2 * pause);

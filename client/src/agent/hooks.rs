@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 /// How long a hook may run, unless the role's lease ends sooner.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the supervisor process of a running hook gets a new deadline.
-const LOOK: Duration = Duration::from_millis(100);
+const EXTEND_INTERVAL: Duration = Duration::from_millis(100);
 /// The environment variable that gives a hook the folder with the files `grant` and `token`.
 const STATE: &str = "TERCET_STATE";
 
@@ -48,7 +48,7 @@ impl Hooks {
         let code = loop {
             tokio::select! {
                 code = kept.ended() => break Some(code),
-                () = sleep(LOOK) => {}
+                () = sleep(EXTEND_INTERVAL) => {}
             }
             if left().is_zero() {
                 break None;

@@ -89,7 +89,7 @@ impl Host {
             let has_failed = matches!(phase, Phase::Unhealthy | Phase::Failed);
             unready.extend(error.clone().filter(|_| has_failed).map(|why| (lease, why)));
         }
-        self.shared.stands(standing, unready);
+        self.shared.replace_standings(standing, unready);
     }
 }
 

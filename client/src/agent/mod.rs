@@ -86,7 +86,7 @@ struct Shared {
     /// The reason, if the clouds have not agreed on this device's assignments for over a minute.
     stall: Mutex<Option<String>>,
     /// Signals a change that must be reported to the clouds at once.
-    news: watch::Sender<()>,
+    report_now: watch::Sender<()>,
     deployments: BTreeMap<LeaseId, mpsc::Sender<Deployment>>,
 }
 
@@ -127,7 +127,7 @@ impl Shared {
             state_dir: config.state_dir.clone(),
             engine,
             engine_socket: config.engine.clone(),
-            news: watch::Sender::new(()),
+            report_now: watch::Sender::new(()),
             deployments: BTreeMap::new(),
         })
     }
@@ -137,20 +137,20 @@ impl Shared {
     }
 
     /// Updates the reported state of a role, and triggers a report if it changed.
-    fn stand(&self, role: &LeaseId, change: impl FnOnce(&mut Standing)) {
+    fn update_standing(&self, role: &LeaseId, change: impl FnOnce(&mut Standing)) {
         let mut standing = self.standing();
         let Some(known) = standing.get_mut(role) else { return };
         let before = known.clone();
         change(known);
         if *known != before {
-            self.news.send_replace(());
+            self.report_now.send_replace(());
         }
     }
 
     /// Sets why this agent is not ready to lead a role, or with `None` that it is ready. Returns whether the reason
     /// changed, in which case a report is triggered.
-    fn explain(&self, role: &LeaseId, unready: Option<String>) -> bool {
-        self.stand(role, |standing| standing.ready = unready.is_none());
+    fn set_unready(&self, role: &LeaseId, unready: Option<String>) -> bool {
+        self.update_standing(role, |standing| standing.ready = unready.is_none());
         let mut reasons = lock(&self.unready);
         if reasons.get(role) == unready.as_ref() {
             return false;
@@ -159,12 +159,12 @@ impl Shared {
             Some(why) => reasons.insert(role.clone(), why),
             None => reasons.remove(role),
         };
-        self.news.send_replace(());
+        self.report_now.send_replace(());
         true
     }
 
     /// Replaces all reported states and reasons, and triggers a report if they changed.
-    fn stands(&self, standing: BTreeMap<LeaseId, Standing>, unready: BTreeMap<LeaseId, String>) {
+    fn replace_standings(&self, standing: BTreeMap<LeaseId, Standing>, unready: BTreeMap<LeaseId, String>) {
         // Take the locks in the same order as `report`, to avoid a deadlock.
         let (mut stood, mut reasons) = (self.standing(), lock(&self.unready));
         for (lease, why) in unready.iter().filter(|(lease, why)| reasons.get(*lease) != Some(*why)) {
@@ -172,18 +172,18 @@ impl Shared {
         }
         if *stood != standing || *reasons != unready {
             (*stood, *reasons) = (standing, unready);
-            self.news.send_replace(());
+            self.report_now.send_replace(());
         }
     }
 
     /// Sets or clears the reason why this device gets no agreed assignments. Returns whether the reason changed, in
     /// which case a report is triggered.
     fn report_stall(&self, why: Option<String>) -> bool {
-        let is_news = std::mem::replace(&mut *lock(&self.stall), why.clone()) != why;
-        if is_news {
-            self.news.send_replace(());
+        let has_changed = std::mem::replace(&mut *lock(&self.stall), why.clone()) != why;
+        if has_changed {
+            self.report_now.send_replace(());
         }
-        is_news
+        has_changed
     }
 
     /// Builds the entries of a report: the state of each role, with the reason where this agent is not ready.
@@ -195,11 +195,11 @@ impl Shared {
             }
             standing.insert(lease.clone(), Standing { lease, epoch: 0, ready: false, owns: None }.because(why));
         }
-        let tell = |standing: Standing| match unready.get(&standing.lease) {
+        let with_reason = |standing: Standing| match unready.get(&standing.lease) {
             Some(why) if !standing.ready && standing.owns.is_none() => standing.because(why),
             _ => standing,
         };
-        standing.into_values().map(tell).collect()
+        standing.into_values().map(with_reason).collect()
     }
 }
 
@@ -290,6 +290,6 @@ fn prepare(config: &Config) -> Result<File, Error> {
 }
 
 /// The retry policy for periodic calls: a single attempt, because the next tick repeats the call.
-fn patience() -> Patience {
+fn try_once() -> Patience {
     Patience::once(CALL)
 }

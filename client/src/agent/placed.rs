@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The interval at which a device reconciles its containers with its assignments.
-const LOOK: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the engine may take to list the containers.
 const LIST: Duration = Duration::from_secs(5);
 /// After this many consecutive failures to list containers, the device reports that its engine is down.
@@ -101,14 +101,14 @@ impl Placed {
             engine_failures: 0,
         };
         replicas.give_orders(Release::unfinished(&config.state_dir));
-        let (mut reporting, mut said) = (JoinSet::new(), None);
+        let (mut reporting, mut last_logged) = (JoinSet::new(), None);
         while !*stop.borrow() {
-            let next = Instant::now() + LOOK;
+            let next = Instant::now() + RECONCILE_INTERVAL;
             let trouble = replicas.reconcile().await.err();
-            if let Some(trouble) = trouble.as_ref().filter(|trouble| said.as_ref() != Some(*trouble)) {
+            if let Some(trouble) = trouble.as_ref().filter(|trouble| last_logged.as_ref() != Some(*trouble)) {
                 crate::tell!("{trouble}");
             }
-            said = trouble;
+            last_logged = trouble;
             if reporting.is_empty() {
                 reporting.spawn(report(host.clone()));
                 reporting.spawn(counter::run(host.shared.clone(), host.device.clone(), host.counter.clone()));

@@ -59,7 +59,7 @@ impl Release {
     /// Follows orders until it has carried out `Stop` or the sender is dropped. A dropped sender leaves the container
     /// running.
     pub async fn run(self, mut orders: watch::Receiver<Order>) {
-        let mut said = None;
+        let mut last_logged = None;
         while orders.has_changed().is_ok() {
             let order = orders.borrow_and_update().clone();
             let result = match &order {
@@ -70,10 +70,10 @@ impl Release {
                     failed => failed,
                 },
             };
-            if let Some(why) = result.as_ref().err().filter(|why| said.as_ref() != Some(*why)) {
+            if let Some(why) = result.as_ref().err().filter(|why| last_logged.as_ref() != Some(*why)) {
                 crate::tell!("{}: {why}; retrying", self.key);
             }
-            said = result.err();
+            last_logged = result.err();
             let _ = timeout(EVERY, orders.changed()).await;
         }
     }

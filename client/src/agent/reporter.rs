@@ -2,7 +2,7 @@
 //! its own loops, so one that hangs delays no other.
 
 use super::config::MOST_OFTEN;
-use super::{Shared, patience};
+use super::{Shared, try_once};
 use crate::client::Route;
 use crate::clock;
 use crate::http::Call;
@@ -28,7 +28,8 @@ const RETRY: Duration = Duration::from_secs(1);
 
 pub async fn run(shared: Arc<Shared>) {
     let shared = &shared;
-    join_all(shared.client.clouds().iter().map(|cloud| async move { tell(shared, &cloud.name, &boot()).await })).await;
+    join_all(shared.client.clouds().iter().map(|cloud| async move { report_to(shared, &cloud.name, &boot()).await }))
+        .await;
 }
 
 /// Like [`run`], and also sends the device's status whenever it changes.
@@ -40,7 +41,7 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
             // Send the status first: a cloud that gets a heartbeat without a status of the same boot assumes an older
             // agent.
             let _ = timeout(RETRY, sent.notified()).await;
-            tell(shared, &cloud.name, &boot).await;
+            report_to(shared, &cloud.name, &boot).await;
         };
         tokio::join!(heartbeats, send_status(shared, &cloud.name, device, status.clone(), &boot, &sent));
     }))
@@ -72,7 +73,7 @@ async fn send_status(
         request = DeviceStatusRequest::new(*boots.borrow_and_update(), sequence, status);
         let call = Call::new(Method::POST, &["v1", "devices", device.as_str(), "status"]).json(&request);
         let call = secret.sign(&shared.fed, cloud, call);
-        let answer = shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await;
+        let answer = shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await;
         let pause = match answer.and_then(|answer| answer.json::<DeviceStatusAnswer>()) {
             Ok(answer) => {
                 if answer.boot > request.boot {
@@ -103,8 +104,8 @@ async fn send_status(
     }
 }
 
-async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
-    let mut news = shared.news.subscribe();
+async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
+    let mut report_now = shared.report_now.subscribe();
     let (mut complained, mut is_known) = (false, false);
     // `contested`: another process reports under this agent's name. `overtaken`: it has done so since this agent's last
     // accepted report.
@@ -113,7 +114,7 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
     // The loop of each cloud has its own copy of the secret, because clouds learn of a new one at different times.
     let mut secret = shared.secret.clone();
     for sequence in 1.. {
-        news.mark_unchanged();
+        report_now.mark_unchanged();
         let (standing, boot) = (shared.report(), *boots.borrow());
         let report = Report {
             tenant: shared.tenant.clone(),
@@ -127,7 +128,7 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
         let report = report.sign(&shared.fed, &secret.key.secret);
         secret.find_signing_key();
         let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
-        match shared.client.send_for(&Route::Only(cloud.clone()), &call, patience()).await {
+        match shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await {
             Ok(answer) => {
                 // Report several times within the cloud's staleness limit, or the agent would be stale between reports.
                 let stale = answer.json::<AgentAnswer>().map(|taken| Duration::from_millis(taken.agent.stale_ms));
@@ -164,7 +165,7 @@ async fn tell(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            _ = news.changed() => {}
+            _ = report_now.changed() => {}
         }
     }
 }

@@ -10,7 +10,7 @@ use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
 use super::watchdog::Watchdog;
 use super::wish::{NOT_AGAIN, Wish};
-use super::{Deployment, EngineError, Shared, grant, patience, progress};
+use super::{Deployment, EngineError, Shared, grant, progress, try_once};
 use crate::client::{Patience, Route};
 use crate::leases::{Candidate, Held, LeaderView};
 use std::convert::Infallible;
@@ -25,17 +25,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which the agent checks its readiness, its container and the role's preferred holder.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a cloud may take to return the role's state, such as its preferred holder.
-const ASK: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a standby keeps reporting at every check after it has become the preferred holder.
-const ANSWERING: Duration = Duration::from_secs(5);
+const EAGER_REPORTING: Duration = Duration::from_secs(5);
 /// The pause after a failed tenure, so that another agent gets the role. It doubles with each further failure in a row,
 /// up to three times.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
-const LONGER: u32 = 3;
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 3;
 /// A leader gives up the role if its container keeps exiting for this long. Running for this long resets the timer.
-const UNSETTLED: Duration = Duration::from_secs(10);
+const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
 /// How long a container may take to stop when the lease is not about to expire.
 const STOP: Duration = Duration::from_secs(10);
 /// How long stopping containers and `on_demote` may take together when the lease is not about to expire.
@@ -113,9 +113,9 @@ pub async fn run(
         let ended = tokio::select! {
             biased;
             () = held.ends_within(held.duration() / 4) => Ended::Lost,
-            () = role.keep_granted(&held) => Ended::Failed("this process was paused, so its watchdog stopped the role's container and hooks".into()),
+            () = role.keep_grant_current(&held) => Ended::Failed("this process was paused, so its watchdog stopped the role's container and hooks".into()),
             () = stopped(&mut stop) => Ended::Stopped,
-            never = role.keep_told(&held, &mut watchdog, reserve) => match never {},
+            never = role.feed_watchdog(&held, &mut watchdog, reserve) => match never {},
             ended = lead => ended,
         };
         match &ended {
@@ -140,9 +140,9 @@ pub async fn run(
             Ended::Failed(why) => {
                 // Report not ready during the pause. Otherwise a preferred agent would be handed the role again at
                 // once.
-                role.shared.explain(&role.config.name, Some(format!("gave the role up: {why}")));
+                role.shared.set_unready(&role.config.name, Some(format!("gave the role up: {why}")));
                 tokio::select! {
-                    () = sleep(AFTER_FAILURE * 2u32.pow(failures)) => failures = (failures + 1).min(LONGER),
+                    () = sleep(FAILURE_PAUSE * 2u32.pow(failures)) => failures = (failures + 1).min(MAX_DOUBLINGS),
                     () = refuse(&mut deployments) => return,
                     () = stopped(&mut stop) => break,
                 }
@@ -202,7 +202,7 @@ impl Role {
         let shared = &self.shared;
         loop {
             if !self.prepare().await {
-                sleep(LOOK).await;
+                sleep(CHECK_INTERVAL).await;
                 continue;
             }
             let (client, trust, tenant) = (shared.client.clone(), shared.trust.clone(), shared.tenant.clone());
@@ -210,18 +210,18 @@ impl Role {
                 Ok(candidate) => return candidate,
                 Err(error) => self.say(&error.to_string()),
             }
-            sleep(AFTER_FAILURE).await;
+            sleep(FAILURE_PAUSE).await;
         }
     }
 
     /// Repeats the readiness check, and returns when this agent is no longer ready to lead.
     async fn keep_ready(&self) {
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             if !self.prepare().await {
                 return;
             }
-            self.answer_wish().await;
+            self.report_if_preferred().await;
         }
     }
 
@@ -230,12 +230,12 @@ impl Role {
     async fn prepare(&self) -> bool {
         let able = self.could_lead().await;
         let epoch = self.config.epoch_file.as_deref().map_or(Ok(0), progress::read);
-        self.shared.stand(&self.config.name, |standing| standing.epoch = *epoch.as_ref().unwrap_or(&0));
+        self.shared.update_standing(&self.config.name, |standing| standing.epoch = *epoch.as_ref().unwrap_or(&0));
         let unready = able.and(epoch.map(drop)).err();
-        let said = unready.as_ref().map_or_else(|| "is ready now".into(), |why| format!("is not ready: {why}"));
+        let message = unready.as_ref().map_or_else(|| "is ready now".into(), |why| format!("is not ready: {why}"));
         let ready = unready.is_none();
-        if self.shared.explain(&self.config.name, unready) {
-            self.say(&said);
+        if self.shared.set_unready(&self.config.name, unready) {
+            self.say(&message);
         }
         ready
     }
@@ -245,7 +245,7 @@ impl Role {
         if let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) {
             let kept = match container.standby {
                 Standby::Warm => engine.ensure(&self.tenure.of, container, &self.tenure.folder).await.map(drop),
-                Standby::Cold => match self.release_strays(engine).await {
+                Standby::Cold => match self.stop_leftover_containers(engine).await {
                     Ok(()) => engine.could_run(&self.tenure.of, container).await,
                     Err(error) => Err(error.to_string()),
                 },
@@ -265,10 +265,10 @@ impl Role {
     }
 
     /// Stops containers of this role that run although this agent does not hold it.
-    async fn release_strays(&self, engine: &Engine) -> Result<(), EngineError> {
-        for stray in engine.of_role(&self.tenure.of, false).await? {
-            self.say(&format!("container {} runs without the role; stopping it", &stray[..stray.len().min(12)]));
-            engine.stop(&stray, Duration::ZERO).await?;
+    async fn stop_leftover_containers(&self, engine: &Engine) -> Result<(), EngineError> {
+        for leftover in engine.of_role(&self.tenure.of, false).await? {
+            self.say(&format!("container {} runs without the role; stopping it", &leftover[..leftover.len().min(12)]));
+            engine.stop(&leftover, Duration::ZERO).await?;
         }
         Ok(())
     }
@@ -292,7 +292,7 @@ impl Role {
         self.hooks.run(&self.config.on_promote, &variables(&grant), folder, left).await?;
         let grant = held.check().map_err(|lost| lost.to_string())?;
         let owned = Owned { token: grant.claim.token, container };
-        self.shared.stand(&self.config.name, |standing| standing.owns = Some(owned));
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = Some(owned));
         self.say(&format!("leads with fencing token {}", grant.claim.token));
         Ok(())
     }
@@ -307,7 +307,7 @@ impl Role {
         let grace = left().saturating_sub(Duration::from_secs(1)).min(STOP);
         let ended = tokio::select! {
             ended = self.demote(left().is_zero(), grace, left) => ended,
-            never = self.keep_told(&held, &mut watchdog, reserve) => match never {},
+            never = self.feed_watchdog(&held, &mut watchdog, reserve) => match never {},
         };
         match ended {
             Ok(()) => held.release(to.cloned()).await,
@@ -323,15 +323,15 @@ impl Role {
     /// requests.
     async fn hand_over(&self, held: Held, to: &HolderId, mut watchdog: Option<Watchdog>) {
         // Report not ready, so that this agent is not given the role again until the drain is over.
-        self.shared.explain(&self.config.name, Some("draining after a handover".into()));
-        self.shared.stand(&self.config.name, |standing| standing.owns = None);
+        self.shared.set_unready(&self.config.name, Some("draining after a handover".into()));
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let drain = self.config.drain;
         allow(&mut watchdog, held.left() + drain).await;
         // Remove the grant files before the release, because reaching the clouds may take longer than the grant is
         // valid.
         grant::forget(&self.tenure.folder, &self.shared.id);
         held.release(Some(to.clone())).await;
-        allow(&mut watchdog, drain + LOOK).await;
+        allow(&mut watchdog, drain + CHECK_INTERVAL).await;
         sleep(drain).await;
         allow(&mut watchdog, DEMOTION).await;
         if let Err(why) = self.demote(false, STOP, || DEMOTION).await {
@@ -344,7 +344,7 @@ impl Role {
     /// the same, so the `promoted` file stays locked to make it wait.
     async fn demote(&self, is_late: bool, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         let folder = &self.tenure.folder;
-        self.shared.stand(&self.config.name, |standing| standing.owns = None);
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let (promoted, mut kept) = (Promoted::lock(folder), None);
         let ended = match (&promoted, Promoted::left(folder)) {
             (Err(error), _) if error.kind() == ErrorKind::WouldBlock => Err(error.to_string()),
@@ -361,7 +361,7 @@ impl Role {
             }
         };
         if let Err(why) = ended {
-            self.shared.explain(&self.config.name, Some(why.clone()));
+            self.shared.set_unready(&self.config.name, Some(why.clone()));
             return Err(why);
         }
         let cleared = kept.map_or_else(|| Promoted::lock(folder), Ok).and_then(|mut it| it.clear());
@@ -376,10 +376,10 @@ impl Role {
 
     /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog has begun to end the tenure,
     /// which happens when this process was too late to extend the watchdog's deadline.
-    async fn keep_granted(&self, held: &Held) {
+    async fn keep_grant_current(&self, held: &Held) {
         let folder = &self.tenure.folder;
         loop {
-            sleep(LOOK.min(held.duration() / 8)).await;
+            sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
             let Ok(grant) = held.check() else { continue };
             if Promoted::left(folder).is_ok_and(|left| left != grant.claim.token.to_string()) {
                 return;
@@ -390,9 +390,9 @@ impl Role {
 
     /// Keeps extending the watchdog's deadline to `reserve` before the lease expires, which leaves the watchdog time to
     /// clean up if the agent does not. Restarts a watchdog that has exited.
-    async fn keep_told(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
+    async fn feed_watchdog(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
         loop {
-            sleep(LOOK.min(held.duration() / 8)).await;
+            sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
             if !allow(watchdog, held.left().saturating_sub(reserve)).await {
                 *watchdog = self.watchdog(held).await;
             }
@@ -408,18 +408,18 @@ impl Role {
             tokio::select! {
                 biased;
                 Some(deployment) = deployments.recv() => self.deploy(held, deployment).await,
-                () = sleep(LOOK) => {
+                () = sleep(CHECK_INTERVAL) => {
                     self.refresh_epoch();
-                    if let Err(why) = self.look_after(held).await {
+                    if let Err(why) = self.restart_if_exited(held).await {
                         let first = down.map_or_else(Instant::now, |(first, _)| first);
                         down = Some((first, Instant::now()));
-                        if first.elapsed() > UNSETTLED {
+                        if first.elapsed() > CRASH_LOOP_LIMIT {
                             return Ended::Failed(why);
                         }
-                    } else if down.is_some_and(|(_, last)| last.elapsed() > UNSETTLED) {
+                    } else if down.is_some_and(|(_, last)| last.elapsed() > CRASH_LOOP_LIMIT) {
                         down = None;
                     }
-                    if let Some(to) = self.wanted().await {
+                    if let Some(to) = self.successor().await {
                         return Ended::Wanted(to);
                     }
                 }
@@ -430,29 +430,31 @@ impl Role {
     /// Reports the leader's progress, which a successor is measured against. An unreadable file leaves the last value in place.
     fn refresh_epoch(&self) {
         if let Some(Ok(epoch)) = self.config.epoch_file.as_deref().map(progress::read) {
-            self.shared.stand(&self.config.name, |standing| standing.epoch = epoch);
+            self.shared.update_standing(&self.config.name, |standing| standing.epoch = epoch);
         }
     }
 
     /// Triggers a report at every check for a while after this standby becomes the preferred holder. The leader hands
     /// over only on a report that it knows to be newer than the preference.
-    async fn answer_wish(&self) {
+    async fn report_if_preferred(&self) {
         let shared = &self.shared;
-        let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, patience()).await else { return };
+        let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, try_once()).await else {
+            return;
+        };
         let wish = self.wish.since(view.preferred_holder.as_ref());
-        if wish.is_some_and(|(preferred, since)| preferred == shared.id && since.elapsed() < ANSWERING) {
-            shared.news.send_replace(());
+        if wish.is_some_and(|(preferred, since)| preferred == shared.id && since.elapsed() < EAGER_REPORTING) {
+            shared.report_now.send_replace(());
         }
     }
 
     /// Returns the agent to hand the role to, if any. It must be preferred, and must have reported ready after this
     /// agent learned of the preference, so that a dead agent is not handed the role. A frozen role is never handed
     /// over, because no successor could get it. A quorum of clouds must confirm each condition.
-    async fn wanted(&self) -> Option<HolderId> {
+    async fn successor(&self) -> Option<HolderId> {
         let preferred = self.agreed(|view| view.preferred_holder.clone()).await?;
         let (preferred, since) = self.wish.since(preferred.as_ref())?;
-        if let Some(is_news) = self.wish.was_in_vain() {
-            if is_news {
+        if let Some(should_log) = self.wish.was_in_vain() {
+            if should_log {
                 self.say(&format!(
                     "{preferred} was handed the role and did not keep it; no further handover to it for {NOT_AGAIN:?}"
                 ));
@@ -470,7 +472,7 @@ impl Role {
 
     /// Reads the role's state from the clouds, and returns `part` of it if a quorum agrees on that part.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
-        let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(ASK));
+        let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(READ_TIMEOUT));
         let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };
         Some(client.poll_clouds(patience, read, |view| Some(part(view))).await.ok()?.ok()?.0.into_inner())
     }

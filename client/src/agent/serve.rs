@@ -2,7 +2,7 @@
 //! leader's name.
 
 use super::config::check_image;
-use super::{Deployment, Shared, patience};
+use super::{Deployment, Shared, try_once};
 use crate::error::Error;
 use crate::lock;
 use hyper::body::{Body, Incoming};
@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 /// The largest request body, in bytes.
 const MAX_BODY_BYTES: usize = 4 << 10;
 /// The pause after `accept` fails, for example because the process has run out of file descriptors.
-const AGAIN: Duration = Duration::from_secs(1);
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 struct Serving {
     shared: Arc<Shared>,
@@ -62,7 +62,7 @@ pub async fn bind(
     Ok(async move {
         loop {
             let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
             let serving = serving.clone();
@@ -158,7 +158,7 @@ impl Serving {
     }
 
     async fn not_leader(&self, role: &LeaseId) -> Answer {
-        let known = self.shared.client.leader_within(&self.shared.tenant, role, patience()).await.ok();
+        let known = self.shared.client.leader_within(&self.shared.tenant, role, try_once()).await.ok();
         let leader = known.and_then(|known| known.leader);
         let text =
             leader.as_ref().map_or_else(|| format!("nobody holds {role}"), |leader| format!("{leader} holds {role}"));

@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// How long the engine may take to answer, in addition to the containers' grace period.
-const ANSWER: Duration = Duration::from_secs(10);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time for stopping containers, and again for `on_demote`, even if the lease has run out.
-const LEAST: Duration = Duration::from_secs(1);
+const MIN_STEP_TIME: Duration = Duration::from_secs(1);
 const PROMOTED: &str = "promoted";
 
 /// Describes how to end a tenure: the grant files to remove, the containers to stop and the hook to run.
@@ -34,9 +34,9 @@ impl Tenure {
     pub async fn end(&self, hooks: &Hooks, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         grant::forget(&self.folder, &self.of.agent);
         // `on_demote` runs even if the containers could not be stopped.
-        let stopped = self.stop_containers(grace, left().max(LEAST)).await;
+        let stopped = self.stop_containers(grace, left().max(MIN_STEP_TIME)).await;
         let begun = Instant::now();
-        let left = || left().max(LEAST.saturating_sub(begun.elapsed()));
+        let left = || left().max(MIN_STEP_TIME.saturating_sub(begun.elapsed()));
         let demoted = hooks.run(&self.on_demote, &self.variables(), &self.folder, left).await;
         stopped.and(demoted)
     }
@@ -57,7 +57,7 @@ impl Tenure {
             }
             Ok::<_, EngineError>(())
         };
-        let why = match timeout(within.min(grace + ANSWER), stop).await {
+        let why = match timeout(within.min(grace + ENGINE_TIMEOUT), stop).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the engine does not answer".into(),

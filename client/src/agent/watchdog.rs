@@ -17,7 +17,7 @@ use tokio::time::sleep;
 /// The hidden command that a watchdog runs.
 pub const COMMAND: &str = "agent-watchdog";
 /// The interval between retries of a failed cleanup.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The agent's handle to its watchdog process. Once it is dropped, the watchdog exits as soon as the tenure has been
 /// cleaned up.
@@ -42,7 +42,7 @@ impl Watchdog {
                 let mut this = Self { orders: child.stdin.take()? };
                 // Reap the process when it exits.
                 tokio::spawn(async move { child.wait().await });
-                this.tell(&first).await.then_some(this)
+                this.send_line(&first).await.then_some(this)
             }
             Err(error) => {
                 crate::tell!(
@@ -55,10 +55,10 @@ impl Watchdog {
 
     /// Sets the deadline to `left` from now. Returns false if the watchdog has exited.
     pub async fn allow(&mut self, left: Duration) -> bool {
-        self.tell(&until(left).to_string()).await
+        self.send_line(&until(left).to_string()).await
     }
 
-    async fn tell(&mut self, line: &str) -> bool {
+    async fn send_line(&mut self, line: &str) -> bool {
         self.orders.write_all(format!("{line}\n").as_bytes()).await.is_ok() && self.orders.flush().await.is_ok()
     }
 }
@@ -82,7 +82,7 @@ pub async fn watch() -> Result<(), String> {
     loop {
         let order = tokio::select! {
             order = orders.next_line() => order,
-            () = over(until) => break,
+            () = sleep_until_boottime(until) => break,
         };
         let Ok(Some(order)) = order else { break };
         until = order.parse().map_err(|error| format!("{order:?} is not a deadline: {error}"))?;
@@ -93,10 +93,10 @@ pub async fn watch() -> Result<(), String> {
         return Ok(());
     }
     // The agent has died or hangs. The lease is still valid until the agent's last deadline, so wait for that.
-    over(until).await;
+    sleep_until_boottime(until).await;
     let mut promoted = loop {
         match Promoted::lock(&tenure.folder) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(AGAIN).await,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(RETRY_PAUSE).await,
             promoted => break promoted.ok(),
         }
     };
@@ -108,7 +108,7 @@ pub async fn watch() -> Result<(), String> {
         // On a full disk the write fails and leaves the file empty, which also makes the agent give up the role.
         let _ = promoted.ending();
     }
-    let (hooks, mut said) = (Hooks::default(), String::new());
+    let (hooks, mut last_logged) = (Hooks::default(), String::new());
     loop {
         match tenure.end(&hooks, Duration::ZERO, || hooks::TIMEOUT).await {
             Ok(()) => {
@@ -118,24 +118,24 @@ pub async fn watch() -> Result<(), String> {
             // The role's folder and the engine's socket are both gone, so nothing is left to clean up.
             Err(why) if !tenure.is_reachable() => return Err(why),
             Err(why) => {
-                if why != said {
+                if why != last_logged {
                     // `tell!` ignores write errors, so a stderr that closed with the agent does not stop the retries.
                     crate::tell!("{}: {why}; its watchdog keeps retrying", tenure.of.role);
-                    said = why;
+                    last_logged = why;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
 /// Sleeps until this deadline in `boottime` milliseconds. That clock also advances while the machine is suspended.
-async fn over(until: u64) {
+async fn sleep_until_boottime(until: u64) {
     loop {
         let left = Duration::from_millis(until).saturating_sub(boottime());
         if left.is_zero() {
             return;
         }
-        sleep(left.min(AGAIN)).await;
+        sleep(left.min(RETRY_PAUSE)).await;
     }
 }

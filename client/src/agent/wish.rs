@@ -43,7 +43,7 @@ impl Wish {
     /// on the first such call, so that the caller logs the failure once.
     pub fn was_in_vain(&self) -> Option<bool> {
         let mut handed = lock(&self.handed);
-        let (_, _, said) = handed.as_mut().filter(|(_, at, _)| at.elapsed() < NOT_AGAIN)?;
-        Some(!std::mem::replace(said, true))
+        let (_, _, is_logged) = handed.as_mut().filter(|(_, at, _)| at.elapsed() < NOT_AGAIN)?;
+        Some(!std::mem::replace(is_logged, true))
     }
 }

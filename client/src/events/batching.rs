@@ -34,12 +34,12 @@ pub(crate) struct Lanes(Mutex<Vec<Arc<Lane>>>);
 struct Lane {
     kind: Kind,
     /// Each event with the time at which it was queued.
-    batcher: Arc<Batcher<(Instant, BatchItem), Told>>,
+    batcher: Arc<Batcher<(Instant, BatchItem), Batched>>,
 }
 
 /// The outcome of a shared request for one of its submissions.
 #[derive(Debug)]
-enum Told {
+enum Batched {
     Answer(Result<Receipt, Error>),
     /// The shared request did not settle this submission, so it is sent again alone. With `unknown`, it may have been
     /// accepted already.
@@ -83,12 +83,12 @@ impl Client {
         }
         let item = draft.item(kind.signer.tenant())?;
         let (bytes, client, shared) = (item.json.get().len(), self.clone(), lane.clone());
-        let told = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
+        let batched = lane.batcher.join((Instant::now(), item), bytes, |waiting| exchange(client, shared, waiting));
         // There is no answer if the sending task was dropped, as when the runtime shuts down.
-        match told.await.unwrap_or(Told::Alone { unknown: true }) {
-            Told::Answer(Ok(receipt)) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await),
-            Told::Answer(Err(error)) => Err(error),
-            Told::Alone { unknown } => {
+        match batched.await.unwrap_or(Batched::Alone { unknown: true }) {
+            Batched::Answer(Ok(receipt)) => Ok(self.wait_on(&kind.after(begun.elapsed()), draft, receipt).await),
+            Batched::Answer(Err(error)) => Err(error),
+            Batched::Alone { unknown } => {
                 let elapsed = begun.elapsed();
                 let answer = self.submit_alone(&kind.after(elapsed), draft, self.patience().after(elapsed)).await;
                 answer.map_err(|error| if unknown { error.after_a_lost_attempt() } else { error })
@@ -123,22 +123,22 @@ impl Client {
 }
 
 /// Submits the queued events in one request, and returns the outcome for each.
-async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchItem)>) -> Vec<Told> {
+async fn exchange(client: Client, lane: Arc<Lane>, waiting: Vec<(Instant, BatchItem)>) -> Vec<Batched> {
     let Kind { route, signer, wait } = &lane.kind;
     let wait = wait.map(|(wait, limit)| (wait, limit.min(WAIT_TOGETHER)));
     let waited = waiting.first().map_or(Duration::ZERO, |(since, _)| since.elapsed());
     let items: Vec<BatchItem> = waiting.into_iter().map(|(_, item)| item).collect();
     let sent = client.submit_batch(route, signer, &items, wait, client.patience().after(waited)).await;
     match sent {
-        Ok(results) => results.into_iter().map(Told::from).collect(),
+        Ok(results) => results.into_iter().map(Batched::from).collect(),
         // A retryable error means that the retries have used up the timeout, so every submission gets that error.
-        Err(error) if error.is_retryable() => items.iter().map(|_| Told::Answer(Err(error.clone()))).collect(),
+        Err(error) if error.is_retryable() => items.iter().map(|_| Batched::Answer(Err(error.clone()))).collect(),
         // A single event may have caused the error, so each is sent again alone.
-        Err(error) => items.iter().map(|_| Told::Alone { unknown: error.outcome() == Outcome::Unknown }).collect(),
+        Err(error) => items.iter().map(|_| Batched::Alone { unknown: error.outcome() == Outcome::Unknown }).collect(),
     }
 }
 
-impl From<super::ItemResult> for Told {
+impl From<super::ItemResult> for Batched {
     fn from(result: super::ItemResult) -> Self {
         match result {
             Ok(receipt) => Self::Answer(Ok(receipt)),

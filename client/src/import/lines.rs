@@ -79,12 +79,12 @@ impl Chunk {
 pub struct Lines<R> {
     texts: Texts<R>,
     tenant: TenantId,
-    told_encoding: bool,
+    bad_encoding: bool,
 }
 
 impl<R: BufRead> Lines<R> {
     pub fn new(input: R, tenant: TenantId) -> Self {
-        Self { texts: Texts::new(input), tenant, told_encoding: false }
+        Self { texts: Texts::new(input), tenant, bad_encoding: false }
     }
 
     /// The next events; `None` at the end of the input.
@@ -115,9 +115,9 @@ impl<R: BufRead> Lines<R> {
     /// Parses one event. The error is `None` for an encoding fault after the first, which is not reported again.
     fn prepare(&mut self, line: u64, cut: Cut) -> Result<Prepared, Option<BadLine>> {
         let is_whole = matches!(cut, Cut::Text(_));
-        let was_told = |told: &mut bool| is_whole && std::mem::replace(told, true);
+        let is_repeat = |reported: &mut bool| is_whole && std::mem::replace(reported, true);
         let text =
-            decoded(&self.texts, line, cut).map_err(|bad| (!was_told(&mut self.told_encoding)).then_some(bad))?;
+            decoded(&self.texts, line, cut).map_err(|bad| (!is_repeat(&mut self.bad_encoding)).then_some(bad))?;
         Prepared::new(&self.tenant, line, text).map_err(Some)
     }
 }

@@ -46,7 +46,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of level requests in one poll.
 const POLL_CHUNKS: usize = 4;
 /// The timeout of one level request.
-const POLL_PATIENCE: Duration = Duration::from_secs(3);
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The default pause before events are sent again after a retryable refusal.
 const RESEND_PAUSE: Duration = Duration::from_millis(500);
 /// The longest pause before a resend that a cloud may ask for.
@@ -85,7 +85,7 @@ impl Progress {
         lock(&self.refusal).clone()
     }
 
-    fn put_off(&self, why: String) {
+    fn record_refusal(&self, why: String) {
         *lock(&self.refusal) = Some(why);
     }
 }
@@ -337,8 +337,7 @@ impl Run {
                 let events: Vec<_> = asked.iter().map(|event| (&event.key, &event.content)).collect();
                 // Do not fail over: another cloud's answer would be recorded as this cloud's report.
                 let route = Route::Only(cloud.clone());
-                let patience =
-                    Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_PATIENCE) };
+                let patience = Patience { nobody_listens: Some(Duration::ZERO), ..Patience::interactive(POLL_TIMEOUT) };
                 let levels = client.levels(&route, &tenant, &events, patience).await.unwrap_or_default();
                 Done::Poll { cloud, asked, levels }
             });
@@ -368,7 +367,7 @@ impl Run {
                     }
                     // The refusal is temporary, as when too many events await FINAL, so the batch is sent again later.
                     Err(error) if error.is_retryable() => {
-                        self.progress.put_off(error.to_string());
+                        self.progress.record_refusal(error.to_string());
                         let pause =
                             if let Error::Refused(problem) = &error { pause_after(problem) } else { RESEND_PAUSE };
                         self.tracker.later(events, first, pause);
@@ -403,7 +402,7 @@ impl Run {
                 self.tracker.accepted(event, receipt.origin_cloud, receipt.level, &self.progress);
             }
             Err(problem) if problem.retryable => {
-                self.progress.put_off(problem.to_string());
+                self.progress.record_refusal(problem.to_string());
                 self.tracker.later(vec![event], first, pause_after(&problem));
             }
             // These errors would hit every event, so stop the import.
@@ -427,7 +426,7 @@ impl Run {
         let tenant = self.signer.tenant().clone();
         for chunk in open.chunks(MAX_LEVELS) {
             let events: Vec<_> = chunk.iter().map(|rest| (&rest.key, &rest.content)).collect();
-            let patience = Patience::interactive(POLL_PATIENCE);
+            let patience = Patience::interactive(POLL_TIMEOUT);
             let Ok(levels) = self.client.levels(&Route::Any, &tenant, &events, patience).await else {
                 return;
             };

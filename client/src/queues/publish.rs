@@ -92,35 +92,35 @@ impl Queue {
         messages: &[Outgoing],
         how: Publishing,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
-        let mut told = Vec::with_capacity(messages.len());
-        while told.len() < messages.len() {
+        let mut outcomes = Vec::with_capacity(messages.len());
+        while outcomes.len() < messages.len() {
             let mut bytes = 0;
-            let fitting = messages[told.len()..].iter().take(MAX_BATCH).take_while(|message| {
+            let fitting = messages[outcomes.len()..].iter().take(MAX_BATCH).take_while(|message| {
                 let has_room = bytes < MAX_BATCH_BYTES / 4;
                 bytes += message.json.get().len();
                 has_room
             });
-            let batch = &messages[told.len()..][..fitting.count()];
+            let batch = &messages[outcomes.len()..][..fitting.count()];
             match self.publish_batch(batch, how).await {
-                Ok(results) => told.extend(results),
-                Err(error) if told.is_empty() => return Err(error),
-                Err(error) => told.resize(messages.len(), Err(error)),
+                Ok(results) => outcomes.extend(results),
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(error) => outcomes.resize(messages.len(), Err(error)),
             }
         }
-        Ok(told)
+        Ok(outcomes)
     }
 
     async fn publish_batch(&self, batch: &[Outgoing], how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
         let (begun, patience) = (Instant::now(), self.0.client.patience());
         let signer = self.0.signer.as_ref().ok().map(|signer| (signer, signer.public()));
-        let mut told = match self.ask(batch.iter().collect(), how).await {
+        let mut outcomes = match self.ask(batch.iter().collect(), how).await {
             Err(error) if signer.is_some_and(|(signer, key)| signer.reloads_after(error.code(), key)) => {
                 self.ask(batch.iter().collect(), how).await?
             }
-            told => told?,
+            outcomes => outcomes?,
         };
         while patience.again && patience.total.is_none_or(|total| begun.elapsed() + PAUSE < total) {
-            let open = batch.iter().zip(&mut told).filter(|(_, told)| told.as_ref().is_err_and(Error::is_retryable));
+            let open = batch.iter().zip(&mut outcomes).filter(|(_, it)| it.as_ref().is_err_and(Error::is_retryable));
             let (messages, places): (Vec<_>, Vec<_>) = open.unzip();
             if messages.is_empty() {
                 break;
@@ -129,7 +129,7 @@ impl Queue {
             let again = self.ask(messages, how).await.unwrap_or_else(|error| vec![Err(error); places.len()]);
             places.into_iter().zip(again).for_each(|(place, result)| *place = result);
         }
-        Ok(told)
+        Ok(outcomes)
     }
 
     async fn ask(&self, batch: Vec<&Outgoing>, how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
@@ -152,7 +152,7 @@ impl Queue {
                 why: "the response does not have one result per message".into(),
             });
         }
-        let told = results.into_iter().map(|it| match it.error {
+        let outcomes = results.into_iter().map(|it| match it.error {
             Some(problem) => Err(Error::Refused(problem)),
             None => Ok(Accepted {
                 id: it.id,
@@ -162,7 +162,7 @@ impl Queue {
                 missing: missing.clone(),
             }),
         });
-        Ok(told.collect())
+        Ok(outcomes.collect())
     }
 }
 

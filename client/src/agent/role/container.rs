@@ -30,7 +30,7 @@ impl Role {
 
     /// Restarts the role's container if it has exited. Returns an error whenever the container was down, even if the
     /// restart succeeded.
-    pub(super) async fn look_after(&self, held: &Held) -> Result<(), String> {
+    pub(super) async fn restart_if_exited(&self, held: &Held) -> Result<(), String> {
         let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) else { return Ok(()) };
         let trouble = |why: String| format!("container {}: {why}", container.name);
         if engine.runs(&self.tenure.of, &container.name).await.map_err(trouble)? || held.check().is_err() {
@@ -58,7 +58,7 @@ impl Role {
     }
 
     fn report_container(&self, id: &str) {
-        self.shared.stand(&self.config.name, |standing| {
+        self.shared.update_standing(&self.config.name, |standing| {
             if let Some(owned) = &mut standing.owns {
                 owned.container = Some(id.to_owned());
             }
