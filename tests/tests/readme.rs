@@ -238,7 +238,8 @@ fn every_link_and_anchor_exists() {
 fn the_source_files_that_the_manual_names_exist() {
     let files = files();
     let mut missing = BTreeSet::new();
-    for page in ["ARCHITECTURE.md", "jepsen/README.md"] {
+    let internals = files.iter().map(String::as_str).filter(|file| file.starts_with("docs/internals/"));
+    for page in ["ARCHITECTURE.md", "jepsen/README.md"].into_iter().chain(internals) {
         let page = prose(&read(page));
         let quoted = page.split('`').skip(1).step_by(2).map(|name| name.trim_start_matches(['·', ' ']));
         let sources = quoted.filter(|name| name.ends_with(".rs") && !name.contains("WORD"));
