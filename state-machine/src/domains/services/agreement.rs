@@ -24,7 +24,7 @@ pub struct Offer {
     pub changed: Option<BTreeMap<String, u64>>,
 }
 
-/// What a quorum assigned for one service.
+/// A service's assignment, as a quorum of clouds gave it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assigned {
     pub assignment: Assignment,
@@ -35,7 +35,7 @@ pub struct Assigned {
 /// The result of one round of answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agreement {
-    /// By service; `None` for one that must stop.
+    /// The agreed assignment of each service; `None` for a service that must stop.
     pub decided: BTreeMap<String, Option<Assigned>>,
     /// The services that stay as they are, because no quorum agrees on them.
     pub disputed: BTreeSet<String>,
@@ -49,11 +49,11 @@ pub struct Heights {
     removed: BTreeMap<String, u64>,
 }
 
-/// What one cloud says about one service.
+/// One cloud's answer about one service.
 struct Claim<'a> {
     cloud: &'a CloudId,
     height: u64,
-    /// `None` from an older node.
+    /// The register height of the assignment's last change. An older node does not send it.
     changed: Option<u64>,
     value: Option<Assigned>,
     /// `value` without the ids of secret values and the restart turn, as an older node gives it.
@@ -78,7 +78,8 @@ impl Heights {
             let known = self.assigned.get(service).or(self.removed.get(service)).copied().unwrap_or(0);
             let known = if mutant!(DeviceForgetsHeight) { 0 } else { known };
             let claims = offers.iter().filter_map(|(cloud, offer)| Claim::of(cloud, offer, service));
-            // The register's height counts, not that of the change: after a rollback of the register, honest clouds name a lower one.
+            // Compare the height of the cloud's register, not the height of the change: after a rollback of the
+            // register, honest clouds report a lower height for the change.
             let claims: Vec<Claim<'_>> = claims.filter(|claim| claim.height >= known).collect();
             let supported = claims.iter().filter_map(|claim| claim.supported(genesis, &claims));
             match supported.max_by_key(|(is_exact, height, _)| (*is_exact, *height)) {
@@ -105,7 +106,7 @@ impl Heights {
 }
 
 impl<'a> Claim<'a> {
-    /// `None` if the cloud was not asked about this removal.
+    /// Extracts the claim about one service. Returns `None` if the device did not ask this cloud about its removal.
     fn of(cloud: &'a CloudId, offer: &Offer, service: &str) -> Option<Self> {
         let changed = match &offer.changed {
             Some(changed) => Some(*changed.get(service)?),
@@ -121,7 +122,8 @@ impl<'a> Claim<'a> {
         Some(Self { cloud, height: offer.height, changed, value, plain })
     }
 
-    /// If a quorum supports this claim: whether all of it was confirmed, the height to remember, and the confirmed value.
+    /// Returns `None` unless a quorum supports this claim. Otherwise returns whether the quorum confirmed every field,
+    /// the height to remember, and the confirmed value.
     fn supported(&self, genesis: &Genesis, claims: &[Self]) -> Option<(bool, u64, Option<Assigned>)> {
         let is_exact =
             |other: &&Self| self.changed.is_some() && (other.changed, &other.value) == (self.changed, &self.value);

@@ -6,14 +6,15 @@
 //!
 //! The register checks changes against this data, so an edit needs a new rules version. Add spellings in `spelling.rs` instead.
 
-/// Less than a twentieth of it is on another grid.
+/// The confidence, in permille, for an area of which less than a twentieth is on another grid.
 pub(super) const WHOLE: u16 = 950;
-/// More than four fifths of it are on this grid.
+/// The confidence, in permille, for an area of which more than four fifths are on the named grid.
 pub(super) const MOSTLY: u16 = 800;
-/// A country of which nothing is noted here: its neighbours may be on its grid.
+/// The confidence, in permille, for a country that is not listed here. It is assumed to have its own grid, but may
+/// share one with its neighbours.
 pub(super) const ALONE: u16 = 700;
 
-/// Grids, and the countries that are on them. A country with a grid of its own stands alone.
+/// Each grid with the countries on it. A country that has a grid to itself is the only one in its row.
 pub(super) const GRIDS: &[(&str, &str)] = &[
     (
         "EUROPE",
@@ -45,8 +46,8 @@ pub(super) const GRIDS: &[(&str, &str)] = &[
     ("TW", "TW"),
 ];
 
-/// Countries with several grids: the region, or the two that share what follows; how sure that is; and the states, each with
-/// its code and names. Without states it is what holds if no state is known.
+/// The countries with several grids. A row holds the country, its power region (or two that share the states), the
+/// confidence, and the states with their codes and names. A row without states applies if the state is unknown.
 pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     (
         "US",
@@ -88,7 +89,7 @@ pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     ("CA", "WECC", WHOLE, "AB Alberta, BC British Columbia"),
     ("CA", "MRO", WHOLE, "MB Manitoba, SK Saskatchewan"),
     ("CA", "NPCC", WHOLE, "NB New Brunswick, NS Nova Scotia, ON Ontario, PE Prince Edward Island, QC Quebec"),
-    // Labrador hangs on Québec, the island on direct current.
+    // Labrador is part of Québec's grid. The island of Newfoundland is connected only by direct current.
     ("CA", "NEWFOUND/NPCC", WHOLE, "NL Newfoundland and Labrador/Newfoundland/Labrador"),
     ("CA", "YUKON", WHOLE, "YT Yukon"),
     ("CA", "CA-NORTH", ALONE, "NT Northwest Territories, NU Nunavut"),

@@ -13,7 +13,7 @@ const MAX_PORTS: usize = 32;
 const MAX_VOLUMES: usize = 16;
 const MAX_DEPLOYERS: usize = 32;
 const MAX_HOST_BYTES: usize = 253;
-/// Docker starts no container with less.
+/// Docker refuses to start a container with a lower memory limit.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
 const MAX_MEMORY_BYTES: u64 = 1 << 50;
 const MIN_CPU_MILLI: u32 = 10;
@@ -48,7 +48,7 @@ fn check_probes(ServiceDefinition { probe, liveness, probe_host, .. }: &ServiceD
     }
 }
 
-/// For a service's limits and for a device's capacity.
+/// Checks the range of memory and CPU, both in a service's limits and in a device's capacity.
 pub(super) fn check_resources(memory_bytes: Option<u64>, cpu_milli: Option<u32>) -> Result<(), String> {
     if memory_bytes.is_some_and(|bytes| !(MIN_MEMORY_BYTES..=MAX_MEMORY_BYTES).contains(&bytes)) {
         return Err("memory must be between 6MiB and 1024TiB; write it with a unit, such as \"256MiB\"".into());

@@ -71,7 +71,7 @@ pub(super) struct Usage {
     pub containers: u64,
     memory_bytes: u64,
     cpu_milli: u64,
-    /// With the number of services, which only a file that the register has not checked can make more than one.
+    /// The number of services that publish each port. It exceeds 1 only in a file that the register has not checked.
     ports: BTreeMap<(u16, Protocol), u64>,
 }
 
@@ -99,7 +99,7 @@ impl Usage {
         Resources { memory_bytes: Some(self.memory_bytes), cpu_milli: Some(self.cpu_milli) }
     }
 
-    /// Why one more service does not fit on a device with this capacity.
+    /// Returns the reason why one more service does not fit on a device with this capacity, or `None` if it fits.
     pub fn conflict(&self, service: &ServiceDefinition, capacity: Resources) -> Option<Exclusion> {
         let is_taken = |port: &&Port| self.ports.get(&(port.device, port.protocol)).is_some_and(|users| *users > 0);
         let exceeds = |reserved: u64, wanted: Option<u64>, has: Option<u64>| {
@@ -166,7 +166,8 @@ pub(super) fn check_capacity(device: &ObjectId, capacity: Resources, objects: &d
     )
 }
 
-/// The message names no other service, because that may belong to another tenant.
+/// Checks that the arriving services fit on each device. The error names no other service, because that service may
+/// belong to another tenant.
 fn check(
     arrivals: &BTreeMap<DeviceId, BTreeSet<&str>>,
     objects: &dyn Objects,
@@ -212,7 +213,7 @@ fn read<T: DeserializeOwned>(objects: &dyn Objects, kind: &str, name: &str) -> A
     Ok(objects.get(&ObjectId::new(kind, name))?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
-/// In the largest binary unit that holds it exactly: `256MiB`.
+/// Formats a size in the largest binary unit that divides it exactly: `256MiB`.
 pub fn format_bytes(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let (shift, unit) =
@@ -220,7 +221,7 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{}{unit}", bytes >> shift)
 }
 
-/// Thousandths of a core as cores: `0.5`.
+/// Formats thousandths of a core as cores: `0.5`.
 pub fn format_cores(milli: u64) -> String {
     format!("{}.{:03}", milli / 1000, milli % 1000).trim_end_matches('0').trim_end_matches('.').to_owned()
 }

@@ -10,19 +10,19 @@ use super::sieve::Sieve;
 use std::collections::BTreeSet;
 use std::ops::Add;
 
-/// Enough steps for almost everything, and over within a blink. A step is a look at one device.
+/// The default search budget, which is enough for almost every fleet. One step examines one device.
 pub const STEPS: u64 = 1_000_000;
 
-/// How many more are taken rather than to give up without anything.
+/// While the search has found no placement at all, it may take this many times its budget.
 const PATIENCE: u64 = 50;
 
-/// What is to be placed.
+/// The input of a placement search for one service.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     pub rule: &'a Rule,
-    /// Where it runs now. It stays there if nothing is more diverse or cheaper.
+    /// The devices on which the service runs now. It stays there unless another placement is more diverse or cheaper.
     pub running: &'a BTreeSet<DeviceId>,
-    /// Dead, drained, or excluded by somebody.
+    /// The devices that must not be chosen: dead, drained, or excluded by the caller.
     pub unusable: &'a BTreeSet<DeviceId>,
     /// How many steps may be taken to improve on the first placement that fits.
     pub steps: u64,
@@ -30,16 +30,16 @@ pub struct Request<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
-    /// In the order of their names.
+    /// The chosen devices, sorted by name.
     pub devices: Vec<DeviceId>,
-    /// Nothing is better. Otherwise the steps ran out, and this was the best so far.
+    /// Whether no better placement exists. If false, the search used up its budget and returned its best result.
     pub optimal: bool,
 }
 
 /// The price of choosing a device. Prices add up, and the fields compare in this order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Price {
-    /// Counts before clouds and diversity. The other fields count after them.
+    /// A penalty outranks the spread over clouds and the diversity score. The other fields rank below both.
     pub penalty: u32,
     /// The number of other services on the device.
     pub load: u64,
@@ -71,12 +71,12 @@ impl Add for Price {
 pub(super) struct Problem<'a> {
     pub rule: &'a Rule,
     pub constraints: Constraints,
-    /// `None` for a device that must not be chosen.
+    /// Gives the price of a device, or `None` if the device must not be chosen.
     pub price: &'a dyn Fn(&Device) -> Option<Price>,
 }
 
-/// The placement that keeps the rule and is best spread over clouds; of several the most diverse, the cheapest, the one with least
-/// moves, then the first by cost and name. Each device comes once. They are gone through again only if nothing fits.
+/// Returns the placement that meets the rule and is best spread over clouds. Ties go to the most diverse, the cheapest,
+/// the one with the fewest moves, and then the first by cost and name. `devices` must not contain duplicates.
 /// [`Planner`](super::Planner) also considers a custom tier's constraints, and the other services on each device.
 pub fn choose<'a, D>(devices: D, request: &Request<'_>) -> Result<Placement, Box<Obstacle>>
 where
@@ -90,7 +90,7 @@ where
         .map_err(|is_certain| Box::new(explain(devices, &problem, is_certain).obstacle))
 }
 
-/// The error says whether it is certain that no placement exists.
+/// Searches for the best placement. On failure, the error is true if it is certain that no placement exists.
 pub(super) fn solve<'a>(
     devices: impl IntoIterator<Item = &'a Device> + Clone,
     problem: &Problem<'_>,
@@ -104,7 +104,7 @@ pub(super) fn solve<'a>(
     }
 }
 
-/// The best placement within these limits, and whether it is certain that there is no better one, or none at all.
+/// Returns the best placement within these limits, if it finds one, and whether the search was exhaustive.
 pub(super) fn select<'a>(
     devices: impl IntoIterator<Item = &'a Device> + Clone,
     limits: &Limits<'_>,

@@ -7,22 +7,24 @@ use super::region::{RegionTable, Regions};
 use super::survey::{Field, Finding, Hardware, SurveySpec};
 use serde::{Deserialize, Serialize};
 
-/// A finding that is less sure adds nothing to a declaration that says the same, and would only weaken it.
+/// A verified fact with a lower confidence (in permille) does not replace an equal declared fact, because it would only
+/// lower that fact's confidence.
 const SURE: u16 = 800;
-/// What is left of a declared vendor once an attestation was refused: too little for any level.
+/// The confidence of a declared vendor after the device's attestation was refused. It is too low for any level that
+/// requires a confidence.
 const DOUBTED: u16 = 500;
 
-/// One field of a device, and why it is so.
+/// One fact about a device, with an explanation of where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reason {
     pub field: Field,
-    /// Absent where it is unknown.
+    /// The fact's value, confidence and evidence. Absent if the fact is unknown.
     pub known: Option<Known<String>>,
     pub why: String,
 }
 
-/// All that is said of one device.
+/// The sources of one device's facts: its declaration, its survey and the table of power regions.
 #[derive(Clone, Copy)]
 pub(super) struct Sources<'a> {
     pub spec: &'a DeviceSpec,
@@ -53,7 +55,7 @@ impl Sources<'_> {
         };
         let whole = grid.locate(&country.value, None).ok()?;
         let part = state.and_then(|it| Some((grid.locate(&country.value, Some(&it.value)).ok()?, it.confidence)));
-        // Doubt about the state does not matter where the country says it all.
+        // The confidence in the state does not matter if the country alone gives the same power region.
         let (place, sure) = part.filter(|(part, _)| *part != whole).unwrap_or((whole, country.confidence));
         if device.country.is_some_and(|declared| declared.value != place.country) {
             (device.power_region, device.interconnection) = (None, None);

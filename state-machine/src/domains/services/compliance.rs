@@ -14,21 +14,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const MILLION: u64 = 1_000_000;
-/// Of the latest so many milliseconds reports are still on their way.
+/// Measurement windows end this long before the present, because later reports may still be in transit.
 pub const LAG_MS: u64 = 15_000;
-/// With fewer events, or fewer bad ones, chance would raise alerts.
+/// An alert or a credit needs at least this many events, and `LEAST_BAD` bad ones. Smaller samples are too noisy.
 const LEAST_EVENTS: u64 = 30;
 const LEAST_BAD: u64 = 3;
-/// The long window says that it matters, the short one that it still goes on. At these rates the long one takes 2 % and 5 % of a
-/// month's budget.
+/// The multiwindow burn-rate alerts. The long window shows that the burn is significant, and the short one that it
+/// continues. At these rates the long windows consume 2 % and 5 % of a month's error budget.
 const BURNS: [Burn; 2] = [
     Burn { long_minutes: 60, short_minutes: 5, rate_tenths: 144, severity: Severity::Critical },
     Burn { long_minutes: 360, short_minutes: 30, rate_tenths: 60, severity: Severity::High },
 ];
-/// With more than so many tenths of a month's budget used, so many percent of that month's price are owed.
+/// The SLA credits. Each pair holds a threshold, in tenths of the month's error budget, and the percentage of the
+/// month's price that is owed above that threshold.
 const CREDITS: [(u64, u8); 3] = [(500, 100), (100, 25), (10, 10)];
 
-/// What a tier promises of a service that runs.
+/// A service level objective (SLO) of a tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Promise {
@@ -41,12 +42,12 @@ pub enum Promise {
 pub struct Burn {
     pub long_minutes: u64,
     pub short_minutes: u64,
-    /// How many times as fast as the budget allows.
+    /// The burn rate, in tenths: 10 consumes the error budget exactly as fast as the objective allows.
     pub rate_tenths: u64,
     pub severity: Severity,
 }
 
-/// What a tenant is owed for a month, named `shop/2026-11`: percent of the price, by service.
+/// A tenant's SLA credit for one month, as a percentage of each service's price. Its name is like `shop/2026-11`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreditSpec {
@@ -61,7 +62,7 @@ impl Promise {
     }
 }
 
-/// Events, the bad ones among them, and how many in a million may be.
+/// An error budget: the number of events, the number of bad ones, and the allowed bad ones per million.
 struct Budget {
     events: u64,
     bad: u64,
@@ -96,7 +97,7 @@ impl Sum {
         Promise::ALL.into_iter().filter(|promise| self.budget(*promise, tier).is_beyond(10)).collect()
     }
 
-    /// What is owed for a month like this. The worst promise counts, not all together.
+    /// The SLA credit for a month with these measurements. Only the worst objective counts; credits do not add up.
     pub fn credit_percent(&self, tier: &Tier) -> Option<u8> {
         let budgets = Promise::ALL.map(|promise| self.budget(promise, tier));
         let is_owed = |tenths| budgets.iter().any(|budget| budget.is_telling() && budget.is_beyond(tenths));
@@ -115,7 +116,7 @@ impl Sum {
 }
 
 impl Course {
-    /// The promises whose budgets go too fast, each at its worst.
+    /// Returns the objectives whose error budgets burn too fast, each with the most severe burn rate that it exceeds.
     pub fn burning(
         &self,
         records: &dyn Records,
@@ -132,7 +133,8 @@ impl Requests {
         p95_ms(&self.latency_ms, self.latency_ms.values().sum())
     }
 
-    /// Rounded up, so that it exceeds a target exactly if the target is missed.
+    /// The error rate in parts per million. It is rounded up, so that it exceeds a target exactly if the target is
+    /// missed.
     pub fn errors_ppm(&self) -> Option<u64> {
         let scaled = u128::from(self.errors) * u128::from(MILLION);
         (self.total > 0).then(|| scaled.div_ceil(self.total.into()) as u64)
@@ -142,7 +144,8 @@ impl Requests {
         Promise::ALL.into_iter().filter(|promise| self.budget(*promise, tier).is_beyond(10)).collect()
     }
 
-    /// The promises whose budgets a service's reported requests use up too fast, each at its worst.
+    /// Returns the objectives whose error budgets a service's reported requests burn too fast, each with the most
+    /// severe burn rate that it exceeds.
     pub fn burning(
         records: &dyn Records,
         service: &str,
@@ -166,7 +169,7 @@ impl Requests {
     }
 }
 
-/// `window` adds up the latest so many minutes.
+/// Evaluates the burn-rate alerts. `window(n)` returns the sum of the measurements of the last `n` minutes.
 fn burning<W>(
     window: impl Fn(u64) -> Result<W, Broken>,
     budget: impl Fn(&W, Promise) -> Budget,
@@ -193,22 +196,22 @@ fn p95_ms(latency_ms: &BTreeMap<u16, u64>, total: u64) -> Option<u16> {
     })
 }
 
-/// How many of them missed the tier's latency target.
+/// Counts the samples of a histogram that exceed the tier's latency target.
 fn slower(latency_ms: &BTreeMap<u16, u64>, tier: &Tier) -> u64 {
     latency_ms.iter().filter(|(took, _)| u32::from(**took) > tier.p95_ms).map(|(_, count)| count).sum()
 }
 
-/// A month of UTC.
+/// A calendar month in UTC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Month {
-    /// `2026-11`.
+    /// The year and month, such as `2026-11`.
     pub name: String,
     pub begin: WallMillis,
     pub end: WallMillis,
 }
 
 impl Month {
-    /// The latest one that is over.
+    /// Returns the last month that ended at or before `time`.
     pub fn before(time: WallMillis) -> Option<Self> {
         let name_at = |time: WallMillis| time.to_rfc3339().get(..7).map(str::to_owned);
         let begin_of = |name: &str| WallMillis::from_rfc3339(&format!("{name}-01T00:00:00Z"));

@@ -18,7 +18,7 @@ impl Country {
         let is_code = |code: &&str| code.eq_ignore_ascii_case(&wanted);
         let is_named = |names: &str| names.split('/').any(|name| fold(name) == wanted);
         let rows = || COUNTRIES.split('|').filter_map(|row| Some((row.get(..2)?, row.get(3..6)?, row.get(7..)?)));
-        // Codes first: they are what programs write, and names take longer.
+        // Try codes first: programs write codes, and matching names is slower.
         let found = match wanted.len() {
             2 => rows().find(|(code, ..)| is_code(code)),
             3 => rows().find(|(_, code, _)| is_code(code)),
@@ -51,7 +51,7 @@ impl fmt::Debug for Country {
     }
 }
 
-/// Letters and digits alone, in lower case and without accents: `Québec`, `QUEBEC` and `quebec` are one.
+/// Normalizes a name to lower-case letters and digits without accents, so that `Québec` and `QUEBEC` compare equal.
 pub(super) fn fold(text: &str) -> String {
     let plain = |char: char| match char {
         'à'..='å' | 'ā' => 'a',

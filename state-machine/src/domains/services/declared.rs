@@ -17,7 +17,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeSet;
 
-/// The most devices of a placement: those that run, and as many that take over while it moves.
+/// The maximum number of devices in a placement: the running replicas, and as many replacements during a move.
 pub const MAX_DEVICES: usize = 2 * MAX_REPLICAS as usize;
 /// The longest text that names an address or an image, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
@@ -36,12 +36,12 @@ pub struct DeviceDefinition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
     pub cloud: CloudId,
-    /// In thousandths of whatever the operator counts in.
+    /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
     #[serde(default)]
     pub declared: DeclaredFacts,
-    /// Nothing is placed on it any more.
+    /// Whether the device is drained: no service is placed on it any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
     /// The memory that services may reserve. Unlimited if absent.
@@ -50,7 +50,7 @@ pub struct DeviceDefinition {
     /// The CPU that services may reserve, in thousandths of a core. Unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u32>,
-    /// While it is drained, replicas leave it although their volumes stay behind.
+    /// Whether replicas leave the drained device even though their volumes stay behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub abandon_volumes: bool,
 }
@@ -61,25 +61,26 @@ pub struct DeviceDefinition {
 pub struct DeviceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Who runs containers on it and reports for it, as `TENANT/NAME`. Without one nobody knows whether it lives.
+    /// The agent that runs the device's containers and sends its heartbeats, as `TENANT/NAME`. Without an agent, the
+    /// device's liveness is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
     pub cloud: CloudId,
-    /// In thousandths of whatever the operator counts in.
+    /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
     #[serde(default)]
     pub declared: DeclaredFacts,
-    /// Nothing is placed on it any more.
+    /// Whether the device is drained: no service is placed on it any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
 }
 
-/// What somebody says of a device.
+/// The facts about a device that its declaration states. They are not verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeclaredFacts {
-    /// The number of its network, also written `AS14671`.
+    /// The autonomous system number of the device's network. It may also be written like `AS14671`.
     #[serde(default, deserialize_with = "asn", skip_serializing_if = "Option::is_none")]
     pub asn: Option<u32>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -88,7 +89,7 @@ pub struct DeclaredFacts {
     pub country: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Its trusted hardware, by its vendor or by its own name (`amd-sev-snp`).
+    /// The device's trusted hardware, written as its vendor or its product name (`amd-sev-snp`).
     #[serde(default, deserialize_with = "vendor", skip_serializing_if = "Option::is_none")]
     pub tee: Option<Vendor>,
 }
@@ -115,7 +116,7 @@ fn vendor<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vendor>, D::Error
 }
 
 impl DeviceSpec {
-    /// The device with what follows from its facts. Power regions are Tercet's own table.
+    /// Builds the device from its declared facts. The power region comes from the built-in table.
     pub fn device(&self, id: DeviceId) -> Result<Device, String> {
         self.device_in(id, &RegionTable::default())
     }
@@ -177,7 +178,7 @@ impl Declared for DeviceDefinition {
         self.spec().device(DeviceId::new(&id.name).map_err(|error| error.to_string())?)?;
         short(self.address.as_deref())?;
         bounds::check_resources(self.memory_bytes, self.cpu_milli)?;
-        // Otherwise it would apply to a later drain, whose author did not ask for it.
+        // A leftover `abandon_volumes` would apply to a later drain, whose author did not ask for it.
         if self.abandon_volumes && !self.drained {
             return Err("abandon_volumes is only for a drained device; set it to false as well".into());
         }
@@ -198,7 +199,8 @@ impl Declared for DeviceDefinition {
         Ok(())
     }
 
-    /// An enrolled device reports facts, including its capacity. The other fields decide whose services it gets.
+    /// Limits an enrolled device to changing its own facts and capacity. The other fields decide whose services it
+    /// gets.
     fn check_delegated(before: Option<&Self>, after: Option<&Self>) -> Result<(), String> {
         let Some(after) = after else { return Err("delete a device".into()) };
         let settings = |it: &Self| {
@@ -230,7 +232,7 @@ impl Declared for TierDefinition {
     }
 }
 
-/// On which devices the service of the same name runs.
+/// The devices on which the service of the same name runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PlacementSpec {
@@ -245,7 +247,7 @@ impl Declared for PlacementSpec {
         if self.devices.len() > MAX_DEVICES {
             return Err(format!("a service runs on at most {MAX_DEVICES} devices at once"));
         }
-        // The service may go before its placement, and then nothing runs any more.
+        // The service is not a dependency: it may be deleted before its placement, which then runs nothing.
         let objects = self.devices.iter().map(|device| ObjectId::new(kind::DEVICE, device.as_str())).collect();
         Ok(Needs {
             tenant: Some(id.in_tenant()?.0),
@@ -285,7 +287,8 @@ impl Declared for PlacementSpec {
     }
 }
 
-/// Where the service of the same name is about to run. Its containers start there, and count once that is its placement.
+/// The devices to which the service of the same name is moving. Its containers start there, but count as replicas only
+/// once these devices become its placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveSpec(pub PlacementSpec);
 

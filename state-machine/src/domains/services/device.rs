@@ -14,17 +14,17 @@ name_id!(
     DeviceId, "device", 64
 );
 
-/// What a fact rests on. What is not known at all is left out.
+/// The kind of evidence for a fact. An unknown fact is absent, and so has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Evidence {
-    /// Somebody said so.
+    /// The fact was declared, and has not been checked.
     Declared,
-    /// Tercet checked it: an attestation, or the look-up of its address.
+    /// Tercet verified the fact, by an attestation or by looking up the device's address.
     Verified,
 }
 
-/// A fact, and how sure it is in permille, provided that its evidence is right.
+/// A fact with its evidence and its confidence. The confidence is in permille, and assumes that the evidence is true.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Known<T> {
@@ -51,7 +51,7 @@ impl<T> Known<T> {
     }
 }
 
-/// Who made the trusted hardware.
+/// A vendor of trusted hardware.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Vendor {
@@ -81,7 +81,7 @@ impl fmt::Display for Vendor {
 impl FromStr for Vendor {
     type Err = InvalidId;
 
-    /// Takes the vendor's name, and what it calls its hardware: `amd`, `amd-sev-snp`, `Intel TDX`.
+    /// Parses the name of a vendor or of its product: `amd`, `amd-sev-snp`, `Intel TDX`.
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let words: Vec<String> =
             text.split(|char: char| !char.is_alphanumeric()).map(str::to_ascii_lowercase).collect();
@@ -107,7 +107,7 @@ impl FromStr for Vendor {
 
 texts!(Label);
 
-/// What a device complies with: `SOC2`, `PCI-DSS`. Letter case does not matter.
+/// A compliance label, such as `SOC2` or `PCI-DSS`. Labels are case-insensitive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Label(String);
@@ -137,29 +137,29 @@ impl fmt::Display for Label {
     }
 }
 
-/// A device, as far as it matters where services run.
+/// The facts about a device that placement uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
     pub id: DeviceId,
     pub cloud: CloudId,
-    /// The number of the network that it is in (ASN).
+    /// The autonomous system number (ASN) of the device's network.
     #[serde(default)]
     pub network: Option<Known<u32>>,
-    /// Who made its trusted hardware.
+    /// The vendor of the device's trusted hardware.
     #[serde(default)]
     pub vendor: Option<Known<Vendor>>,
     #[serde(default)]
     pub power_region: Option<Known<Regions>>,
     #[serde(default)]
     pub country: Option<Known<Country>>,
-    /// What runs at one frequency with its power region, and may go dark with it.
+    /// The synchronous grid that contains the device's power region. A blackout can affect all of it.
     #[serde(default)]
     pub interconnection: Option<Known<Regions>>,
-    /// The hash of what its trusted hardware calls itself. Devices with the same one are one machine.
+    /// The hash of the trusted hardware's identifier. Devices with the same hash count as one machine.
     #[serde(default)]
     pub hardware: Option<Hash>,
-    /// What it costs, in thousandths of whatever the operator counts in.
+    /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
     #[serde(default)]
@@ -167,7 +167,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// A device of which nothing is known yet.
+    /// Creates a device without any known facts.
     pub fn new(id: DeviceId, cloud: CloudId) -> Self {
         Self {
             id,
@@ -186,7 +186,7 @@ impl Device {
     #[inline]
     pub(super) fn fact(&self, attribute: Attribute) -> Option<Known<Group>> {
         match attribute {
-            // One more than it is, since 0 stands for what is unknown.
+            // Add 1, because group 0 means unknown.
             Attribute::Network => self.network.as_ref().map(|fact| fact.grouped(|asn| [u64::from(*asn) + 1, 0])),
             Attribute::Vendor => self.vendor.as_ref().map(|fact| fact.grouped(|vendor| [*vendor as u64 + 1, 0])),
             Attribute::PowerRegion => self.power_region.as_ref().map(|fact| fact.grouped(|regions| regions.groups())),
@@ -200,7 +200,7 @@ impl Device {
     }
 }
 
-/// What people call a group that [`Device::fact`] has numbered.
+/// Returns the display name of a group that [`Device::fact`] has numbered.
 pub(super) fn name(attribute: Attribute, group: u64) -> String {
     match attribute {
         Attribute::Network => format!("AS{}", group - 1),

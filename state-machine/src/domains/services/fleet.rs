@@ -17,19 +17,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub struct Fleet {
-    /// With what counts of each.
+    /// Each device with its effective facts: the declared ones, overridden by its survey.
     pub devices: BTreeMap<DeviceId, Device>,
     pub declared: BTreeMap<DeviceId, DeviceSpec>,
     pub surveys: BTreeMap<DeviceId, SurveySpec>,
-    /// Who reports for a device, as `TENANT/NAME`.
+    /// The agent of each device, as `TENANT/NAME`.
     pub agents: BTreeMap<DeviceId, String>,
     pub drained: BTreeSet<DeviceId>,
     /// The drained devices whose volumes are given up.
     pub abandoned: BTreeSet<DeviceId>,
-    /// The older fields of each of `definitions`.
+    /// The same services as in `definitions`, with only the fields that exist up to register rules 5.
     pub services: BTreeMap<String, ServiceSpec>,
     pub definitions: BTreeMap<String, ServiceDefinition>,
-    /// Where services run, and where they are about to, by their names.
+    /// The devices of each service, by service name. `moves` holds the devices to which a service is moving.
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
     capacities: BTreeMap<DeviceId, Resources>,
@@ -38,10 +38,10 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// What it is made of. In this order each device is classified once.
+    /// The object kinds that make up a fleet. Loading them in this order classifies each device only once.
     pub const KINDS: [&str; 7] = [GRID, SURVEY, DEVICE, TIER, SERVICE, PLACEMENT, MOVE];
 
-    /// Takes an object as it is now, or that it is gone. Other kinds do not matter.
+    /// Inserts or replaces an object, or removes it if `spec` is `None`. Objects of other kinds are ignored.
     pub fn put(&mut self, id: &ObjectId, spec: Option<&[u8]>) -> Result<(), String> {
         let name = id.name.clone();
         let device = || DeviceId::new(&id.name).map_err(|error| error.to_string());
@@ -92,7 +92,8 @@ impl Fleet {
         })
     }
 
-    /// What the level of a service's tier requires. [`Fleet::requirements`] adds the constraints of a custom tier.
+    /// The requirements of the level of a service's tier. [`Fleet::requirements`] adds the constraints of a custom
+    /// tier.
     pub fn rule(&self, service: &ServiceSpec) -> Result<Rule, String> {
         Ok(self.tier(service)?.rule(service.compliance_requirements.clone()))
     }
@@ -155,12 +156,12 @@ impl Fleet {
         rule.missing(&Constraints::default(), &self.named(devices)).is_empty()
     }
 
-    /// Why each field of a device is as it is.
+    /// Explains where each fact about a device comes from.
     pub fn reasons(&self, device: &Device) -> Vec<Reason> {
         self.sources(&device.id).map(|sources| sources.reasons(device)).unwrap_or_default()
     }
 
-    /// Whether its hardware is attested under a root that proves none.
+    /// Whether the device's hardware is attested under a test root, which proves nothing about real hardware.
     pub fn has_test_root(&self, device: &DeviceId) -> bool {
         self.surveys.get(device).and_then(|survey| survey.hardware.as_ref()).is_some_and(|hardware| hardware.test)
     }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What devices can have in common.
+/// A kind of failure domain that devices can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Attribute {
@@ -13,16 +13,16 @@ pub enum Attribute {
     Vendor,
     PowerRegion,
     Country,
-    /// Shown, but asked by no level: few continents have two.
+    /// A synchronous grid. It is displayed, but no level requires it, because few continents have two.
     Interconnection,
 }
 
 impl Attribute {
-    /// Those that levels ask for and scores count.
+    /// The attributes that levels require and that the diversity score counts.
     pub const JUDGED: [Self; 4] = [Self::Network, Self::Vendor, Self::PowerRegion, Self::Country];
     pub const ALL: [Self; 5] = [Self::Network, Self::Vendor, Self::PowerRegion, Self::Country, Self::Interconnection];
 
-    /// Its part of the score, in permille.
+    /// The attribute's weight in the diversity score, in permille.
     pub const fn weight(self) -> u32 {
         match self {
             Self::Network | Self::Vendor => 300,
@@ -45,7 +45,7 @@ impl fmt::Display for Attribute {
     }
 }
 
-/// Which groups of one attribute a device may be in: none is known, one, or either of two. 0 is no group.
+/// The failure domains of one attribute that a device may be in: unknown, one, or either of two. 0 means no domain.
 pub(super) type Group = [u64; 2];
 
 /// A device's groups by attribute, in the order of [`Attribute::ALL`].
@@ -53,30 +53,32 @@ pub(super) type Groups = [Group; 5];
 
 pub(super) const UNKNOWN: Group = [0; 2];
 
-/// How many devices with a choice of two regions are still counted exactly. Placements have fewer.
+/// Groups are counted exactly for up to this many devices that may be in either of two regions. Real placements have
+/// fewer.
 const MOST_OPEN: usize = 12;
 
-/// Whether both may be in a group that is known.
+/// Whether two devices may share a known group.
 pub(super) fn meet(a: Group, b: Group) -> bool {
     a.iter().any(|group| *group != 0 && b.contains(group))
 }
 
-/// The group that takes most devices with it, and how many. 0 if none is known: then all may fail together.
+/// Returns the group whose failure takes down the most devices, and their number. If no group is known, returns group 0
+/// and counts all devices, because they may all fail together.
 pub(super) fn largest(devices: &[Group]) -> (u64, usize) {
     let unknown = devices.iter().filter(|groups| **groups == UNKNOWN).count();
     let size = |group: u64| devices.iter().filter(|groups| groups.contains(&group)).count() + unknown;
     let known = devices.iter().flatten().filter(|group| **group != 0);
     let sizes = known.map(|group| (*group, size(*group)));
-    // The first of equals, so that the answer does not depend on the order of devices.
+    // Break ties by the lowest group, so that the result does not depend on the order of devices.
     sizes.max_by_key(|(group, size)| (*size, std::cmp::Reverse(*group))).unwrap_or((0, unknown))
 }
 
-/// The fewest different groups that these devices can be in between them.
+/// Returns the number of distinct groups that these devices span in the worst case.
 pub(super) fn different(devices: &[Group]) -> usize {
     if devices.is_empty() { 0 } else { fewest(devices, &mut Vec::with_capacity(devices.len())).max(1) }
 }
 
-/// The fewest groups that cover all devices, with those that are taken already.
+/// Returns the smallest number of groups that cover all devices, including the groups already in `taken`.
 fn fewest(devices: &[Group], taken: &mut Vec<u64>) -> usize {
     let is_open = |groups: &&Group| **groups != UNKNOWN && !groups.iter().any(|group| taken.contains(group));
     let Some(next) = devices.iter().filter(is_open).min_by_key(|groups| groups[1] != 0).copied() else {

@@ -27,12 +27,12 @@ pub enum Level {
 impl Level {
     pub const ALL: [Self; 5] = [Self::None, Self::Basic, Self::Enhanced, Self::Gold, Self::GoldStrict];
 
-    /// What facts must rest on unless a tier says otherwise.
+    /// The evidence that this level requires for facts, unless a tier overrides it.
     pub fn evidence(self) -> Evidence {
         if self >= Self::Gold { Evidence::Verified } else { Evidence::Declared }
     }
 
-    /// With fewer replicas nobody reaches it.
+    /// The minimum number of replicas that can reach this level.
     pub fn least_replicas(self) -> u8 {
         match self {
             Self::None => 1,
@@ -95,21 +95,22 @@ impl fmt::Display for Miss {
     }
 }
 
-/// What a placement must keep: it follows from the tier and the service.
+/// The requirements that a placement must meet. They follow from the tier and the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
     pub level: Level,
     pub replicas: u8,
     pub evidence: Evidence,
-    /// What each device must declare.
+    /// The compliance labels that every device must declare.
     pub compliance: BTreeSet<Label>,
 }
 
-/// A demand with its amount.
+/// A requirement with its bound.
 pub(super) type Asked = (Demand, u32);
 
 impl Rule {
-    /// What it asks together with a tier's constraints other than clouds, in the order of [`Demand`].
+    /// Lists the requirements of this rule and of a tier's constraints, except those on clouds, in the order of
+    /// [`Demand`].
     pub(super) fn asked(&self, constraints: &Constraints) -> Vec<Asked> {
         use Attribute::{Network, PowerRegion, Vendor};
         use Demand::{Compliance, Confidence, Different, Places, Remaining, Replicas, Together};
@@ -144,7 +145,7 @@ impl Rule {
         if !self.compliance.is_empty() {
             asked.push((Compliance, replicas));
         }
-        // The stricter of two equal demands comes first, and stays.
+        // Sort the stricter of two requirements of one kind first, so that deduplication keeps it.
         asked.sort_unstable_by_key(|&(demand, amount)| {
             (demand, if matches!(demand, Together(_)) { amount } else { !amount })
         });
@@ -152,8 +153,8 @@ impl Rule {
         asked
     }
 
-    /// Judges a placement. It may have more devices than replicas are asked, as while a service moves. It is meant for the few of
-    /// one service: time grows with the square of their number, so whoever takes placements from others bounds it.
+    /// Evaluates a placement, which may have more devices than the rule requires, as during a move. The time is
+    /// quadratic in the number of devices, so a caller must bound the size of an untrusted placement.
     pub fn judge(&self, devices: &[&Device]) -> Judgement {
         self.judge_with(&Constraints::default(), devices)
     }
@@ -163,7 +164,7 @@ impl Rule {
         let groups: Vec<Groups> = devices.iter().map(|device| limits.groups(device)).collect();
         let of = |attribute: Attribute| -> Vec<Group> { groups.iter().map(|all| all[attribute as usize]).collect() };
         let reaches = |level: &Level| {
-            // Who trusts declarations does so for every level.
+            // A rule that accepts declared facts accepts them for every level.
             let evidence = self.evidence.min(level.evidence());
             let replicas = u8::try_from(devices.len()).unwrap_or(u8::MAX);
             let rule = Self { level: *level, replicas, evidence, compliance: BTreeSet::new() };
@@ -199,7 +200,7 @@ impl Rule {
                 Demand::Remaining(attribute) => (all - largest(&of(attribute)).1, needs as usize),
                 Demand::Together(attribute) => (largest(&of(attribute)).1, needs as usize),
                 Demand::Different(attribute) => (different(&of(attribute)), needs as usize),
-                // They are at one place if all can be in one country and in one power region.
+                // Devices share one location if they may all be in one country and in one power region.
                 Demand::Places => {
                     (different(&of(Attribute::Country)).max(different(&of(Attribute::PowerRegion))), needs as usize)
                 }
@@ -213,23 +214,23 @@ impl Rule {
     }
 }
 
-/// How many machines these are: devices with one hardware id are one, and so is a device that is named twice.
+/// Counts distinct machines. Devices with the same name or the same hardware id count once.
 fn machines(devices: &[&Device]) -> usize {
     let same = |a: &Device, b: &Device| a.id == b.id || (a.hardware.is_some() && a.hardware == b.hardware);
     let is_first = |(index, device): &(usize, &&Device)| !devices[..*index].iter().any(|other| same(device, other));
     devices.iter().enumerate().filter(is_first).count()
 }
 
-/// A rule in the form in which many devices are held against it.
+/// A rule converted to numeric bounds, so that many devices can be checked against it quickly.
 #[derive(Debug, Clone)]
 pub(super) struct Limits<'a> {
     pub replicas: usize,
-    /// By attribute: the most devices that one group may have, and the fewest groups.
+    /// For each attribute, the maximum number of devices in one group. `different` is the minimum number of groups.
     pub together: [usize; 4],
     pub different: [usize; 4],
-    /// The fewest countries or power regions.
+    /// The minimum number of locations (countries or power regions).
     pub places: usize,
-    /// The fewest clouds, and the most devices in one.
+    /// The minimum number of clouds. `per_cloud` is the maximum number of devices in one cloud.
     pub clouds: usize,
     pub per_cloud: usize,
     needed: [bool; 4],
@@ -243,7 +244,7 @@ impl<'a> Limits<'a> {
         Self::new(rule, constraints, &rule.asked(constraints))
     }
 
-    /// The limits of this rule if it asked only this, and the constraints on clouds.
+    /// Builds limits from the constraints on clouds and from `asked`, which may be a subset of the rule's requirements.
     pub fn new(rule: &'a Rule, constraints: &Constraints, asked: &[Asked]) -> Self {
         let replicas = asked.iter().find(|(demand, _)| *demand == Demand::Replicas).map_or(0, |asked| asked.1 as usize);
         let mut limits = Self {
@@ -277,7 +278,7 @@ impl<'a> Limits<'a> {
                 Demand::Replicas => {}
             }
         }
-        // Also where a demand was dropped: what a placement must let us know does not change with it.
+        // Use the whole rule here: an attribute must still be known even if its requirement was left out of `asked`.
         for (demand, _) in rule.asked(constraints) {
             if let Demand::Remaining(of) | Demand::Together(of) | Demand::Different(of) = demand {
                 limits.needed[of as usize] = true;
@@ -311,8 +312,9 @@ impl<'a> Limits<'a> {
         Attribute::ALL.map(|attribute| self.group(device, attribute))
     }
 
-    /// The group of a device. What the rule needs is taken as it is, since a lack of confidence or evidence is a miss of its own;
-    /// anything else counts if it is as sure as what is needed.
+    /// Returns a device's group for one attribute. A fact that the rule requires is used as it is, because low
+    /// confidence or missing evidence is reported separately. Any other fact counts only if it has the required
+    /// confidence and evidence.
     #[inline]
     pub fn group(&self, device: &Device, attribute: Attribute) -> Group {
         let needed = self.needs(attribute);
@@ -325,14 +327,14 @@ impl<'a> Limits<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Judgement {
-    /// The highest level that it reaches.
+    /// The highest level that the placement reaches.
     pub level: Level,
-    /// The requirements that it does not meet. Empty if it meets its rule.
+    /// The requirements that the placement does not meet. Empty if it meets its rule.
     pub missing: Vec<Miss>,
     /// The weakest evidence among the facts that the rule requires, if it requires any.
     pub rests_on: Option<Evidence>,
     pub score: Score,
-    /// What remains when the largest group of each attribute fails.
+    /// For each attribute, the devices that remain when its largest group fails.
     pub losses: Vec<Loss>,
     pub severity: Option<Severity>,
 }
@@ -345,7 +347,7 @@ pub struct Score {
     pub vendor: u32,
     pub power_region: u32,
     pub country: u32,
-    /// Weighted: networks and vendors 0.3 each, power regions 0.25, countries 0.15.
+    /// The weighted sum: networks and vendors 0.3 each, power regions 0.25, countries 0.15.
     pub total: u32,
 }
 
@@ -363,7 +365,7 @@ impl Score {
     }
 }
 
-/// The weighted sum of groups. For sets of one size it orders as the score does, and is exact.
+/// The weighted sum of distinct groups. It ranks placements of equal size as the score does, but without rounding.
 pub(super) fn points(different: impl Fn(Attribute) -> usize) -> u32 {
     Attribute::JUDGED.iter().map(|attribute| attribute.weight() * different(*attribute) as u32).sum()
 }
@@ -387,13 +389,12 @@ impl Loss {
     }
 }
 
-/// How bad a miss is. The thresholds hold for how much there is of what the rule asks, and not for the bare score: so a
-/// placement that keeps its rule never alarms, however alike its devices are where the tier does not care, and one that breaks
-/// it is at least a low one.
+/// The severity of an unmet requirement. It depends on the fraction of the requirement that is met, not on the
+/// diversity score. So a placement that meets its rule never raises an alert, and one that breaks it is at least `Low`.
 fn severity(miss: &Miss) -> Severity {
     use Attribute::Network;
     match miss.demand {
-        // One network takes down a service that was promised three.
+        // The service was promised three networks, but the failure of a single one would take it down.
         Demand::Different(Network) if miss.has <= 1 && miss.needs >= 3 => Severity::Critical,
         Demand::Remaining(Network) | Demand::Together(Network) | Demand::Different(Network) => {
             shortfall(miss.has, miss.needs, true)

@@ -24,13 +24,13 @@ pub use crate::base::time::DAY_MS;
 /// Uptime is counted in slots: a service is up in one if any replica answered in it.
 pub const SLOT_MS: u64 = 5_000;
 pub const MINUTE_MS: u64 = 60_000;
-/// For so many minutes counts are taken, and devices keep them for a cloud that is away.
+/// How many minutes late a count may arrive. A device keeps its counts this long for an unreachable cloud.
 pub const MAX_LATE_MINUTES: u64 = 360;
-/// The most minutes of one report.
+/// The maximum number of minutes in one report.
 pub const MAX_MINUTES: usize = 128;
-/// The most probes of one replica in a minute.
+/// The maximum number of probes of one replica in a minute.
 const MAX_PROBES: u64 = 600;
-/// The most starts of agents that count in one minute of a service.
+/// The maximum number of counters for one minute of a service. Each boot of each device's agent has its own counter.
 const MAX_COUNTERS: usize = 4 * MAX_DEVICES;
 const KEPT_MINUTES: u64 = 400;
 const KEPT_DAYS: u64 = 100;
@@ -44,21 +44,21 @@ const COURSES: Table<Course> = Table::new(b'C');
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// `boot` tells the starts of a device's agent apart: each counts from nothing.
+    /// Records a device's probe counts. `boot` identifies one run of its agent, because each run counts from zero.
     Count { device: DeviceId, boot: u64, minutes: Vec<Minute> },
-    /// Its diversity is another one from now on, in permille.
+    /// Records a service's new diversity score, in permille.
     Score { service: String, at: WallMillis, score: u32 },
-    /// It is gone, or runs no containers any more.
+    /// Deletes the measurements of a service that was deleted or no longer runs containers.
     Forget { service: String },
     /// The status of a device's replicas has changed.
     Status { device: DeviceId, report: StatusReport },
-    /// One source of a service served these requests in this minute since 1970.
+    /// Records the requests that one source of a service served in one minute, counted from the Unix epoch.
     Report { service: String, source: HolderId, minute: u32, requests: Requests },
     /// A status whose signature by this key the node has verified.
     SignedStatus { device: DeviceId, report: StatusReport, key: PublicKey },
 }
 
-/// Counts are no news. What follows from them is told as alerts.
+/// This domain emits no facts. Controllers read the counts and raise alerts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 
@@ -68,29 +68,30 @@ impl Fact {
     }
 }
 
-/// Probes, each counted.
+/// The results of a number of probes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Counts {
     pub good: u64,
     pub total: u64,
-    /// How many good ones took how long: an HDR histogram of three digits, each bucket by its highest value.
+    /// The latencies of the successful probes, as an HDR histogram with three significant digits. Each key is a
+    /// bucket's upper bound.
     pub latency_ms: BTreeMap<u16, u64>,
 }
 
-/// One minute of one replica.
+/// The probe results of one replica in one minute.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Minute {
     pub service: String,
-    /// Since 1970, by the device's clock.
+    /// Minutes since the Unix epoch, by the device's clock.
     pub minute: u64,
-    /// A bit for each slot in which it answered.
+    /// One bit for each uptime slot in which the replica answered.
     pub up: u16,
     pub counts: Counts,
 }
 
-/// All replicas over some time.
+/// The probe results and uptime slots of all replicas of a service, summed over a time window.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sum {
     pub counts: Counts,
@@ -98,13 +99,13 @@ pub struct Sum {
     pub up: u64,
 }
 
-/// A service over time.
+/// The history of a service: when it first answered, and how its diversity score has changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Course {
     pub service: String,
-    /// The slot in which it answered first. Nothing is promised of the time before.
+    /// The slot in which the service first answered. Its SLA does not cover the time before.
     pub since: Option<u64>,
-    /// Each change of its diversity, the latest last.
+    /// Each change of the service's diversity score, oldest first.
     pub scores: Vec<(WallMillis, u32)>,
 }
 
@@ -155,7 +156,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
         Command::SignedStatus { device, report, key } => report.store(records, device, Some(key))?,
         Command::Report { service, source, minute, requests } => {
             reported::store(records, service, source, *minute, requests)?;
-            // The controller finds the rows of a deleted service by its course.
+            // Store a `Course` even if it is empty: the controller finds a deleted service's rows through it.
             let course = Course::of(records, service)?;
             COURSES.put(records, service.as_bytes(), &course);
         }
@@ -209,7 +210,7 @@ fn bucket(took_ms: u16) -> u16 {
 }
 
 impl Counts {
-    /// One more probe, with how long it took if it was good.
+    /// Counts one probe. `took_ms` is its latency, or `None` if it failed.
     pub fn probed(&mut self, took_ms: Option<u16>) {
         self.total += 1;
         let Some(took) = took_ms else { return };
@@ -223,7 +224,7 @@ impl Counts {
         more.latency_ms.iter().for_each(|(took, count)| *self.latency_ms.entry(*took).or_default() += count);
     }
 
-    /// What came since; `None` unless these grew from those.
+    /// Returns the increase since `before`, or `None` if these counts cannot be a later state of `before`.
     fn beyond(&self, before: &Self) -> Option<Self> {
         let (good, total) = (self.good.checked_sub(before.good)?, self.total.checked_sub(before.total)?);
         let mut latency_ms = self.latency_ms.clone();
@@ -236,7 +237,7 @@ impl Counts {
 }
 
 impl Minute {
-    /// The replica answered at this time, which is in this minute.
+    /// Marks the replica as up in the slot that contains `at`, which must lie in this minute.
     pub fn answered(&mut self, at: WallMillis) {
         self.up |= 1 << (at.0 % MINUTE_MS / SLOT_MS);
     }
@@ -254,17 +255,17 @@ impl Course {
         Ok(COURSES.get(records, service.as_bytes())?.unwrap_or(Self { service: service.into(), ..Self::default() }))
     }
 
-    /// By name, behind `after`.
+    /// Lists up to `limit` services in the order of their names, starting after `after`.
     pub fn page(records: &dyn Records, after: Option<&str>, limit: usize) -> Result<Vec<Self>, Broken> {
         Ok(COURSES.starting(records, &[], after.map(str::as_bytes), limit)?.into_iter().map(|(_, it)| it).collect())
     }
 
-    /// The minute in which `end` lies, up to then, and so many before it.
+    /// Sums the minute that contains `end`, up to `end`, and the `minutes` minutes before it.
     pub fn minutes(&self, records: &dyn Records, minutes: u64, end: WallMillis) -> Result<Sum, Broken> {
         self.slots(records, (end.0 / MINUTE_MS).saturating_sub(minutes) * MINUTE_SLOTS..end.0 / SLOT_MS)
     }
 
-    /// From the day in which `begin` lies, up to `end`: a midnight, or a moment ago.
+    /// Sums from the start of the day that contains `begin` up to `end`, which must be a midnight or a recent time.
     pub fn days(&self, records: &dyn Records, begin: WallMillis, end: WallMillis) -> Result<Sum, Broken> {
         let slots = self.promised(begin.0 / DAY_MS * DAY_SLOTS..end.0 / SLOT_MS);
         let mut sum = Sum { slots: slots.end - slots.start, ..Sum::default() };
@@ -274,7 +275,7 @@ impl Course {
                 sum.up += row.up;
             }
         }
-        // The last day holds what was told of the time since, too.
+        // The last day's row also includes uptime reported after `end`, so subtract that.
         let since = slots.end..slots.end.next_multiple_of(DAY_SLOTS).min(slots.end + 10 * MINUTE_SLOTS);
         sum.up = sum.up.saturating_sub(self.slots(records, since)?.up).min(sum.slots);
         Ok(sum)

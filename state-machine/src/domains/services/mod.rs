@@ -1,7 +1,7 @@
 //! Placement of services on devices that share no single point of failure. This domain holds the decision logic: device facts, diversity
 //! scores, tier requirements, the choice of devices, and SLA compliance. All of it is pure and uses integer arithmetic.
 
-/// Types that JSON has as a text: what `new` takes and `Display` shows.
+/// Implements the string conversions for types that JSON holds as text: `new` parses it and `Display` writes it.
 macro_rules! texts {
     ($($name:ident),*) => {
         $(

@@ -33,23 +33,24 @@ pub(super) fn numbered(candidates: &[Candidate<'_>]) -> Vec<Item> {
     candidates.iter().map(number).collect()
 }
 
-/// How many items may be in each group.
+/// Counts, for each group, the items that may be in it.
 pub(super) struct Tally {
-    /// By attribute and number; first come those of which nothing is known.
+    /// The count for each attribute and group number. Index 0 counts the items whose group is unknown.
     sizes: [Vec<usize>; 4],
     machines: Vec<usize>,
     clouds: Vec<usize>,
     /// Reused by [`Tally::cloud_outlook`]: each cloud's size, and how many more items it offers.
     offers: Vec<(usize, usize)>,
-    /// Whether any item has a choice of two groups.
+    /// For each attribute, whether any item may be in either of two groups.
     has_choices: [bool; 4],
-    /// What [`Tally::outlook`] has seen, with the number of the look, so that nothing has to be cleared.
+    /// Scratch counts of [`Tally::outlook`] for each group. Each is tagged with the number of the call that wrote it,
+    /// so that nothing has to be cleared between calls.
     seen: [Vec<(u64, usize)>; 4],
     looks: u64,
 }
 
 impl Tally {
-    /// With room for these, and none of them.
+    /// Creates an empty tally that is large enough for the groups of these items.
     pub fn empty(items: &[Item]) -> Self {
         let most =
             |attribute: usize| items.iter().flat_map(|item| item.groups[attribute]).max().unwrap_or(0) as usize + 1;
@@ -94,8 +95,9 @@ impl Tally {
         self.clouds[item.cloud]
     }
 
-    /// Adds `left` of these items, each to the smallest cloud that has one. Returns how many new pairs share a cloud and how many
-    /// clouds are new, which no other choice beats; `None` if the clouds lack room.
+    /// Computes the best possible spread over clouds, by assigning `left` of these items each to the smallest cloud
+    /// that offers one. Returns the number of new pairs that share a cloud and the number of new clouds, or `None` if
+    /// the clouds lack room.
     pub fn cloud_outlook<'i>(
         &mut self,
         items: impl Iterator<Item = &'i Item>,
@@ -116,21 +118,21 @@ impl Tally {
         Some((pairs, new))
     }
 
-    /// How many groups there are by attribute.
+    /// The number of groups of each attribute.
     pub fn groups(&self) -> [usize; 4] {
         [0, 1, 2, 3].map(|attribute| self.sizes[attribute].len() - 1)
     }
 
-    /// Whether somebody may be in a group of this item that is known.
+    /// Whether any counted item may share one of this item's known groups.
     pub fn has_any(&self, item: &Item, attribute: usize) -> bool {
         item.groups[attribute].iter().any(|group| *group != 0 && self.sizes[attribute][*group as usize] > 0)
     }
 
-    /// Whether one more is allowed beside those that are here.
+    /// Whether the limits allow this item in addition to the counted ones.
     pub fn admits(&self, item: &Item, limits: &Limits<'_>) -> bool {
         let has_room = |attribute: usize| {
             let (sizes, most) = (&self.sizes[attribute], limits.together[attribute]);
-            // Who is in an unknown group may be in any.
+            // An item whose group is unknown may be in any group, so it counts towards each.
             let size = |group: u32| sizes[group as usize] + sizes[0];
             most >= limits.replicas
                 || match item.groups[attribute] {
@@ -144,7 +146,7 @@ impl Tally {
             && (0..4).all(has_room)
     }
 
-    /// At most how many of these items there is room for, and how many groups they may add.
+    /// Returns upper bounds on how many of these items can be added, and on how many new groups they bring.
     pub fn outlook<'i>(
         &mut self,
         items: impl Iterator<Item = &'i Item>,
@@ -158,7 +160,7 @@ impl Tally {
             let seen = &mut self.seen[attribute][group];
             if seen.0 != self.looks {
                 *seen = (self.looks, 0);
-                // With a choice, who shares a group that is taken may still need one more.
+                // If items may be in either of two groups, even an item in an occupied group can raise the count.
                 new += usize::from(group != 0 && (self.has_choices[attribute] || self.sizes[attribute][group] == 0));
             }
             seen.1 += 1;
@@ -167,7 +169,8 @@ impl Tally {
         (room, new)
     }
 
-    /// How scarce an item is: its smallest group, by how many of it may be picked.
+    /// Measures an item's scarcity: the size of its smallest group, divided by the number that may be picked from that
+    /// group.
     pub fn room_for_each(&self, item: &Item, limits: &Limits<'_>) -> usize {
         let matters = |attribute: &usize| {
             limits.together[*attribute] < limits.replicas || limits.different[*attribute] > 1 || limits.places > 1

@@ -45,7 +45,7 @@ pub struct Addition {
     pub not_in_countries: Vec<Country>,
 }
 
-/// An [`Obstacle`], with what concerns clouds and the devices that have no room.
+/// An [`Obstacle`], with the unmet constraints on clouds and the reasons why devices were ruled out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -118,7 +118,7 @@ impl fmt::Display for Addition {
     }
 }
 
-/// What is spent on each question of an explanation.
+/// The search budget for each of the trial searches that an explanation needs.
 const EFFORT: Effort = Effort { to_find: 200_000, to_improve: 200_000 };
 
 pub(super) fn explain<'a>(
@@ -146,7 +146,7 @@ pub(super) fn explain<'a>(
         let needs = u32::from(rule.replicas);
         return no_place(vec![Miss { demand: Demand::Replicas, has: 0, needs }], &[]);
     };
-    // What was dropped comes back as far as it can be kept.
+    // Restore each dropped requirement in the strictest form that a placement can still meet.
     let dropped: Vec<usize> = (0..asked.len()).filter(|index| nearest[*index].is_none()).collect();
     for index in dropped {
         for step in 1.. {
@@ -160,10 +160,10 @@ pub(super) fn explain<'a>(
     no_place(rule.missing(&constraints, &nearest), &nearest)
 }
 
-/// The devices of which any placement can be made, whatever part of the rule it keeps.
+/// Reduces the devices to the candidates that suffice for a search under any subset of the rule's requirements.
 fn for_any_rule<'a>(devices: impl IntoIterator<Item = &'a Device> + Clone, problem: &Problem<'_>) -> Vec<&'a Device> {
     let Problem { rule, constraints, price } = *problem;
-    // Confidence matters in tenths below what is required, since that is how it is loosened.
+    // Grade confidence in steps of 100 permille below the required value, because it is relaxed in those steps.
     let required = rule.asked(&constraints).into_iter().find(|(demand, _)| *demand == Demand::Confidence);
     let offset = required.map_or(0, |(_, required)| required.next_multiple_of(100) - required);
     let grade = |device: &Device| {
@@ -179,8 +179,8 @@ fn for_any_rule<'a>(devices: impl IntoIterator<Item = &'a Device> + Clone, probl
     Sieve::new(&limits, price).graded(&grade).sift(devices).gathered()
 }
 
-/// What remains asked if as few demands as possible are dropped, so that something fits. Of several ways it is the one that
-/// keeps the number of replicas, and drops what is easier to do without.
+/// Drops as few requirements as possible so that a placement exists, and returns the rest. On a tie it prefers to keep
+/// the number of replicas, and to drop the less important requirements.
 fn without_fewest(asked: &[Asked], fits: &dyn Fn(&[Option<Asked>]) -> bool) -> Option<Vec<Option<Asked>>> {
     let replicas = asked.iter().position(|(demand, _)| *demand == Demand::Replicas).expect("every rule asks it");
     let others: Vec<usize> = (0..asked.len()).filter(|index| *index != replicas).collect();
@@ -192,7 +192,7 @@ fn without_fewest(asked: &[Asked], fits: &dyn Fn(&[Option<Asked>]) -> bool) -> O
             only[replicas] = Some((Demand::Replicas, count));
             only
         };
-        // What cannot be kept even alone goes in any case, and leaves few sets to try.
+        // A requirement that cannot be met even alone is always dropped, which leaves few subsets to try.
         let may_stay: u32 = others.iter().map(|index| 1 << index).filter(|kept| fits(&only(*kept))).sum();
         let dropped = |kept: u32| others.len() as u32 - kept.count_ones() + u32::from(count < asked[replicas].1);
         let most = best.as_ref().map_or(u32::MAX, |(dropped, _)| *dropped);
@@ -205,7 +205,7 @@ fn without_fewest(asked: &[Asked], fits: &dyn Fn(&[Option<Asked>]) -> bool) -> O
     best.map(|(_, asked)| asked)
 }
 
-/// A demand that asks less by so many steps, or nothing any more.
+/// Relaxes a requirement by `step` steps. Returns `None` if nothing of it remains.
 fn loosened((demand, amount): Asked, step: u32, replicas: u8) -> Option<Asked> {
     let amount = match demand {
         Demand::Together(_) => Some(amount + step).filter(|amount| *amount < u32::from(replicas)),
@@ -216,20 +216,20 @@ fn loosened((demand, amount): Asked, step: u32, replicas: u8) -> Option<Asked> {
     amount.filter(|amount| *amount > 0).map(|amount| (demand, amount))
 }
 
-/// Nobody's network: the numbers at the end are reserved.
+/// The base of the AS numbers of hypothetical devices. The highest AS numbers are reserved, so no real network has one.
 const FIRST_IMAGINED: u32 = u32::MAX - 64;
 
-/// A device that is better than any, since it shares nothing with others.
+/// Creates a hypothetical ideal device, which shares no network, location or cloud with any real device.
 fn imagined(slot: u8, vendor: Vendor, rule: &Rule) -> Device {
     let id = DeviceId::new(format!("new-{slot}-{vendor}")).expect("a name");
     let mut device = Device::new(id, CloudId::new(format!("new-{slot}")).expect("a name"));
     device.network = Some(Known::verified(FIRST_IMAGINED + u32::from(slot)));
     device.vendor = Some(Known::verified(vendor));
-    // No name can have these bytes.
+    // No real region or country has `?` in its name.
     device.power_region = Some(Known::verified(Region([b'?', slot, 0, 0, 0, 0, 0, 0]).into()));
     device.country = Some(Known::verified(Country([b'?', slot])));
     device.compliance.clone_from(&rule.compliance);
-    // One machine of either vendor.
+    // The variants of one slot share a hardware id, so a placement contains at most one of them.
     device.hardware = Some(Hash([slot; 32]));
     device
 }
@@ -286,8 +286,8 @@ fn addition(devices: &[&Device], problem: &Problem<'_>) -> Option<(Addition, Vec
     })
 }
 
-/// Which of these values the new device may not have. It keeps one that it may have, so that what is found for the next
-/// attribute holds together with this.
+/// Returns the values of one attribute that the new device must not have. It also sets an allowed value in `sample`, so
+/// that the results for later attributes are valid in combination with this one.
 fn forbidden<T: Copy + Ord>(
     sample: &mut Device,
     values: impl Iterator<Item = T>,

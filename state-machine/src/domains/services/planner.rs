@@ -45,20 +45,20 @@ impl Availability {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Observed {
-    /// The devices of its placement and its move on which it runs.
+    /// The devices of the service's placement and move on which it runs.
     pub running: Devices,
-    /// Devices that get no new replica, and that it leaves if others can take over.
+    /// Devices that get no new replica of the service, and that it leaves if others can take over.
     pub avoid: Devices,
-    /// Its move has taken too long.
+    /// Whether the service's move has taken too long.
     pub is_overdue: bool,
-    /// A person chose its placement, maybe with more devices than it needs.
+    /// Whether a person chose the placement, which may then have more devices than the tier requires.
     pub is_by_hand: bool,
     /// The version that runs has volumes to keep, even if the declared one has none.
     pub keeps_data: bool,
 }
 
-/// Searches that found nothing. Many services often fail for one reason, and proving that takes long. It stays valid for as long as no
-/// device, survey, grid or tier changes.
+/// A cache of searches that found no placement. Many services often fail for one reason, and proving a failure is slow.
+/// The cache is valid until a device, survey, grid or tier changes.
 #[derive(Debug, Default)]
 pub struct FailedSearches(BTreeMap<SearchKey, Failure>);
 
@@ -75,7 +75,7 @@ struct Failure {
 pub struct Planner<'a> {
     pub(super) fleet: &'a Fleet,
     pub(super) availability: &'a Availability,
-    /// Usable devices with an agent.
+    /// The number of usable devices that have an agent.
     pub(super) attended: usize,
     usage: BTreeMap<DeviceId, Usage>,
     /// The devices on which each service reserves its resources.
@@ -97,7 +97,7 @@ pub(super) struct Task<'t> {
 }
 
 impl<'a> Planner<'a> {
-    /// Takes time in proportion to the number of devices and replicas.
+    /// Creates a planner with the fleet's current reservations, in time linear in the number of devices and replicas.
     pub fn new(fleet: &'a Fleet, availability: &'a Availability) -> Self {
         let attended = fleet.agents.keys().filter(|device| !availability.unusable.contains(*device)).count();
         let (usage, held, failed) = Default::default();
@@ -108,7 +108,7 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    /// Continues with what an earlier planner has learned about the same devices and tiers.
+    /// Reuses the failed searches of an earlier planner, which must have had the same devices and tiers.
     pub fn remembering(self, failed: FailedSearches) -> Self {
         Self { failed, ..self }
     }
@@ -144,7 +144,8 @@ impl<'a> Planner<'a> {
         self.usage.get(device).unwrap_or(&Usage::default()).reserved()
     }
 
-    /// The best devices for a service, however many replicas would have to move. Pinned replicas stay if its tier allows that. `None` if it or its tier is not declared.
+    /// Returns the best devices for a service, however many replicas would have to move. Pinned replicas stay if the
+    /// tier allows that. Returns `None` if the service or its tier is not declared.
     pub fn best(&mut self, name: &str, observed: &Observed) -> Option<Result<Placement, Box<NoPlace>>> {
         let (service, requirements) = self.declared(name)?;
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: false };
@@ -205,7 +206,8 @@ impl<'a> Planner<'a> {
         found.ok()
     }
 
-    /// Why [`Planner::find`] found nothing. The text must be equal in two clouds, so it does not depend on the load of devices.
+    /// Explains why [`Planner::find`] found nothing. Two clouds must produce the same text, so it does not depend on
+    /// the load of devices.
     pub(super) fn explain(&mut self, task: &Task<'_>) -> Box<NoPlace> {
         let key = self.key(task);
         let mut failure = self.failed.0.remove(&key).unwrap_or(Failure { is_certain: false, explained: None });
@@ -235,7 +237,8 @@ impl<'a> Planner<'a> {
         )
     }
 
-    /// Why a device takes no new replica. It may keep one that it has.
+    /// Returns the reason why a device takes no new replica of the service. A replica that is already placed there may
+    /// stay.
     pub(super) fn exclusion(&self, task: &Task<'_>, device: &DeviceId) -> Option<Exclusion> {
         let has_container = task.service.image.is_some() && self.fleet.agents.contains_key(device);
         let empty = Usage::default();

@@ -12,16 +12,16 @@ use super::planner::{Availability, Devices, Observed, Planner, Task};
 use super::requirements::{Requirements, cloud_sizes};
 use crate::base::ids::CloudId;
 
-/// What a cloud sees of a service, beside the register.
+/// A cloud's own observations of a service, which are not in the register.
 #[derive(Debug, Clone, Copy)]
 pub struct Sight<'a> {
-    /// Dead or drained.
+    /// The devices that are dead or drained.
     pub unusable: &'a Devices,
-    /// Those of its placement and its move on which it runs.
+    /// The devices of the service's placement and move on which it runs.
     pub running: &'a Devices,
-    /// Its move has taken too long.
+    /// Whether the service's move has taken too long.
     pub is_overdue: bool,
-    /// Somebody chose its placement, maybe with more devices than it needs.
+    /// Whether a person chose the placement, which may then have more devices than the tier requires.
     pub is_by_hand: bool,
 }
 
@@ -31,7 +31,7 @@ pub enum Step {
     Place(Devices),
     Move(Devices),
     EndMove,
-    /// It has to move, and cannot. What runs goes on.
+    /// The service has to move, but no placement fits. Its running containers stay.
     Stuck(Box<Obstacle>),
 }
 
@@ -41,7 +41,7 @@ impl Planner<'_> {
     pub fn step(&mut self, name: &str, observed: &Observed) -> Result<Step, Box<NoPlace>> {
         let Some((service, requirements)) = self.declared(name) else { return Ok(Step::Stay) };
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
-        // An image goes where agents are, if those devices can meet its tier.
+        // A service with an image goes to devices with an agent, if those can meet its tier.
         let prefers_agents = service.image.is_some()
             && !observed.is_by_hand
             && self.fleet.agents.len() < self.fleet.devices.len()
@@ -70,7 +70,7 @@ impl Planner<'_> {
             && attended(target).len() < containers.len()
     }
 
-    /// Whether the service has neither a placement that it can keep nor a move that will do. This takes no search.
+    /// Whether the service has neither an acceptable placement nor an acceptable move. This runs no search.
     pub fn lacks_devices(&self, name: &str, observed: &Observed) -> bool {
         let Some((service, requirements)) = self.declared(name) else { return false };
         let task = Task { name, service, requirements: &requirements, observed, needs_agent: false, is_minimal: true };
@@ -80,8 +80,8 @@ impl Planner<'_> {
             && !self.fleet.moves.get(name).is_some_and(|target| self.will_do(&task, target, false))
     }
 
-    /// Devices that replace one replica, so that the cloud with the service's majority has one less. It takes a search for each of
-    /// that cloud's replicas.
+    /// Returns a placement that moves one replica out of the cloud that holds the service's majority. It runs one
+    /// search for each of that cloud's replicas.
     pub fn spread(&mut self, name: &str, observed: &Observed) -> Option<Devices> {
         let (fleet, unusable) = (self.fleet, &self.availability.unusable);
         let placed = fleet.placements.get(name).filter(|_| !observed.is_by_hand)?;
@@ -94,7 +94,7 @@ impl Planner<'_> {
         })
     }
 
-    /// `None` if the service needs devices and gets none.
+    /// Computes the next step. Returns `None` if the service needs devices and none fit.
     fn advance(&mut self, task: &Task<'_>) -> Option<Step> {
         let (fleet, observed) = (self.fleet, task.observed);
         let Some(placed) = fleet.placements.get(task.name) else { return self.devices(task).map(Step::Place) };
@@ -159,12 +159,13 @@ impl Planner<'_> {
 }
 
 impl Fleet {
-    /// The cloud that holds more than half of several devices, and how many.
+    /// Returns the cloud that holds more than half of the devices (and at least two), with the number that it holds.
     pub fn majority(&self, devices: &Devices) -> Option<(&CloudId, usize)> {
         cloud_sizes(&self.named(devices)).into_iter().find(|(_, size)| *size > 1 && 2 * size > devices.len())
     }
 
-    /// Whether one cloud holds the majority of `placed`, and as many other devices depend less on any one cloud.
+    /// Whether one cloud holds the majority of `placed`, and `other` has equally many devices but fewer in its largest
+    /// cloud.
     pub fn spreads(&self, placed: &Devices, other: &Devices) -> bool {
         let largest = || cloud_sizes(&self.named(other)).into_values().max();
         other.len() == placed.len() && self.majority(placed).is_some_and(|(_, size)| largest() < Some(size))

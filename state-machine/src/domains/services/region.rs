@@ -28,7 +28,7 @@ impl Region {
             return Err(InvalidId { what: "power region", value, rule: "use 1 to 8 of A-Z, 0-9 and '-'" });
         }
         let upper = name.to_ascii_uppercase();
-        // Under two names one region would look like two.
+        // Map aliases to one name, or a single region would count as two.
         let name = match upper.as_str() {
             "RF" => "RFC",
             "ERCOT" | "TEXAS-RE" => "TRE",
@@ -45,7 +45,8 @@ impl Region {
         std::str::from_utf8(&self.0[..end]).expect("only ASCII is let in")
     }
 
-    /// What runs at one frequency with it. Regions of NERC are parts of such an area; others are one.
+    /// Returns the synchronous grid that contains this region. A NERC region is part of one; any other region is its
+    /// own.
     fn interconnection(self, hangs_on_quebec: bool) -> Self {
         let area = match self.as_str() {
             "NPCC" if hangs_on_quebec => "QUEBEC",
@@ -75,7 +76,7 @@ impl fmt::Debug for Region {
 #[serde(try_from = "String", into = "String")]
 pub struct Regions {
     one: Region,
-    /// Zero if there is none.
+    /// The second region, or zeros if there is only one.
     other: [u8; 8],
 }
 
@@ -87,7 +88,7 @@ impl Regions {
         }
     }
 
-    /// The place may be in either.
+    /// The regions of a place that may be in either of the two.
     pub fn either(one: Region, other: Region) -> Self {
         if one == other { one.into() } else { Self { one: one.min(other), other: one.max(other).0 } }
     }
@@ -96,7 +97,7 @@ impl Regions {
         std::iter::once(self.one).chain((self.other != [0; 8]).then_some(Region(self.other)))
     }
 
-    /// As numbers, for counting: the second is 0 if there is none.
+    /// The regions as group numbers. The second is 0 if there is only one region.
     pub(super) fn groups(self) -> [u64; 2] {
         [u64::from_be_bytes(self.one.0), u64::from_be_bytes(self.other)]
     }
@@ -138,25 +139,25 @@ pub enum UnknownPlace {
     State { country: Country, state: String, example: &'static str },
 }
 
-/// What follows from country and state.
+/// The power grid facts that are derived from a country and a state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     pub country: Country,
     /// The power region. Unknown if the country has more than two and no state was named.
     pub power: Option<Regions>,
-    /// What runs at one frequency with it.
+    /// The synchronous grid that contains the power region.
     pub interconnection: Option<Regions>,
-    /// How sure the region is, in permille.
+    /// The confidence in the power region, in permille.
     pub confidence: u16,
 }
 
-/// Power regions by place: a user's own before the known ones. As JSON: `{"US-IL": "SERC", "DE": "DE-NORTH"}`.
+/// A user's power regions by place, which override the built-in ones. As JSON: `{"US-IL": "SERC", "DE": "DE-NORTH"}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "BTreeMap<String, Regions>", into = "BTreeMap<String, Regions>")]
 pub struct RegionTable(BTreeMap<(Country, String), Regions>);
 
 impl RegionTable {
-    /// Says where a state is, or a whole country as far as no state of it is named.
+    /// Sets the power regions of a state. Without a state, sets the default for the whole country.
     pub fn set(&mut self, country: &str, state: Option<&str>, regions: Regions) -> Result<(), UnknownPlace> {
         let country = Country::new(country)?;
         self.0.insert((country, state_of(country, state)?.key), regions);
@@ -213,7 +214,7 @@ impl From<RegionTable> for BTreeMap<String, Regions> {
 }
 
 struct State {
-    /// Its code if it is known, else what was written; empty without one.
+    /// The state's normalized code if the state is known, or else its normalized input. Empty if no state was given.
     key: String,
     known: Option<(Regions, u16)>,
     since: u32,
@@ -251,7 +252,8 @@ fn state_of(country: Country, state: Option<&str>) -> Result<State, UnknownPlace
     Err(UnknownPlace::State { country, state: state.unwrap_or_default().chars().take(80).collect(), example })
 }
 
-/// A folded name, and the same without what people add to it, as in `US-NY` and `Washington State`.
+/// Yields a normalized state name, and its variants without a common prefix or suffix, as in `US-NY` and `Washington
+/// State`.
 pub(super) fn spellings(country: Country, folded: &str) -> impl Iterator<Item = &str> {
     let spellings = [
         Some(folded),

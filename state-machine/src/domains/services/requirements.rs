@@ -23,7 +23,7 @@ pub struct Spread {
     pub max_devices: Option<u8>,
 }
 
-/// What a custom tier requires in addition to its level. Where both set a bound, the stricter one holds.
+/// The constraints that a custom tier adds to its level. Where both set a bound, the stricter one holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -33,7 +33,7 @@ pub struct Constraints {
     pub power_region: Spread,
     pub country: Spread,
     pub cloud: Spread,
-    /// For every fact that the tier relies on.
+    /// The minimum confidence of every fact that the tier relies on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_confidence_permille: Option<u16>,
 }
@@ -48,7 +48,7 @@ impl Constraints {
         ]
     }
 
-    /// Each kind of domain with the names of its two fields in a file.
+    /// Lists the bounds on each kind of failure domain, with the names of their two fields in a TOML file.
     pub(super) fn by_field(&self) -> [(&'static str, &'static str, Spread); 5] {
         [
             ("min_networks", "max_per_network", self.network),
@@ -82,7 +82,7 @@ impl fmt::Display for Constraints {
     }
 }
 
-/// What the devices of one service must meet.
+/// All the requirements that the devices of one service must meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Requirements {
@@ -95,7 +95,8 @@ impl Requirements {
         Self { rule, constraints }
     }
 
-    /// Its `missing` cannot name clouds; [`Requirements::unmet`] lists everything. Its `severity` includes them.
+    /// Evaluates a placement. The result's `missing` omits the constraints on clouds, but its `severity` includes them.
+    /// [`Requirements::unmet`] lists every unmet requirement.
     pub fn judge(&self, devices: &[&Device]) -> Judgement {
         let judged = self.rule.judge_with(&self.constraints, devices);
         let clouds = self.constraints.cloud_misses(devices).iter().map(CloudMiss::severity).max();
@@ -151,7 +152,7 @@ pub struct CloudLoss {
 }
 
 impl CloudLoss {
-    /// One for each cloud that has any of these devices, by name.
+    /// Returns the loss for each cloud that holds any of these devices, sorted by cloud.
     pub fn of(devices: &[&Device]) -> Vec<Self> {
         let loss = |(cloud, size): (&CloudId, usize)| Self { cloud: cloud.clone(), remaining: devices.len() - size };
         cloud_sizes(devices).into_iter().map(loss).collect()

@@ -1,4 +1,4 @@
-//! What a device is told to run, and what it reports about each replica.
+//! The assignments that a device receives, and the status that it reports for each replica.
 
 use super::service::{LATER_FIELDS, ServiceDefinition};
 use crate::base::ids::Hash;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// How long a device may begin a restart once its turn has come.
 const RESTART_WINDOW_MS: u64 = 10_000;
-/// Begins the `error` of a healthy replica whose certificate is about to expire.
+/// The prefix of the `error` of a healthy replica whose certificate is about to expire.
 const CERTIFICATE_EXPIRES: &str = "its TLS certificate expires at ";
 
 /// Everything that a container is made from: one version of a service, and one version of each secret that it names.
@@ -28,8 +28,8 @@ pub struct Revision {
     pub value_ids: BTreeMap<String, Hash>,
 }
 
-/// A revision in JSON. An older device cannot read any of its assignments if one definition has an unknown field, so the fields of
-/// rules 9 stand beside the definition.
+/// The JSON form of a revision. An older device cannot read any of its assignments if one definition has an unknown
+/// field, so the fields of register rules 9 are kept outside the definition.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SplitRevision {
@@ -64,7 +64,8 @@ impl TryFrom<SplitRevision> for Revision {
     }
 }
 
-/// Equal for two revisions exactly if one's container can stay in place of the other's.
+/// Identifies a revision's container. Two revisions have the same id exactly if switching between them needs no
+/// restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RevisionId(pub u64);
 
@@ -73,7 +74,8 @@ impl Revision {
         Self { version, definition, secrets, value_ids: BTreeMap::new() }
     }
 
-    /// Ignores the version, and the fields that only placement and rollouts read. It has 48 bits, so that JSON holds it exactly.
+    /// Hashes the revision, without its version and the fields that only placement and rollouts read. The id has 48
+    /// bits, so that a JSON number holds it exactly.
     pub fn id(&self) -> RevisionId {
         let container = ServiceDefinition {
             compliance_requirements: Default::default(),
@@ -92,7 +94,7 @@ impl Revision {
 }
 
 impl ServiceDefinition {
-    /// Whether both give the same container, if their secrets have the same values.
+    /// Whether the two definitions give the same container, assuming that their secrets have the same values.
     pub fn has_container_of(&self, other: &Self) -> bool {
         let id = |definition: &Self| Revision::new(0, definition.clone(), BTreeMap::new()).id();
         id(self) == id(other)
@@ -108,14 +110,15 @@ pub struct RestartTurn {
 }
 
 impl RestartTurn {
-    /// `restart_ms` is how long a restart may take. The next replica's turn begins after that.
+    /// Whether this replica may begin a restart now. `restart_ms` is how long a restart may take; the next replica's
+    /// turn begins after that.
     pub fn is_at(self, now: WallMillis, restart_ms: u64) -> bool {
         let turn_ms = restart_ms.saturating_add(RESTART_WINDOW_MS);
         self.of <= 1 || (now.0 / turn_ms % self.of == self.index && now.0 % turn_ms < RESTART_WINDOW_MS)
     }
 }
 
-/// What a device should do for one service.
+/// A device's instructions for one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -124,7 +127,7 @@ pub struct Assignment {
     /// The device fetches this revision's image and secrets, but does not start it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepare: Option<Revision>,
-    /// Absent from older nodes, and before the service has a rollout.
+    /// The replica's turn for restarts. Older nodes omit it, and so does every node before the service has a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<RestartTurn>,
 }
@@ -168,7 +171,7 @@ pub struct ReplicaStatus {
     pub phase: Phase,
     /// Restarts of this revision after a crash or failed probes.
     pub restarts: u32,
-    /// Of the latest exit.
+    /// The exit code of the container's latest exit.
     pub exit_code: Option<i64>,
     pub oom_killed: bool,
     /// Why the replica is not healthy, why it was last restarted, or that its certificate is about to expire.
@@ -178,14 +181,15 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
-    /// Stored reports cannot gain fields, so the warning takes the place of a healthy replica's error.
+    /// Warns that the replica's TLS certificate expires soon. Stored reports cannot gain fields, so the warning goes
+    /// into a healthy replica's `error`.
     pub fn warn_of_certificate(&mut self, expires: WallMillis) {
         if self.phase == Phase::Healthy {
             self.error = Some(format!("{CERTIFICATE_EXPIRES}{}", expires.to_rfc3339()));
         }
     }
 
-    /// When the certificate that its probe sees expires, if that is soon.
+    /// The expiry time of the TLS certificate that the replica's probe sees, if the device has warned of it.
     pub fn certificate_expires(&self) -> Option<WallMillis> {
         WallMillis::from_rfc3339(self.error.as_ref()?.strip_prefix(CERTIFICATE_EXPIRES)?)
     }

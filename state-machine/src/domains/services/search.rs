@@ -9,29 +9,30 @@ use super::numbered::{Item, Tally, numbered};
 use super::sieve::Candidate;
 use std::cmp::Reverse;
 
-/// How many steps the search may take: looks at a device.
+/// The search's budget, in steps. One step examines one device.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
-    /// Until something fits.
+    /// The budget for finding any valid placement.
     pub to_find: u64,
-    /// For something better.
+    /// The budget for improving on the first valid placement.
     pub to_improve: u64,
 }
 
 pub(super) struct Found {
-    /// Positions of candidates, if anything fits.
+    /// The indexes of the chosen candidates, if a valid placement was found.
     pub picked: Option<Vec<usize>>,
-    /// There is nothing better. Otherwise the effort was not enough.
+    /// Whether the search was exhaustive. If false, it used up its budget.
     pub is_certain: bool,
 }
 
-/// More is better: a low penalty, few pairs of devices that share a cloud, diversity, then the rest of the price.
+/// The rank of a placement; greater is better. It compares by low penalty, few pairs of devices in one cloud, high
+/// diversity, and then the rest of the price.
 type Worth = (Reverse<u32>, Reverse<usize>, u32, Reverse<Price>);
 
-/// What the picked ones come to.
+/// The totals over the devices picked so far.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
-    /// Known groups by attribute.
+    /// The number of distinct known groups of each attribute.
     different: [usize; 4],
     clouds: usize,
     pairs_in_one_cloud: usize,
@@ -40,13 +41,13 @@ struct Sum {
 
 impl Sum {
     fn worth(&self) -> Worth {
-        // Devices of which nothing is known are in one group at least.
+        // Devices whose groups are all unknown still span one group.
         let diversity = points(|attribute| self.different[attribute as usize].max(1));
         (Reverse(self.price.penalty), Reverse(self.pairs_in_one_cloud), diversity, Reverse(self.price))
     }
 }
 
-/// Candidates come in the order of their rank.
+/// Finds the best placement. `candidates` must be sorted by rank, best first.
 pub(super) fn search(candidates: &[Candidate<'_>], limits: &Limits<'_>, effort: Effort) -> Found {
     let items = numbered(candidates);
     let mut order: Vec<usize> = (0..items.len()).collect();
@@ -66,19 +67,20 @@ pub(super) fn search(candidates: &[Candidate<'_>], limits: &Limits<'_>, effort: 
 struct Search<'a> {
     items: &'a [Item],
     limits: &'a Limits<'a>,
-    /// Whether anything will do.
+    /// Whether this is the first pass, which stops at any valid placement.
     is_first: bool,
     /// The number of groups among all items, by attribute.
     groups: [usize; 4],
     picked: Vec<usize>,
-    /// How many of the picked are in each group.
+    /// The number of picked items in each group.
     used: Tally,
     best: Option<(Worth, Vec<usize>)>,
-    /// The best was found by going through the items in order, so that no equal one comes before it.
+    /// Whether this pass found `best`. If so, an equally good placement comes later in rank order and must not replace
+    /// it.
     is_own: bool,
     effort: u64,
     is_over: bool,
-    /// Lists that are used again.
+    /// Buffers for each depth of the recursion, reused to avoid allocation.
     lists: Vec<Vec<usize>>,
 }
 
@@ -91,7 +93,7 @@ impl<'a> Search<'a> {
         Self { items, limits, is_first, groups, picked, used, best: None, is_own, effort, is_over, lists }
     }
 
-    /// Tries all placements of the picked ones with some of these, which all fit beside them.
+    /// Tries every way to complete the picked items from `fitting`, the items that the limits still allow.
     fn extend(&mut self, fitting: &[usize], sum: Sum) {
         let left = self.limits.replicas - self.picked.len();
         if left == 0 {
@@ -105,7 +107,7 @@ impl<'a> Search<'a> {
             }
             let cheapest =
                 fitting[at..at + left].iter().fold(sum.price, |price, index| price + self.items[*index].price);
-            // Prices only grow from here on.
+            // The items are sorted by price, so no later choice can be better either.
             if !self.is_better(Sum { price: cheapest, ..most }.worth()) {
                 return;
             }
@@ -178,7 +180,8 @@ impl<'a> Search<'a> {
         sum
     }
 
-    /// The most that can come of it with `left` of these, but for the price. Nothing if no placement can.
+    /// Returns an optimistic bound on the totals, except the price, after adding `left` of the `fitting` items. Returns
+    /// `None` if no valid placement is possible.
     fn outlook(&mut self, fitting: &[usize], left: usize, sum: &Sum) -> Option<Sum> {
         let items = fitting.iter().map(|index| &self.items[*index]);
         let (pairs, clouds) = self.used.cloud_outlook(items, left, self.limits.per_cloud)?;
@@ -197,13 +200,14 @@ impl<'a> Search<'a> {
         may_succeed.then_some(most)
     }
 
-    /// Whether so many can be found that no two share a network or a power region: a matching between both.
+    /// Whether `wanted` items can be chosen so that no two share a network or a power region. This is a bipartite
+    /// matching between networks and regions.
     fn can_match(&self, fitting: &[usize], wanted: usize) -> bool {
         let of = |index: &usize, attribute: Attribute| self.items[*index].groups[attribute as usize];
         let mut pairs: Vec<(u32, u32)> = Vec::with_capacity(fitting.len());
         for index in fitting {
             let ([network, _], [one, other]) = (of(index, Attribute::Network), of(index, Attribute::PowerRegion));
-            // What is unknown stands for a group of its own.
+            // An unknown value is treated as one more group, number 0.
             pairs.push((one, network));
             pairs.extend((other != 0).then_some((other, network)));
         }
@@ -220,7 +224,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Finds a region its network, and if needed another one for the region that has it.
+/// Searches for an augmenting path: assigns a network to `region`, and reassigns that network's current region if
+/// needed.
 fn find_network(pairs: &[(u32, u32)], region: u32, tried: &mut [bool], holders: &mut [Option<u32>]) -> bool {
     let start = pairs.partition_point(|pair| pair.0 < region);
     for (_, network) in pairs[start..].iter().take_while(|pair| pair.0 == region) {

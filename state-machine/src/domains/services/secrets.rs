@@ -6,12 +6,12 @@ use crate::base::declared::ObjectId;
 use crate::base::ids::{HolderId, TenantId};
 use std::collections::BTreeSet;
 
-/// The most variables and files of one service that hold secrets.
+/// The maximum number of variables and files of one service that hold secrets.
 const MAX_USES: usize = 64;
 const MAX_VARIABLE_BYTES: usize = 128;
 const DEFAULT_FILE_MODE: u32 = 0o444;
 
-/// Who may read a service's secret files in its container.
+/// The permissions and owner of a service's secret files in its container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileAccess {
@@ -21,13 +21,13 @@ pub struct FileAccess {
 }
 
 impl ServiceDefinition {
-    /// The names of its secrets, without the tenant.
+    /// The names of the service's secrets, without the tenant.
     pub fn secret_names(&self) -> BTreeSet<&str> {
         let names = self.secrets.values().chain(self.secret_files.values()).chain(&self.registry_secret);
         names.map(String::as_str).collect()
     }
 
-    /// Its `secret_file_mode` and `secret_file_owner`, or why they are not valid.
+    /// Parses `secret_file_mode` and `secret_file_owner`.
     pub fn secret_file_access(&self) -> Result<FileAccess, String> {
         let mode = self.secret_file_mode.as_ref().map_or(Some(DEFAULT_FILE_MODE), |it| u32::from_str_radix(it, 8).ok());
         let mode = mode.filter(|mode| mode & !0o644 == 0 && mode & 0o400 != 0);
@@ -41,7 +41,7 @@ impl ServiceDefinition {
         Ok(FileAccess { mode, user: Some(number(user)?), group: group.map(number).transpose()? })
     }
 
-    /// The objects of its secrets, or the reason why a container cannot get them.
+    /// Returns the object ids of the service's secrets, or the reason why a container cannot receive them.
     pub(super) fn secret_objects(&self, tenant: &TenantId) -> Result<Vec<ObjectId>, String> {
         if self.secrets.len() + self.secret_files.len() > MAX_USES {
             return Err(format!("secrets and secret_files may have at most {MAX_USES} entries together"));

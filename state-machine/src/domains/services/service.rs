@@ -31,25 +31,25 @@ pub(super) const LATER_FIELDS: [&str; 8] = [
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ServiceDefinition {
-    /// In place of the image's own.
+    /// Overrides the image's command.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
-    /// What its devices must declare.
+    /// The compliance labels that the service's devices must declare.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub compliance_requirements: BTreeSet<Label>,
-    /// `NAME=value`.
+    /// Environment variables, each as `NAME=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// Without one nothing is started: whoever runs it reads the placement.
+    /// The container image. Without one, Tercet only places the service, and its operator runs it on those devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// `host`, `none`, `bridge` or a network's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// Passes while the replica is ready for requests.
+    /// The readiness check, which passes while the replica is ready for requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<HealthCheck>,
-    /// A role of its tenant, which one of its replicas holds.
+    /// A role of the service's tenant, which one of the replicas holds.
     #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     #[serde(deserialize_with = "small")]
@@ -96,7 +96,7 @@ pub struct ServiceDefinition {
     /// The volumes whose data may be lost. A replica with any other volume stays on its device.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub disposable_volumes: BTreeSet<String>,
-    /// More replicas than its tier has.
+    /// The number of replicas, if the service needs more than its tier has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// A command that runs once for each version, on one device, before any replica changes.
@@ -105,16 +105,16 @@ pub struct ServiceDefinition {
     /// The host name that HTTP and HTTPS checks ask for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe_host: Option<String>,
-    /// The container is restarted if this keeps failing.
+    /// The liveness check. The container is restarted if it keeps failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub liveness: Option<HealthCheck>,
-    /// The permissions of its secret files, in octal.
+    /// The permissions of the secret files, in octal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_file_mode: Option<String>,
-    /// The owner of its secret files, as `UID` or `UID:GID`.
+    /// The owner of the secret files, as `UID` or `UID:GID`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_file_owner: Option<String>,
-    /// Accounts that may deploy it without administering its tenant.
+    /// The accounts that may deploy the service without administering its tenant.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deployers: BTreeSet<String>,
 }
@@ -123,25 +123,25 @@ pub struct ServiceDefinition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServiceSpec {
-    /// In place of the image's own.
+    /// Overrides the image's command.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
-    /// What its devices must declare.
+    /// The compliance labels that the service's devices must declare.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub compliance_requirements: BTreeSet<Label>,
-    /// `NAME=value`.
+    /// Environment variables, each as `NAME=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// Without one nothing is started: whoever runs it reads the placement.
+    /// The container image. Without one, Tercet only places the service, and its operator runs it on those devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// `host`, `none`, `bridge` or a network's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// What answers while all is well.
+    /// The HTTP health check of a replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
-    /// A role of its tenant, which one of its replicas holds.
+    /// A role of the service's tenant, which one of the replicas holds.
     #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     #[serde(deserialize_with = "small")]
@@ -152,13 +152,13 @@ fn small<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(String::deserialize(from)?.to_lowercase())
 }
 
-/// Never `null`, which the rules before roles refused.
+/// Deserializes `role`, and refuses `null` as the register rules did before this field existed.
 fn role<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     String::deserialize(from).map(Some)
 }
 
 impl ServiceSpec {
-    /// Its role, which may be written with its tenant or without.
+    /// Returns the lease of the service's role, whose name may be written with or without its tenant.
     pub fn lease(&self, tenant: &str) -> Result<Option<LeaseId>, String> {
         let Some(role) = &self.role else { return Ok(None) };
         let name = role.strip_prefix(&format!("{tenant}/")).unwrap_or(role);
@@ -174,10 +174,11 @@ impl ServiceDefinition {
         ServiceSpec { command, compliance_requirements, env, image, network, probe, role, tier }
     }
 
-    /// Whether `next` differs only in what a deployer may change. Nothing else gives a container access to more secrets, ports or data.
+    /// Whether `next` differs only in the fields that a deployer may change. Those fields cannot give a container
+    /// access to more secrets, ports or data.
     pub fn deployer_may_apply(&self, next: &Self) -> bool {
         let Self { image, command, env, release, restart, .. } = next.clone();
-        // The registry's password goes to the host that the image names.
+        // The registry's password is sent to the host that the image names, so a deployer must not change that host.
         let host = |service: &Self| Some(service.image.as_ref()?.split_once('/')?.0.to_owned());
         *next == Self { image, command, env, release, restart, ..self.clone() }
             && next.image.is_some()
@@ -189,7 +190,7 @@ impl ServiceDefinition {
     }
 }
 
-/// Under which name a device's agent reports a service: by its hash, if its own is too long.
+/// The name under which a device's agent reports a service. A name that is too long is replaced by its hash.
 pub fn standing_name(service: &str) -> Option<LeaseId> {
     LeaseId::new(service.replace('/', "-")).or_else(|_| LeaseId::new(sha256(service.as_bytes()).to_string())).ok()
 }

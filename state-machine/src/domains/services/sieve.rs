@@ -13,10 +13,10 @@ use super::level::Limits;
 use crate::base::ids::{CloudId, Hash};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many devices are gathered before they are thinned out for the first time.
+/// The number of candidates that are collected before the first pruning.
 const ROOM: usize = 1024;
 
-/// One device in so many goes first.
+/// The sampling interval: one device in this many is examined before the others.
 const SAMPLE: usize = 101;
 
 /// A device that may be chosen.
@@ -25,9 +25,9 @@ pub(super) struct Candidate<'a> {
     pub device: &'a Device,
     pub groups: Groups,
     pub price: Price,
-    /// The number of its cloud, from 0.
+    /// The number of the device's cloud, from 0.
     pub cloud: usize,
-    /// Devices of different grades never stand in for each other. It includes the cloud.
+    /// Only devices of the same grade can substitute for each other. The grade includes the cloud.
     grade: u64,
 }
 
@@ -48,23 +48,25 @@ type Class = (u64, Group, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// More devices come. Only what is quickly told is dropped.
+    /// More devices will be added, so only the cheap pruning rules run.
     Passing,
-    /// These were all, but others may be placed beside them.
+    /// All devices were added, but the caller may combine the result with other devices.
     Gathered,
-    /// Only these are placed, so it is known which machines have several devices.
+    /// All devices were added and no others will be placed, so the machines that have several devices are known.
     Last,
 }
 
 pub(super) struct Sieve<'a, 'b> {
     limits: &'b Limits<'b>,
     price: &'b dyn Fn(&Device) -> Option<Price>,
-    /// In the order in which they were met.
+    /// The clouds, in the order in which they were first seen.
     clouds: Vec<&'a CloudId>,
-    /// Tells devices apart that a looser rule would tell apart. Without it, only what the rule admits is let in.
+    /// Separates devices that a relaxed rule would treat differently. If `None`, only devices that the rule admits are
+    /// kept.
     grade: Option<&'b dyn Fn(&Device) -> u32>,
     kept: Vec<Candidate<'a>>,
-    /// The best of each class that was not needed: nobody behind it is.
+    /// For each class of devices, the rank of the best one that was pruned. Worse devices of that class are dropped at
+    /// once.
     cuts: Cuts<'a>,
     room: usize,
 }
@@ -78,8 +80,8 @@ impl<'a, 'b> Sieve<'a, 'b> {
         Self { grade: Some(grade), ..self }
     }
 
-    /// Goes through all devices. A sample goes first: it tells what is cheap, so that most of the others can be dropped at a
-    /// glance, even if they come dearest first.
+    /// Adds all devices. A sample goes first and sets the cutoffs, so that most of the others are dropped by one
+    /// comparison, even if the most expensive come first.
     pub fn sift(mut self, devices: impl IntoIterator<Item = &'a Device> + Clone) -> Self {
         devices.clone().into_iter().step_by(SAMPLE).for_each(|device| self.push(device));
         let others = devices.into_iter().enumerate().filter(|(index, _)| index % SAMPLE != 0);
@@ -96,7 +98,7 @@ impl<'a, 'b> Sieve<'a, 'b> {
         let grade = (cloud as u64) << 32 | u64::from(self.grade.map_or(0, |grade| grade(device)));
         let group = |attribute| self.limits.group(device, attribute);
         let class = class(group(Attribute::Vendor), group(Attribute::PowerRegion), group(Attribute::Country), grade);
-        // Most devices go here, so their other facts are not looked at before.
+        // Most devices are dropped here, so their other facts are read only afterwards.
         if self.cuts.get(&class).is_some_and(|cut| *cut < (price, &device.id))
             || (self.grade.is_none() && !self.limits.admits(device))
         {
@@ -105,24 +107,24 @@ impl<'a, 'b> Sieve<'a, 'b> {
         self.kept.push(Candidate { device, groups: self.limits.groups(device), price, cloud, grade });
         if self.kept.len() >= self.room {
             self.thin(Stage::Passing);
-            // Where nothing can go, the next time is later.
+            // If pruning removed little, raise the threshold so that it does not run again at once.
             self.room = self.room.max(self.kept.len() * 2);
         }
     }
 
-    /// Those of which the best placement can be made together with any others.
+    /// Returns the devices that the best placement may need, even if it also uses devices that the sieve has not seen.
     pub fn gathered(mut self) -> Vec<&'a Device> {
         self.thin(Stage::Gathered);
         self.kept.into_iter().map(|candidate| candidate.device).collect()
     }
 
-    /// Those that remain, the best first.
+    /// Returns the remaining candidates, best first.
     pub fn finish(mut self) -> Vec<Candidate<'a>> {
         self.thin(Stage::Last);
         self.kept
     }
 
-    /// Drops whoever is not needed.
+    /// Drops every candidate that has enough better substitutes.
     fn thin(&mut self, stage: Stage) {
         self.kept.sort_unstable_by(|a, b| a.rank().cmp(&b.rank()));
         let is_shared = if stage == Stage::Last { shared_machines(&self.kept) } else { BTreeSet::new() };
@@ -149,23 +151,24 @@ impl<'a, 'b> Sieve<'a, 'b> {
         }
     }
 
-    /// The ways in which a device can be stood in for, those that spare most first.
+    /// Lists the substitution rules to try, starting with those that prune the most.
     fn ways(&self, stage: Stage) -> Vec<Way> {
         let others = self.limits.replicas.saturating_sub(1);
         let way = |same: u8| {
             let mut way = Way { same, enough: 0 };
-            // What one other device can spoil: whoever shares a group with it, and its own machine.
+            // Count the substitutes that one other device of the placement can rule out: those that share a group or
+            // its machine.
             let spoilt = Attribute::JUDGED.into_iter().filter(|attribute| !way.keeps(*attribute));
             let spoilt = spoilt.map(|attribute| if attribute == Attribute::PowerRegion { 2 } else { 1 }).sum::<usize>();
             way.enough = match spoilt + usize::from(stage != Stage::Last) {
-                // Others that are just like it, and there may be only so many of them.
+                // The substitutes are identical to the device, and the limits bound how many of them a placement uses.
                 0 => others.min(self.limits.together.into_iter().min().unwrap_or(1).saturating_sub(1)) + 1,
                 spoilt => others * spoilt + 1,
             };
             way
         };
         let mut ways: Vec<Way> = (0..16).map(way).collect();
-        // There are only so many vendors.
+        // Skip a rule that needs more distinct vendors than exist.
         ways.retain(|way| way.keeps(Attribute::Vendor) || way.enough <= Vendor::ALL.len());
         if stage == Stage::Passing {
             ways.retain(|way| way.same | 1 << Attribute::Network as u8 == 0b1111);
@@ -175,12 +178,12 @@ impl<'a, 'b> Sieve<'a, 'b> {
     }
 }
 
-/// All that matters of a device but its network, of which there are too many.
+/// Returns a device's class: all its groups except the network, because there are too many networks.
 fn class(vendor: Group, power: Group, country: Group, grade: u64) -> Class {
     (country[0] << 8 | vendor[0], power, grade)
 }
 
-/// The cut of each class, found by a number that is made of it: with a million devices a tree takes twice as long.
+/// A hash table of each class's cutoff rank. With a million devices, a B-tree takes twice as long.
 struct Cuts<'a>(Vec<Vec<(Class, Rank<'a>)>>);
 
 impl<'a> Cuts<'a> {
@@ -191,7 +194,7 @@ impl<'a> Cuts<'a> {
     }
 
     fn place(class: &Class) -> usize {
-        // The golden ratio spreads what is close to each other.
+        // Fibonacci hashing spreads similar keys over the buckets.
         let mixed = (class.0 ^ class.1[0].rotate_left(8) ^ class.2).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed >> (u64::BITS - Self::BITS)) as usize
     }
@@ -209,11 +212,11 @@ impl<'a> Cuts<'a> {
     }
 }
 
-/// One choice of attributes in which a stand-in is the same.
+/// A substitution rule: the set of attributes in which a substitute must equal the device that it replaces.
 struct Way {
     /// A bit for each of [`Attribute::JUDGED`].
     same: u8,
-    /// With so many stand-ins a device is never needed.
+    /// A device that has this many better substitutes is never needed.
     enough: usize,
 }
 
@@ -230,7 +233,8 @@ impl Way {
         same
     }
 
-    /// Whether a stand-in shares nothing with those that were found, where it need not.
+    /// Whether a candidate is independent of the substitutes found so far: it shares neither a machine with them, nor a
+    /// group of any attribute that this rule leaves free.
     fn is_new(&self, candidate: &Candidate<'_>, found: &[Candidate<'_>]) -> bool {
         let machine = candidate.device.hardware;
         let mut free = Attribute::JUDGED.into_iter().filter(|attribute| !self.keeps(*attribute));

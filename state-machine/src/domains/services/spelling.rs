@@ -77,7 +77,8 @@ pub fn state_code(country: &str, state: &str) -> Option<&'static str> {
     })
 }
 
-/// Null clears a field, where leaving it out would keep the stored value.
+/// Rewrites `country` and `state`. An unknown value becomes null, which clears the field; omitting the field would keep
+/// the stored value.
 fn normalize_place(fields: &mut Map<String, Value>) {
     for (_, value) in fields.iter_mut().filter(|(name, _)| ["country", "state"].contains(&name.as_str())) {
         if is_unknown(value) {
@@ -90,7 +91,7 @@ fn normalize_place(fields: &mut Map<String, Value>) {
     }
 }
 
-/// The key of a row in a grid table: a country, or `COUNTRY-STATE`.
+/// Rewrites the key of a row in a grid table, which is a country or `COUNTRY-STATE`.
 fn normal_row(place: &str) -> String {
     let parts = place.split_once('-').filter(|_| Country::new(place).is_err());
     // A row for one district must not silently apply to all of England.
@@ -103,7 +104,8 @@ fn normal_row(place: &str) -> String {
     }
 }
 
-/// `None` if the register accepts the place as it is written, or if no other spelling is known.
+/// Returns the spelling of a place that the register accepts. Returns `None` if it accepts the place as written, or if
+/// no other spelling is known.
 fn respelled(country: &str, state: &str) -> Option<(Country, Option<&'static str>)> {
     RegionTable::default().locate(country, Some(state)).err()?;
     let (written, country, folded) = (country, Country::new(country).ok()?, fold(state));
@@ -121,8 +123,8 @@ fn bare_names(country: Country, folded: &str) -> impl Iterator<Item = &str> {
     spellings(country, folded).chain(without_prefix).chain(without_suffix).filter(|name| !name.is_empty())
 }
 
-/// `NERC_RFC` is `RFC`. `INTERNATIONAL` and `UNKNOWN` name no grid and give null: as names they would make unrelated grids one
-/// region, and that region distinct from all real ones.
+/// Rewrites the name of a power region, such as `NERC_RFC` to `RFC`. `INTERNATIONAL` and `UNKNOWN` become null: as
+/// names they would merge unrelated grids into one region, and make that region distinct from all real ones.
 fn normal_regions(written: &Value) -> Value {
     let Some(text) = written.as_str() else { return written.clone() };
     if ["international", "unknown"].contains(&fold(text).as_str()) {
@@ -139,7 +141,7 @@ fn is_unknown(value: &Value) -> bool {
     value.as_str().is_some_and(|text| text.trim().eq_ignore_ascii_case("unknown"))
 }
 
-/// The second level of ISO 3166-2:GB, by the first.
+/// The second-level subdivisions of ISO 3166-2:GB, grouped by their first-level subdivision.
 const PARTS_OF_GB: [(&str, &str); 4] = [
     (
         "ENG",

@@ -11,14 +11,15 @@ use std::collections::BTreeMap;
 
 /// The register rules of the first program that can apply a [`StatusReport`].
 pub const SINCE: u32 = 6;
-/// The most replicas in one report.
+/// The maximum number of replicas in one report.
 pub const MAX_REPORTED_REPLICAS: usize = 256;
-/// The longest error text. A longer one loses its middle.
+/// The maximum length of an error text. A longer one is cut in the middle.
 pub const MAX_ERROR_BYTES: usize = 2_048;
 /// The limit for all error texts of one report together.
 const MAX_ALL_ERRORS_BYTES: usize = 64 << 10;
 
-/// By device. The counters of signed reports are in a row of their own for each key, so that a forged `boot` cannot lock them out.
+/// The latest report of each device. The counters of signed reports have a separate row for each key, so that an
+/// unsigned report with a forged `boot` cannot block signed ones.
 const REPORTS: Table<StatusReport> = Table::new(b'R');
 
 /// The state of a device's container engine and replicas.
@@ -77,12 +78,13 @@ impl StatusReport {
         REPORTS.get(records, device.as_str().as_bytes())
     }
 
-    /// Whether it would replace the stored report.
+    /// Whether this report is newer than the stored one.
     pub fn is_news(&self, records: &dyn Records, device: &DeviceId) -> Result<bool, Broken> {
         Ok(Self::of(records, device)?.is_none_or(|known| (known.boot, known.sequence) < (self.boot, self.sequence)))
     }
 
-    /// The `boot` and `sequence` that a report must exceed: one signed with this key, or one without a signature.
+    /// The `boot` and `sequence` that the next report must exceed. Reports signed with `key` and unsigned reports
+    /// (`None`) are counted separately. This stops replays (PROTOCOL.md, "Agents' reports").
     pub fn mark(
         records: &dyn Records,
         device: &DeviceId,

@@ -15,31 +15,31 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// For so long an attestation counts, unless something that it rests on ends before.
+/// How long an attestation is valid, unless something that it depends on expires earlier.
 pub const ATTESTATION_LIFE_MS: u64 = 30 * DAY_MS;
-/// The name of the one table of own power regions.
+/// The name of the cluster's only custom table of power regions.
 pub const OWN_GRID: &str = "own";
 /// The version of the register's rules that brought these kinds.
 pub(super) const SINCE: u32 = 3;
 const MAX_FILES: usize = 8;
 
-/// What was found out about the device of the same name.
+/// The verified facts about the device of the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SurveySpec {
-    /// What was looked up. Once the device has another one, `found` says nothing of it.
+    /// The address that was looked up. `found` is ignored once the device has another address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub found: BTreeMap<Field, Finding>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hardware: Option<Hardware>,
-    /// Why its attestation does not count.
+    /// The reason why the device's attestation was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
 
-/// What can be known of a device.
+/// A kind of fact about a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Field {
@@ -57,9 +57,9 @@ pub enum Field {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Finding {
-    /// In permille.
+    /// The confidence in the value, in permille.
     pub confidence: u16,
-    /// A database, or a network that somebody declared.
+    /// The address database or the declared network that gave the value.
     pub source: String,
     pub value: String,
 }
@@ -69,40 +69,41 @@ pub struct Finding {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hardware {
     pub expires: WallMillis,
-    /// Absent where the chip does not tell it.
+    /// The hash of the chip's identifier. Absent if the chip does not report one.
     pub id: Option<Hash>,
     pub remarks: Vec<String>,
     pub root: String,
-    /// That root is for trying things out, and proves no hardware.
+    /// Whether `root` is a test root, which proves nothing about real hardware.
     pub test: bool,
     pub vendor: Vendor,
 }
 
-/// What the trusted hardware of the device of the same name signed, with its certificates.
+/// The attestation that the trusted hardware of the device of the same name signed, with its certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AttestationSpec {
     pub files: Files,
 }
 
-/// What attestations are verified against, beside the roots of AMD and Intel.
+/// A root of trust for attestations, in addition to the built-in roots of AMD and Intel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HardwareRootSpec {
     pub files: Files,
-    /// For AMD: the least versions of boot loader, TEE, SNP firmware and microcode.
+    /// For AMD: the minimum versions of boot loader, TEE, SNP firmware and microcode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub least_tcb: Option<[u8; 4]>,
     #[serde(default)]
     pub test: bool,
 }
 
-/// In JSON each is a text in base64.
+/// The contents of several files. In JSON, each is a base64 string.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Files(pub Vec<Vec<u8>>);
 
-/// What an operator knows of addresses. It goes before every database, and a narrower one before a wider one.
+/// An operator's facts about an address range. They override every database, and a narrower range overrides a wider
+/// one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetworkSpec {
@@ -124,29 +125,30 @@ pub struct NetworkSpec {
     pub state: Option<String>,
 }
 
-/// Power regions of places, before Tercet's own table.
+/// Custom power regions of places, which override the built-in table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GridSpec {
     pub regions: RegionTable,
 }
 
-/// An account may register the device of the same name, attest it and report for it, and needs no other right for that.
+/// Lets an account register the device of the same name, attest it and report for it, without any other permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EnrolmentSpec {
     pub account: String,
 }
 
-/// What an attestation has to answer. `before` is the change that brought the one before it: so none counts twice, or for another
-/// device or cluster.
+/// The challenge that a device's attestation must contain (PROTOCOL.md, "The register"). `before` is the id of the
+/// change that stored the previous attestation. Without it and the two names, an attestation could be replayed, or used
+/// for another device or cluster.
 pub fn challenge(fed: &FedId, device: &DeviceId, before: Option<Hash>) -> Hash {
     let out = Writer::new(domain::CHALLENGE).raw(&fed.0).lp(device.as_str().as_bytes());
     out.raw(&before.map_or([0; 32], |change| change.0)).hash()
 }
 
 impl NetworkSpec {
-    /// Puts what it says over what was found before.
+    /// Overrides the findings in `found` with the facts that this network declares.
     pub fn correct(&self, name: &str, found: &mut BTreeMap<Field, Finding>) {
         if self.country.is_some() {
             found.retain(|field, _| !matches!(field, Field::State | Field::PowerRegion | Field::Site));
@@ -183,7 +185,7 @@ impl From<Files> for Vec<String> {
     }
 }
 
-/// For what is the cluster's, and has a plain name.
+/// Checks the name of a cluster-wide object, which belongs to no tenant.
 fn plain(id: &ObjectId) -> Result<Needs, String> {
     DeviceId::new(&id.name).map_err(|_| "the name must be 1 to 64 lower-case letters, digits and '-'".to_owned())?;
     Ok(Needs::default())

@@ -18,7 +18,7 @@ pub const MAX_REPLICAS: u8 = 9;
 
 const MILLION: u32 = 1_000_000;
 
-/// A tier that everybody knows.
+/// A built-in tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Standard {
@@ -50,25 +50,25 @@ impl Standard {
     }
 }
 
-/// What a service is promised.
+/// The SLA of a service, and the placement that it requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tier {
-    /// 95 of 100 requests are answered within this time.
+    /// The target for the 95th percentile of latency.
     pub p95_ms: u32,
-    /// In millionths, since people promise 99.99 %.
+    /// The uptime target in parts per million, which can express 99.99 % and more.
     pub uptime_ppm: u32,
     pub errors_ppm: u32,
     pub replicas: u8,
     pub level: Level,
-    /// What the facts about its devices must at least rest on.
+    /// The minimum evidence for the facts about a service's devices.
     pub evidence: Evidence,
-    /// Thousandths of the base price.
+    /// The price multiplier, in thousandths of the base price.
     pub price_milli: u32,
 }
 
 impl Tier {
-    /// What a placement must keep for a service that has to comply with this.
+    /// Returns the placement rule for a service of this tier that requires these compliance labels.
     pub fn rule(&self, compliance: BTreeSet<Label>) -> Rule {
         Rule { level: self.level, replicas: self.replicas, evidence: self.evidence, compliance }
     }
@@ -83,7 +83,8 @@ impl Tier {
         self.replicas.saturating_sub(1) / 2
     }
 
-    /// Whether one more voter that holds no data would let it survive another loss: it has an even number of replicas.
+    /// Whether a witness (a voter without data) would let a service survive one more loss. That holds for an even
+    /// number of replicas.
     pub fn wants_witness(&self) -> bool {
         self.replicas.is_multiple_of(2)
     }
@@ -93,7 +94,7 @@ impl Tier {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TierSpec {
-    /// It is as this one where it says nothing.
+    /// The built-in tier that provides the defaults.
     pub like: Standard,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p95_ms: Option<u32>,
@@ -163,7 +164,8 @@ impl TierDefinition {
         TierSpec { like, p95_ms, uptime_ppm, errors_ppm, replicas, level, evidence, price_milli }
     }
 
-    /// The whole tier and its constraints. Refuses a constraint that no devices could meet.
+    /// Returns the tier with its defaults filled in, and its constraints. Refuses a constraint that no devices could
+    /// meet.
     pub fn resolve(&self) -> Result<(Tier, Constraints), String> {
         let tier = self.spec().tier()?;
         let spread = |min_distinct, max_devices| Spread { min_distinct, max_devices };
@@ -195,7 +197,7 @@ impl TierDefinition {
 }
 
 impl TierSpec {
-    /// The whole tier. Refuses what can never be.
+    /// Returns the tier with its defaults filled in. Refuses values that no service could meet.
     pub fn tier(&self) -> Result<Tier, String> {
         let base = self.like.tier();
         let level = self.level.unwrap_or(base.level);

@@ -12,7 +12,8 @@ use crate::base::rejection::{Answer, Code};
 use std::collections::BTreeSet;
 
 impl ServiceDefinition {
-    /// Whether it has a volume that is not disposable. The data is still there while it has no image.
+    /// Whether the service has a volume that is not disposable. This holds even without an image, because the data
+    /// remains.
     pub fn keeps_data(&self) -> bool {
         self.keeps_data_of(self)
     }
@@ -34,7 +35,8 @@ impl Fleet {
         placed.into_iter().flatten().filter(|device| self.holds_volumes(device)).cloned().collect()
     }
 
-    /// No container runs on a device without an agent.
+    /// Whether a device may hold volumes that must be kept. One without an agent holds none, because it runs no
+    /// containers.
     pub fn holds_volumes(&self, device: &DeviceId) -> bool {
         self.agents.contains_key(device) && !self.abandoned.contains(device) && !mutant!(VolumesMove)
     }

@@ -18,25 +18,25 @@ use std::net::IpAddr;
 
 const TOO_SLOW: &str = "it is far slower than the others";
 
-/// All that answers follow from.
+/// The objects of the register from which DNS answers are computed.
 #[derive(Debug, Clone, Default)]
 pub struct Traffic {
     pub zones: BTreeMap<String, ZoneSpec>,
     pub endpoints: BTreeMap<String, EndpointSpec>,
     pub routes: BTreeMap<String, RouteSpec>,
     pub outages: BTreeMap<String, Health>,
-    /// Hosts, each with the name of an endpoint.
+    /// An index of endpoints by host, as pairs of host name and endpoint name.
     served: BTreeSet<(String, String)>,
     /// The hosts with the adaptive policy.
     adaptive: BTreeSet<String>,
-    /// By endpoint.
+    /// The reduced weights, by endpoint name.
     weights: BTreeMap<String, WeightSpec>,
-    /// By zone.
+    /// The tenants to which each zone is granted.
     grants: BTreeMap<String, BTreeSet<TenantId>>,
     challenges: BTreeMap<String, ChallengeSpec>,
 }
 
-/// One endpoint of a host.
+/// One endpoint of a host, with its share of the host's traffic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Share {
@@ -45,9 +45,9 @@ pub struct Share {
     pub address: String,
     pub country: Option<String>,
     pub health: Health,
-    /// Of all who ask.
+    /// The endpoint's share of the host's DNS answers, in permille.
     pub permille: u32,
-    /// Why it gets nobody.
+    /// The reason why the endpoint gets no traffic, if it gets none.
     pub left_out: Option<String>,
 }
 
@@ -57,7 +57,7 @@ impl Traffic {
     /// Every kind that [`Self::put`] takes.
     pub const ALL_KINDS: &[&str] = &[ZONE, ENDPOINT, ROUTE, OUTAGE, WEIGHT, CHALLENGE];
 
-    /// Takes an object as it is now, or that it is gone. Other kinds do not matter.
+    /// Inserts or replaces an object, or removes it if `spec` is `None`. Objects of other kinds are ignored.
     pub fn put(&mut self, id: &ObjectId, spec: Option<&[u8]>) -> Result<(), String> {
         let name = id.name.clone();
         match id.kind.as_str() {
@@ -126,7 +126,8 @@ impl Traffic {
         self.weights.get(endpoint).filter(is_adaptive).map_or(0, |weight| weight.halvings.min(MAX_HALVINGS))
     }
 
-    /// The steps that a cloud with these samples, by endpoint, wants a host's weights to take. A frozen host takes none.
+    /// Returns the weight changes that a cloud should propose for a host, given its samples of each endpoint. A frozen
+    /// host gets none.
     pub fn adjustments(&self, host: &str, samples: &BTreeMap<String, Samples>) -> Vec<Adjustment> {
         if !self.adaptive.contains(host) || self.routes.get(host).is_some_and(|route| route.frozen.is_some()) {
             return Vec::new();
@@ -146,7 +147,8 @@ impl Traffic {
         self.outages.get(&subject.to_string()).copied().unwrap_or_default()
     }
 
-    /// An endpoint goes by its zone, and a cloud by the most careful of all. `None` for what nobody has to watch.
+    /// Returns the failover timing of an endpoint or a cloud. An endpoint uses its zone's; a cloud uses the fastest
+    /// failover and the slowest failback of all zones. Returns `None` if no zone applies, so that no probing is needed.
     pub fn timing(&self, subject: &Subject) -> Option<Timing> {
         let zones: Vec<&ZoneSpec> = match subject {
             Subject::Cloud(_) => self.zones.values().collect(),
@@ -158,7 +160,7 @@ impl Traffic {
         })
     }
 
-    /// All endpoints of a host, for clients in a range or for any.
+    /// Returns every endpoint of a host with its share, for clients in the range `from`, or for any client.
     pub fn shares(&self, host: &str, from: Option<Range>) -> Vec<Share> {
         let route = self.routes.get(host).cloned().unwrap_or_default();
         let mut shares: Vec<Share> = self.endpoints_of(host).map(|(name, it)| self.admit(&route, name, it)).collect();
@@ -258,7 +260,7 @@ fn iso_code(country: &str) -> String {
     if country.eq_ignore_ascii_case("UK") { "GB".into() } else { country.to_ascii_uppercase() }
 }
 
-/// Leaves out all but those of the least rank.
+/// Leaves out every endpoint except those with the lowest rank.
 fn keep_best<R: Ord>(shares: &mut [Share], rank: impl Fn(&Share) -> R, why: impl Fn(&Share) -> String) {
     let best = shares.iter().filter(|share| share.left_out.is_none()).map(&rank).min();
     for share in shares.iter_mut().filter(|share| share.left_out.is_none() && Some(rank(share)) > best) {

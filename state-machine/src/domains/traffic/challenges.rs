@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 
 /// The label of a challenge's record, with its dot.
 pub const CHALLENGE_PREFIX: &str = "_acme-challenge.";
-/// For one tenant. A certificate has at most 100 names.
+/// The maximum number of challenges of one tenant. A certificate has at most 100 names.
 pub const MAX_CHALLENGES: usize = 256;
 const MAX_RECORD_NAME_BYTES: usize = 253;
-/// A SHA-256 hash in base64url, without padding.
+/// The length of a challenge's value, which is a SHA-256 hash in base64url without padding.
 const VALUE_CHARS: usize = 43;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl ChallengeSpec {
         format!("{CHALLENGE_PREFIX}{}", self.host)
     }
 
-    /// Refuses what is no ACME challenge, so that this kind cannot publish any other text.
+    /// Refuses anything but a well-formed ACME challenge, so that this kind cannot publish arbitrary TXT records.
     pub fn check(&self) -> Result<(), String> {
         check_host(&self.host)?;
         if self.record_name().len() > MAX_RECORD_NAME_BYTES {
@@ -111,7 +111,8 @@ impl Declared for ChallengeSpec {
     }
 }
 
-/// Checks the challenges that a tenant administrator puts. A refusal does not say who else has a name.
+/// Authorizes the challenges that a tenant administrator creates or updates. A refusal does not reveal who else owns a
+/// name.
 pub(super) fn authorize(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
     let put = edits.iter().filter(|edit| edit.id.kind == CHALLENGE).filter_map(|edit| {
         Some((edit.id, edit.id.in_tenant().ok()?.0, serde_json::from_slice::<ChallengeSpec>(edit.after?).ok()?.host))

@@ -30,7 +30,7 @@ pub struct ZoneDefinition {
     pub port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<RecordSpec>,
-    /// How long it must be healthy before it returns the first time.
+    /// How long an endpoint or a cloud must be healthy before it returns to the answers after its first outage.
     pub return_after_ms: u64,
     pub ttl_ms: u64,
     /// The tenants whose administrators may route hosts in this zone to their own services.
@@ -42,31 +42,31 @@ pub struct ZoneDefinition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ZoneSpec {
-    /// For so long two clouds see a place fail before it leaves the answers.
+    /// How long two clouds must see an endpoint or a cloud fail before it leaves the answers.
     pub down_after_ms: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<String>,
-    /// Where nodes answer, on the address that they have for clients; 0 if only other name servers do.
+    /// The port on which nodes answer, on their client address; 0 if only other name servers do.
     pub port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<RecordSpec>,
-    /// For so long it is well before it returns the first time.
+    /// How long an endpoint or a cloud must be healthy before it returns to the answers after its first outage.
     pub return_after_ms: u64,
     pub ttl_ms: u64,
 }
 
-/// A record that does not move.
+/// A static DNS record, which failover does not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RecordSpec {
-    /// With its zone or without; `@` for the zone itself. A final dot makes it absolute.
+    /// The record's name, with or without its zone; `@` for the zone itself. A final dot makes it absolute.
     #[serde(deserialize_with = "owner")]
     pub name: String,
     pub r#type: String,
     pub value: String,
 }
 
-/// One place where a host is served.
+/// One address at which a host is served.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EndpointSpec {
@@ -76,12 +76,12 @@ pub struct EndpointSpec {
     pub cloud: CloudId,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub country: Option<String>,
-    /// The clouds made it, for the replica on this device of the service that its route names.
+    /// Set if the clouds created the endpoint for a replica of the route's service. It names the replica's device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     #[serde(deserialize_with = "host")]
     pub host: String,
-    /// Clients that reach it faster than others.
+    /// The address ranges of clients that reach this endpoint faster than the others.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub near: BTreeSet<Range>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +98,7 @@ pub struct RouteDefinition {
     /// Only endpoints in these countries are answered, whatever fails.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub countries: BTreeSet<String>,
-    /// The health of its endpoints when it was frozen, which overrides outages.
+    /// While the route is frozen: the health that its endpoints had at the freeze, which overrides outages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frozen: Option<BTreeMap<String, Health>>,
     /// All traffic goes to this cloud, even while it is down.
@@ -109,7 +109,7 @@ pub struct RouteDefinition {
     pub service: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shift: Option<Shift>,
-    /// How its endpoints share the traffic.
+    /// The policy by which the host's endpoints share the traffic.
     #[serde(skip_serializing_if = "Policy::is_static")]
     pub policy: Policy,
 }
@@ -119,7 +119,7 @@ pub struct RouteDefinition {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Policy {
-    /// By their declared weights.
+    /// The endpoints share the traffic by their declared weights.
     #[default]
     Static,
     /// The clouds reduce the weights of slow and loaded endpoints.
@@ -130,13 +130,13 @@ pub enum Policy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct RouteSpec {
-    /// People are sent to endpoints in these alone, whatever fails.
+    /// Only endpoints in these countries are answered, whatever fails.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub countries: BTreeSet<String>,
-    /// How its endpoints were when it was frozen. That counts in place of outages.
+    /// While the route is frozen: the health that its endpoints had at the freeze, which overrides outages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frozen: Option<BTreeMap<String, Health>>,
-    /// Everybody goes to this cloud, also while it is down.
+    /// All traffic goes to this cloud, even while it is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin: Option<CloudId>,
     /// Each replica of this service is an endpoint.
@@ -146,7 +146,7 @@ pub struct RouteSpec {
     pub shift: Option<Shift>,
 }
 
-/// So much goes to one cloud while it is well, and the rest to the others.
+/// Sends a percentage of a host's traffic to one cloud while that cloud is healthy, and the rest to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shift {
@@ -203,7 +203,7 @@ impl EndpointSpec {
         100
     }
 
-    /// Whether it is answered as a CNAME.
+    /// Whether the endpoint is answered as a CNAME, because its address is a host name.
     pub(super) fn is_alias(&self) -> bool {
         self.address.parse::<IpAddr>().is_err()
     }
@@ -320,7 +320,7 @@ fn host<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(owner(from)?.trim_end_matches('.').to_owned())
 }
 
-/// Keeps the final dot, which tells an absolute name from a relative one.
+/// Deserializes a DNS name in lower case. It keeps the final dot, which marks an absolute name.
 fn owner<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let name = String::deserialize(from)?;
     if !name.is_ascii() {
@@ -338,7 +338,7 @@ fn is_plain(byte: u8) -> bool {
 pub(super) fn check_host(name: &str) -> Result<(), String> {
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_plain) && !label.starts_with('-');
-    // What ends with a number is a mistyped address.
+    // A name that ends with a number is a mistyped IP address.
     let is_number = name.rsplit('.').next().is_some_and(|last| last.parse::<u64>().is_ok());
     if name.len() <= 253 && name.split('.').all(is_label) && !is_number {
         return Ok(());

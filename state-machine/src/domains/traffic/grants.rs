@@ -13,7 +13,7 @@ use crate::base::rejection::{Answer, Code, Rejection};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const SINCE: u32 = super::POLICIES_SINCE;
-/// A tenant administrator cannot create more routes than these for a tenant.
+/// The maximum number of routes that a tenant administrator can create for one tenant.
 pub const MAX_TENANT_ROUTES: usize = 256;
 
 /// The tenants that may declare a route for this host. `get` returns an object's spec.
@@ -38,8 +38,8 @@ pub(super) fn tenant_of(service: &str) -> Option<TenantId> {
     TenantId::new(service.split_once('/')?.0).ok()
 }
 
-/// Checks an edit by the administrator of these grantees. `edit.before` is the last spec even of a deleted route, so a host name that
-/// clients may still use never passes to another tenant by itself. The refusal does not say whose it is.
+/// Authorizes a route edit by an administrator of `tenants`. `edit.before` is the last spec even of a deleted route, so
+/// another tenant cannot take over a host name that clients may still use. The refusal does not reveal the owner.
 pub(crate) fn authorize(edit: &Edit<'_, &[u8]>, tenants: &BTreeSet<TenantId>) -> Answer {
     let is_own = |spec: &[u8]| routed_tenant(spec).is_some_and(|tenant| tenants.contains(&tenant));
     // The register refuses a spec that cannot be parsed as invalid, and says why.
@@ -81,8 +81,8 @@ pub(crate) fn validate(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answ
     Ok(())
 }
 
-/// Name servers, and names with a record. An apex is reserved only by its addresses, because it can never become a CNAME that would
-/// hide its other records.
+/// Returns the names that tenants may not route: those of name servers and of records. An apex is reserved only by its
+/// address records, because it can never become a CNAME that would hide its other records.
 fn reserved_names(zones: &BTreeMap<String, ZoneDefinition>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (zone, spec) in zones {

@@ -27,7 +27,7 @@ pub const CHALLENGE: &str = "challenge";
 
 /// The version of the register's rules that brought these kinds.
 const SINCE: u32 = 3;
-/// The version that brought route policies, weights, and grants of zones.
+/// The register rules that introduced route policies, weights, and grants of zones.
 const POLICIES_SINCE: u32 = 6;
-/// The version that brought MX, CAA, NS and wildcard records, and challenges.
+/// The register rules that introduced MX, CAA, NS and wildcard records, and challenges.
 const RECORDS_SINCE: u32 = 9;

@@ -7,38 +7,39 @@ use crate::base::ids::CloudId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// So many probes in a row fail before anything is down.
+/// The number of consecutive failed probes that is needed to declare a cloud or an endpoint down.
 pub const TRIES: u32 = 3;
-/// Saying that something is back takes so many times as long as saying that it is down.
+/// Going from `Down` to `Returning` takes this many times the zone's `down_after`.
 const BACK: u64 = 3;
-/// The way back is at most 16 times as long as the first one.
+/// The failback delay doubles with each recent return, at most this many times (16 times the first delay).
 const MAX_DOUBLINGS: usize = 4;
-/// Load changes a weight at most so often: resolvers follow late, and would swing otherwise.
+/// The minimum wait before load changes an endpoint's share. Resolvers follow late, so traffic would otherwise
+/// oscillate.
 const BUSY_MS: u64 = 60_000;
-/// How long a replica is returning after its first failure. Each further one quadruples that.
+/// How long a replica stays `Returning` after its first failure. Each further failure quadruples that.
 const REPLICA_RETURN_MS: u64 = 10_000;
 
-/// From the best to the worst.
+/// The health of a cloud or an endpoint, ordered from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     #[default]
     Up,
-    /// It says that it is nearly full or degraded, and gets half of its share.
+    /// The endpoint reports that it is nearly full or degraded, and gets half of its share.
     Busy,
-    /// It answers again, and gets people only if nothing else is up.
+    /// The endpoint or cloud answers again after an outage, but gets traffic only if nothing else is up.
     Returning,
     Down,
 }
 
-/// There is none for what is up.
+/// The health of a cloud or an endpoint that is not up. A healthy one has no such object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutageSpec {
     pub health: Health,
 }
 
-/// What an outage is of. As text it is its name.
+/// The cloud or endpoint that an outage concerns. Its text form is the name of the outage object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     Cloud(CloudId),
@@ -51,10 +52,10 @@ pub struct Timing {
     pub return_after_ms: u64,
 }
 
-/// What the latest probes of one cloud brought.
+/// The result of one cloud's latest probes of an endpoint or of another cloud.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probed {
-    /// In a row, and since when.
+    /// The number of consecutive failed probes. `failing_ms` is the time since the first of them.
     pub failures: u32,
     pub failing_ms: u64,
     pub is_busy: bool,
@@ -65,7 +66,8 @@ impl Health {
         ["up", "busy", "returning", "down"][self as usize]
     }
 
-    /// What a cloud wants it to be, once it has wanted that without a break for so many milliseconds. It came back `returns` times of late.
+    /// Returns the health that a cloud should propose, and for how many milliseconds that result must hold before it
+    /// does. `returns` is the number of recent returns from an outage.
     pub fn next(self, probed: Probed, timing: Timing, returns: usize) -> (Self, u64) {
         match self {
             _ if probed.failures >= TRIES => {

@@ -15,8 +15,8 @@ const HOST_NAME_RULE: &str = "use only letters, digits and '-', with a letter or
 /// The types that came with register rules 9.
 const LATER_TYPES: [&str; 3] = ["MX", "CAA", "NS"];
 
-/// The rules that a cloud should learn before it takes this object, if it is a zone with later records. They are not among the object's
-/// `Needs`, because rules before 5 stored any record, and such a zone must stay editable.
+/// Returns the register rules that a cloud should know before it accepts a zone with wildcard, MX, CAA or NS records.
+/// This is not in the object's `Needs`, because rules before 5 stored any record, and such a zone must stay editable.
 pub(crate) fn records_since(kind: &str, spec: &[u8]) -> Option<u32> {
     let zone = (kind == ZONE).then(|| serde_json::from_slice::<ZoneDefinition>(spec).ok())??;
     let is_later = |it: &RecordSpec| it.name.contains('*') || LATER_TYPES.contains(&&*it.r#type.to_ascii_uppercase());
@@ -258,7 +258,7 @@ fn check_record(zone: &str, name: &str, kind: &str, value: &str) -> Result<(), S
     }
 }
 
-/// RFC 1123, section 2.1.
+/// Whether a name is a valid host name according to RFC 1123, section 2.1.
 fn is_host_name(name: &str) -> bool {
     name.split('.').all(|label| {
         let is_plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-/// An endpoint that is halved this often is left out of the answers, unless it is the last one.
+/// An endpoint whose weight is halved this many times is left out of the answers, unless it is the last one.
 pub const MAX_HALVINGS: u8 = 4;
 /// A reading is the median of at most this many probes, and of at least `MIN_SAMPLES`.
 const MAX_SAMPLES: usize = 9;
@@ -26,11 +26,12 @@ const HIGH_LOAD: u64 = 800;
 const SAFE_LOAD: u64 = 700;
 /// An endpoint sheds traffic only to endpoints whose load stays this much below its own.
 const LOAD_MARGIN: u64 = 100;
-/// Load follows a weight only once clients have resolved the host again, and many ignore the TTL for a minute.
+/// The wait before a step that load causes. Load follows a weight only once clients have resolved the host again, and
+/// many ignore the TTL for a minute.
 const LOAD_WAIT_MS: u64 = 60_000;
 /// Halving for latency waits this many times the zone's `down_after`.
 const SLOW_WAIT_FACTOR: u64 = 3;
-/// The wait before a doubling grows fourfold with each of this many reversals.
+/// The wait before a doubling grows fourfold with each reversal, for up to this many reversals.
 const MAX_REVERSALS: usize = 3;
 
 /// How far the clouds have reduced the weight of the endpoint of the same name. An endpoint at its full weight has no such object.
@@ -46,7 +47,7 @@ pub struct WeightSpec {
 pub struct Samples(VecDeque<(u32, u32)>);
 
 impl Samples {
-    /// An endpoint that reports no load counts as idle.
+    /// Records a successful probe. An endpoint that reports no load counts as idle.
     pub fn add(&mut self, latency_ms: u32, load_permille: Option<u32>) {
         if self.0.len() == MAX_SAMPLES {
             self.0.pop_front();
@@ -69,9 +70,9 @@ impl Samples {
 #[non_exhaustive]
 pub struct Adjustment {
     pub endpoint: String,
-    /// `None` restores the full weight.
+    /// The endpoint's new weight object. `None` restores the full weight.
     pub weight: Option<WeightSpec>,
-    /// This cloud's figures, for the history. They name no other endpoint.
+    /// The reason with this cloud's measurements, for the object's history. It names no other endpoint.
     pub why: String,
     cause: Cause,
 }
@@ -120,12 +121,13 @@ impl Measured {
         self.halvings > 0 && load < SAFE_LOAD
     }
 
-    /// The share that it gives up when it is halved.
+    /// The share of traffic that the endpoint gives up when its weight is halved.
     fn lost_permille(&self) -> u64 {
         if self.halvings + 1 == MAX_HALVINGS { self.share_permille } else { self.share_permille / 2 }
     }
 
-    /// Only latency takes an endpoint out of the answers.
+    /// Whether load may halve this weight again. The last halving removes the endpoint from the answers, and only
+    /// latency may cause it.
     fn can_shed(&self) -> bool {
         self.halvings + 1 < MAX_HALVINGS
     }
@@ -203,7 +205,7 @@ impl<'a> Host<'a> {
             let (overloaded, takers): (Vec<&Measured>, Vec<_>) =
                 self.serving().filter(|it| !halved.contains(it)).partition(|it| it.load * 1_000 / kept > most_load);
             if overloaded.is_empty() {
-                // Others are halved only in favour of an endpoint that the next steps will not take the traffic from again.
+                // Halve the other endpoints only if the traffic goes to an endpoint that will not be halved next.
                 let is_alone = halved.len() == before.len() + 1;
                 let keeps = |it: &&Measured| it.halvings == 0 && (cause == Cause::Loaded || !self.is_slow(it));
                 return takers.iter().any(|it| is_alone || keeps(it)).then_some(halved);

@@ -29,7 +29,7 @@ const DAYS: Table<DayRow> = Table::new(b'U');
 pub struct Requests {
     pub total: u64,
     pub errors: u64,
-    /// How many took how long, by each bucket's upper bound. It may cover only some of the requests.
+    /// A latency histogram, keyed by each bucket's upper bound. It may cover only some of the requests.
     pub latency_ms: BTreeMap<u16, u64>,
 }
 
@@ -49,7 +49,7 @@ impl Record for MinuteRow {}
 impl Record for DayRow {}
 
 impl Requests {
-    /// Bounds above one second are rounded up to three digits, and those above 65,535 ms count as that.
+    /// Builds the counts. Bucket bounds above one second are rounded up to three digits, and capped at 65,535 ms.
     pub fn new(total: u64, errors: u64, latency_ms: impl IntoIterator<Item = (u32, u64)>) -> Self {
         let mut buckets = BTreeMap::<u16, u64>::new();
         for (bound, count) in latency_ms.into_iter().filter(|(_, count)| *count > 0) {
@@ -59,7 +59,7 @@ impl Requests {
         Self { total, errors, latency_ms: buckets }
     }
 
-    /// The reason why one report cannot have these figures.
+    /// Checks that these figures are consistent and within the limits of one report.
     pub fn check(&self) -> Result<(), String> {
         let timed = self.latency_ms.values().fold(0_u64, |sum, count| sum.saturating_add(*count));
         if self.total > MAX_REQUESTS || self.latency_ms.len() > MAX_BUCKETS {
@@ -79,14 +79,14 @@ impl Requests {
         Ok(!DAYS.starting(records, &[service.as_bytes(), &[0]].concat(), None, 1)?.is_empty())
     }
 
-    /// The first service that has reported anything, in the order of names, behind `after`.
+    /// Returns the first service after `after`, in the order of names, that has reported anything.
     pub fn next_service(records: &dyn Records, after: Option<&str>) -> Result<Option<String>, Broken> {
         let after = after.map(|service| key(service, u64::MAX));
         let first = DAYS.starting(records, &[], after.as_deref(), 1)?.pop();
         Ok(first.and_then(|(key, _)| String::from_utf8(key.split(|byte| *byte == 0).next()?.to_vec()).ok()))
     }
 
-    /// The minute in which `end` lies, and so many before it.
+    /// Sums the minute that contains `end` and the `minutes` minutes before it.
     pub fn of_minutes(records: &dyn Records, service: &str, minutes: u64, end: WallMillis) -> Result<Self, Broken> {
         let (mut sum, last) = (Self::default(), end.0 / MINUTE_MS);
         for minute in last.saturating_sub(minutes.min(KEPT_MINUTES))..=last {
@@ -96,7 +96,7 @@ impl Requests {
         Ok(sum)
     }
 
-    /// The UTC day in which `end` lies, and so many before it.
+    /// Sums the UTC day that contains `end` and the `days` days before it.
     pub fn of_days(records: &dyn Records, service: &str, days: u64, end: WallMillis) -> Result<Self, Broken> {
         let (mut sum, last) = (Self::default(), end.0 / DAY_MS);
         for day in last.saturating_sub(days.min(KEPT_DAYS))..=last {

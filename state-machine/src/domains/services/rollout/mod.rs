@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT_MIN_HEALTHY_MS: u64 = 10_000;
 pub const DEFAULT_DEADLINE_MS: u64 = 600_000;
-/// Added to the TTL: resolvers round it to seconds, and a client connects some time after its lookup.
+/// Added to the DNS TTL, because resolvers round it to seconds and a client connects some time after its lookup.
 pub const TTL_MARGIN_MS: u64 = 2_000;
 
 /// The progress of the service of the same name towards one revision. Every service with an image has one.
@@ -40,7 +40,7 @@ pub struct RolloutSpec {
     /// Present if the service's current revision failed. That revision is not tried again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// Includes replicas that are no longer placed and wait for the TTL.
+    /// The replica on each device, including replicas that are no longer placed and wait for the DNS TTL to pass.
     pub replicas: BTreeMap<DeviceId, Replica>,
     /// Devices on which the stable revision keeps failing.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -87,9 +87,9 @@ pub enum Stage {
     /// A new replica. It joins DNS as soon as it is healthy.
     Starting,
     Serving,
-    /// It is out of DNS, and serves cached answers until the TTL has passed.
+    /// The replica is out of DNS, and serves clients with cached answers until the TTL has passed.
     Leaving,
-    /// It has got another revision, and joins DNS once that has been healthy for `min_healthy`.
+    /// The replica was given a new revision, and joins DNS once that has been healthy for `min_healthy`.
     Updating,
 }
 
@@ -132,8 +132,8 @@ impl RolloutSpec {
         }
     }
 
-    /// Whether a replica keeps its endpoint. If none serves, one that is updated in place does: resolvers would cache an empty answer,
-    /// which prolongs the gap.
+    /// Whether a replica keeps its DNS endpoint. A replica that is updated in place keeps it if no other replica
+    /// serves, because resolvers would cache an empty answer and prolong the outage.
     pub fn keeps_endpoint(&self, device: &DeviceId) -> bool {
         match self.stage(device) {
             Some(Stage::Serving) => true,

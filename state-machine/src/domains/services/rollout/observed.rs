@@ -7,30 +7,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A replica counts as recovered once it has been healthy for this long.
 pub(super) const RECOVERED_MS: u64 = 30_000;
-/// The longest error text in a failure's reason.
+/// The maximum length of an error text in a failure's reason.
 const MAX_ERROR_CHARS: usize = 600;
 
-/// Everything that the rule reads, beside the rollout itself.
+/// The inputs of a rollout decision, other than the rollout object itself.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Inputs<'a> {
     /// The service and its secrets as they are declared now.
     pub wanted: &'a Revision,
-    /// A monotonic clock of the caller.
+    /// The current time on the caller's monotonic clock.
     pub now_ms: u64,
     /// The devices of the service's placement and of its move.
     pub placed: BTreeSet<DeviceId>,
-    /// The longest TTL of its hosts; `None` without a route.
+    /// The longest DNS TTL of the service's hosts; `None` if it has no route.
     pub ttl_ms: Option<u64>,
-    /// It has a single replica, which may go to another device.
+    /// Whether the service has a single replica, which may move to another device.
     pub is_movable_single: bool,
-    /// Another device can take that single replica.
+    /// Whether another device can take the service's single replica.
     pub has_spare: bool,
-    /// For the placed devices and those of the rollout.
+    /// The observation of each device that is in the placement or in the rollout.
     pub devices: BTreeMap<DeviceId, Observation<'a>>,
     /// The report of the device that runs the release command.
     pub release: Option<&'a ReplicaStatus>,
-    /// While another version has failed: the stable version with the current values of its secrets.
+    /// The stable version with the current values of its secrets. Present only while another version has failed.
     pub rotated: Option<RevisionRef>,
 }
 
@@ -46,13 +46,13 @@ pub struct Observation<'a> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Agent<'a> {
-    /// The device has none, so nothing can be waited for.
+    /// The device has no agent, so there are no reports to wait for.
     Absent,
-    /// It is silent, or cannot reach its container engine.
+    /// The agent is silent, or cannot reach its container engine.
     Dead,
-    /// An older program, which reports neither revisions nor pulls.
+    /// The agent is an older version, which reports neither revisions nor pulls.
     Older { is_ready: bool },
-    /// `None` if it has no container for this service.
+    /// The agent reports this status, or `None` if it has no container for the service.
     Reports(Option<&'a ReplicaStatus>),
 }
 
@@ -63,10 +63,10 @@ pub enum Dns {
     Unrouted,
     /// No reachable name server answers with the replica's address.
     Absent,
-    /// Some name servers or hosts do.
+    /// Only some name servers or hosts answer with the replica's address.
     Changing,
     Listed,
-    /// It has its endpoints, and two clouds see one of them as down.
+    /// The replica has its endpoints, but two clouds see one of them as down.
     Down,
 }
 
@@ -74,11 +74,11 @@ pub enum Dns {
 #[derive(Debug, Clone, Default)]
 pub struct Timers {
     replicas: BTreeMap<DeviceId, ReplicaTimers>,
-    /// The rollout as it was last seen, and since when it has been so.
+    /// The rollout as it was last seen, and the time at which it last changed.
     unchanged: Option<(RolloutSpec, u64)>,
 }
 
-/// Each is the time at which a condition began.
+/// The times at which one replica entered its current states.
 #[derive(Debug, Clone)]
 struct ReplicaTimers {
     revision: RevisionId,
@@ -103,15 +103,16 @@ pub(super) struct View {
     pub condition: Condition,
     pub dns: Dns,
     pub has_pulled: bool,
-    /// Why the target does not work here: it could not be pulled or started, or it has crashed.
+    /// The reason why the target revision fails on this device: it could not be pulled or started, or it has crashed.
     pub fault: Option<String>,
     pub stage_ms: u64,
-    /// For how long it has been healthy, or has not been.
+    /// The time since the replica last became healthy or unhealthy.
     pub health_ms: u64,
     pub withdrawn_ms: Option<u64>,
-    /// The time since it began to fail, if it has not recovered since.
+    /// The time since the replica began to fail, if it has not recovered since.
     pub failing_ms: Option<u64>,
-    /// Whether the agent was heard during the current stage. Otherwise its status may be about an earlier container.
+    /// Whether the agent sent a heartbeat during the current stage. Otherwise its status may be about an earlier
+    /// container.
     pub is_fresh: bool,
 }
 
@@ -135,7 +136,7 @@ impl<'a> Observation<'a> {
         if let Agent::Reports(status) = self.agent { status } else { None }
     }
 
-    /// `None` while the device pulls this revision.
+    /// The result of pulling this revision; `None` while the device is still pulling.
     fn pull(&self, revision: &RevisionRef) -> Option<Result<(), &'a str>> {
         let prepared = self.status()?.prepared.as_ref().filter(|prepared| prepared.revision == revision.id)?;
         Some(prepared.error.as_deref().map_or(Ok(()), Err))
@@ -153,7 +154,8 @@ impl<'a> Observation<'a> {
         }
     }
 
-    /// Two clouds must agree on this text, so it is made of the device's report alone, without counters.
+    /// Describes why a revision fails on this device. Two clouds must agree on the text, so it is built from the
+    /// device's report alone, without counters.
     fn fault(&self, revision: &RevisionRef) -> Option<String> {
         if let Some(Err(error)) = self.pull(revision) {
             return Some(one_line(error));
@@ -186,7 +188,7 @@ impl Timers {
         let (seen, now) = (inputs.observation(device), inputs.now_ms);
         let has_pulled = matches!(seen.agent, Agent::Older { .. }) || seen.pull(&rollout.target) == Some(Ok(()));
         let condition = match seen.condition(&replica.revision) {
-            // A killed machine's last report says that all is well until its agent counts as stale.
+            // A crashed machine's last report stays healthy until its agent is stale, so believe the failed probes.
             Condition::Healthy if seen.dns == Dns::Down && rollout.is_outdated(device) && !has_pulled => {
                 Condition::Dead
             }
@@ -231,7 +233,8 @@ impl Timers {
     }
 }
 
-/// An engine's message starts with the operation and ends with the cause, so a long one loses its middle.
+/// Turns an error into one bounded line. A container engine's message starts with the operation and ends with the
+/// cause, so a long one is cut in the middle.
 pub(super) fn one_line(error: &str) -> String {
     let mut chars: Vec<char> = error.trim().chars().map(|it| if it.is_control() { ' ' } else { it }).collect();
     if chars.len() > MAX_ERROR_CHARS {

@@ -10,9 +10,10 @@ use super::{DEFAULT_DEADLINE_MS, RevisionRef, RolloutSpec};
 use crate::domains::services::{DeviceId, Phase};
 use serde::{Deserialize, Serialize};
 
-/// No service has this in its name.
+/// Marks the key of a release command. No service name can contain this suffix.
 const KEY_SUFFIX: &str = ":release";
-/// The outcome counts as unknown once the device has been silent for this long. An agent's restart is shorter.
+/// A release command's outcome counts as unknown once its device has been silent for this long. Restarting an agent
+/// takes less time.
 const SILENCE_MS: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,12 +64,13 @@ impl Release {
         Self { revision, state: ReleaseState::Waiting, device: None }
     }
 
-    /// Whether it has succeeded for this version, or for one with the same container.
+    /// Whether the release command has succeeded for this version, or for one with the same container.
     pub(super) fn covers(&self, revision: &RevisionRef) -> bool {
         self.state == ReleaseState::Succeeded && is_same_release(&self.revision, revision)
     }
 
-    /// `None` while it may still succeed. The error completes "the release command ...", and is the same in every cloud.
+    /// The outcome of the release command; `None` while it may still succeed. The error completes the sentence "the
+    /// release command ...", and is the same in every cloud.
     fn outcome(&self, inputs: &Inputs<'_>, unchanged_ms: u64) -> Option<Result<(), String>> {
         let deadline_ms = inputs.wanted.definition.deadline_ms.unwrap_or(DEFAULT_DEADLINE_MS);
         let deadline = format!("within the deadline of {} s", deadline_ms.div_ceil(1_000));
@@ -114,8 +116,8 @@ impl RolloutSpec {
             && self.release.as_ref().is_some_and(|it| !it.covers(&self.target))
     }
 
-    /// Takes the release command one step further. A command that runs is waited for even if its version has been superseded, so two
-    /// never run at once.
+    /// Advances the release command by one step. It waits for a running command even if that command's version has been
+    /// superseded, so two never run at once.
     pub(super) fn run_release(&mut self, inputs: &Inputs<'_>, unchanged_ms: u64, why: &mut Vec<String>) -> Gate {
         let wanted = RevisionRef::of(inputs.wanted);
         let is_needed = self.needs_release(inputs, &wanted);
@@ -161,7 +163,8 @@ impl RolloutSpec {
         Gate::Closed
     }
 
-    /// A version needs no run if it changes no container, or differs from one that needs none only in the values of its secrets.
+    /// Whether a version still needs its release command. It does not if it has the same container as a released
+    /// version, or differs from one only in the values of its secrets.
     fn needs_release(&self, inputs: &Inputs<'_>, wanted: &RevisionRef) -> bool {
         let mut running = self.stable.iter().chain(Some(&self.target).filter(|_| !self.awaits_release()));
         let is_released =

@@ -1,5 +1,5 @@
-//! Computes the next version of a rollout. Every choice goes by device name, and every timer only runs out, so two clouds that receive
-//! the same reports come to the same result.
+//! Computes the next version of a rollout. Ties are broken by device name, and timers only expire, so two clouds that
+//! receive the same reports reach the same result.
 //!
 //! A healthy replica leaves DNS only while another one is in service, and stops only if that still holds after the TTL. The exception
 //! is a single replica without a spare device, which is replaced in place.
@@ -12,28 +12,31 @@ use super::{
 use crate::domains::services::DeviceId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An outdated replica is replaced out of turn once it has not been healthy for this long. An agent's restart is shorter.
+/// An outdated replica is replaced out of turn once it has been unhealthy for this long. Restarting an agent takes less
+/// time.
 const UNHEALTHY_MS: u64 = 5_000;
 /// A replica that keeps failing for this long is moved.
 const FAILING_MS: u64 = 30_000;
-/// The longest wait for something that may never come: an endpoint that the register refuses, or a further replica of a move.
+/// The maximum wait for something that may never come: an endpoint that the register refuses, or another replica of a
+/// move.
 const PATIENCE_MS: u64 = 60_000;
 /// After this long without progress, devices that the service has left are tried again.
 const RETRY_DEVICES_MS: u64 = 600_000;
 const MAX_FAILING_DEVICES: usize = 32;
 
-/// What one cloud wants for a service now.
+/// One cloud's decision about a service's rollout.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Decision {
     pub next: RolloutSpec,
-    /// How `next` differs, for the object's history.
+    /// A description of how `next` differs from the current rollout, for the object's history.
     pub why: String,
     /// Devices that placement should move the service away from.
     pub avoid: BTreeSet<DeviceId>,
     /// Every live replica keeps failing, so a move would not help.
     pub all_fail: bool,
-    /// Nothing is under way and no timer matters, so the same inputs will give the same decision at any later time.
+    /// Whether nothing is in progress and no timer is running, so that the same inputs give the same decision at any
+    /// later time.
     pub is_steady: bool,
 }
 
@@ -51,7 +54,8 @@ impl RolloutSpec {
         Self { target, stable: None, failure: None, replicas, failing: BTreeSet::new(), release, failed_rotation: None }
     }
 
-    /// Call it at least once a second unless the last decision was steady, and always with the same timers.
+    /// Decides the rollout's next version. Call this at least once a second unless the last decision was steady, and
+    /// always with the same timers.
     pub fn decide(&self, inputs: &Inputs<'_>, timers: &mut Timers) -> Decision {
         let (views, unchanged_ms) = timers.observe(self, inputs);
         let mut step = Step { now: self, next: self.clone(), inputs, views: &views, unchanged_ms, why: Vec::new() };
@@ -69,7 +73,7 @@ struct Step<'a> {
     now: &'a RolloutSpec,
     next: RolloutSpec,
     inputs: &'a Inputs<'a>,
-    /// Of the replicas in `now`.
+    /// The view of each replica of the current rollout, `now`.
     views: &'a BTreeMap<DeviceId, View>,
     unchanged_ms: u64,
     why: Vec<String>,
@@ -109,14 +113,15 @@ impl<'a> Step<'a> {
         (latest.version, &latest.secrets) != (wanted.version, &wanted.secrets)
     }
 
-    /// A changed secret goes to the version that runs. The declared one has failed, and is not tried again.
+    /// Rolls out changed secrets to the stable version, because the declared version has failed and is not tried again.
     fn rotate(&mut self, rotated: &RevisionRef, wanted: RevisionRef) {
         self.why.push(format!("rolling out changed secrets to version {}", rotated.version));
         self.next.target = rotated.clone();
         self.next.failure.iter_mut().for_each(|failure| failure.revision = wanted.clone());
     }
 
-    /// The service or a secret has changed. A rollout under way is abandoned, and `stable` stays the revision to revert to.
+    /// Makes the declared revision the target, after the service or a secret has changed. A rollout in progress is
+    /// abandoned, and `stable` stays the revision to revert to.
     fn retarget(&mut self) {
         let (wanted, next) = (RevisionRef::of(self.inputs.wanted), &mut self.next);
         if wanted.id != next.target.id {
@@ -126,13 +131,14 @@ impl<'a> Step<'a> {
         let revisions = next.replicas.values_mut().map(|replica| &mut replica.revision).chain(&mut next.stable);
         revisions.filter(|revision| revision.id == wanted.id).for_each(|revision| *revision = wanted.clone());
         self.why.push(format!("rolling out version {}", wanted.version));
-        // The record of a successful run stays, so that this version does not get another after a failure.
+        // Keep the record of a successful release command, so that this version does not run it again after a failure.
         next.release =
             next.release.take().filter(|it| it.covers(&wanted)).map(|it| Release { revision: wanted.clone(), ..it });
         (next.target, next.failure, next.failed_rotation) = (wanted, None, None);
     }
 
-    /// One fault ends a trial. A first version has nothing to revert to, and has failed once it works nowhere.
+    /// Returns the reason why the target has failed, if it has. One faulty replica fails an update. A first version has
+    /// nothing to revert to, so it fails only if it fails on every live device.
     fn fault(&self) -> Option<String> {
         let is_first = self.now.stable.is_none() && self.now.failure.is_none();
         let fails_everywhere = || self.live().all(|(_, view)| view.condition == Condition::Failing);
@@ -211,7 +217,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// An outdated replica that does not work goes first. One on a dead device is left alone, because it may still serve.
+    /// Replaces a broken outdated replica before the others. A replica on a dead device is left alone, because it may
+    /// still serve.
     fn replace_if_broken(&mut self, device: &DeviceId, view: &View) {
         let is_broken = matches!(view.condition, Condition::Starting | Condition::Failing);
         match self.now.is_outdated(device) {
@@ -247,7 +254,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A replica that is no longer placed serves until its successors are in DNS.
+    /// Takes a replica that is no longer placed out of DNS, but lets it serve until its successors are in DNS.
     fn retire(&mut self, device: &DeviceId, view: &View) {
         let is_coming = |other: &DeviceId| match self.views.get(other) {
             Some(view) => {
@@ -279,7 +286,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A trial succeeds without its dead devices. They are updated when they return.
+    /// Marks the target as stable once it has proven itself. Dead devices do not delay this; they are updated when they
+    /// return.
     fn finish(&mut self) {
         let is_current = |device: &DeviceId| !self.now.is_outdated(device) && self.is_in_service(device);
         let is_unwatched =
@@ -312,7 +320,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A device stays marked after the service has left it, so that a move does not alternate between two bad devices.
+    /// Updates the set of failing devices. A device stays in it after the service has left, so that moves do not
+    /// alternate between two bad devices.
     fn note_failing(&mut self) {
         let is_well =
             self.inputs.placed.iter().all(|device| self.is_in_service(device) && !self.now.failing.contains(device));
@@ -334,7 +343,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Failing replicas move only if another one shows that the service can work. A single replica gets one try on another device.
+    /// Returns the devices to move away from, and whether all replicas fail. Failing replicas move only if a healthy
+    /// one shows that the service can work. A single replica gets one try on another device.
     fn moves(&self) -> (BTreeSet<DeviceId>, bool) {
         let (failing, is_single) = (&self.now.failing, self.inputs.is_movable_single);
         let works = |(device, view): (&DeviceId, &View)| {
@@ -369,7 +379,7 @@ impl<'a> Step<'a> {
         })
     }
 
-    /// Whether it serves before and after this step, and has got its endpoints.
+    /// Whether the replica serves both before and after this step, and has its DNS endpoints.
     fn is_listed(&self, device: &DeviceId, view: &View) -> bool {
         let has_endpoints = !matches!(view.dns, Dns::Absent | Dns::Changing) || view.stage_ms >= PATIENCE_MS;
         has_endpoints && [self.now.stage(device), self.next.stage(device)] == [Some(Stage::Serving); 2]
@@ -389,7 +399,7 @@ impl<'a> Step<'a> {
         self.views.keys().any(|other| other != device && self.is_in_service(other)) || mutant!(LastReplicaIsUpdated)
     }
 
-    /// Whether another placed device could ever serve in its place.
+    /// Whether another placed device could ever serve in this device's place.
     fn has_alternative(&self, device: &DeviceId) -> bool {
         let is_watched = |other: &DeviceId| self.views.get(other).is_none_or(|it| it.condition != Condition::Unwatched);
         self.inputs.placed.iter().any(|other| other != device && is_watched(other))
