@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn the_kernel_ends_all_members() {
         let Some(group) = Group::create() else {
-            return eprintln!("skipped: this process may make no control group");
+            return tercet_needs::Need::Cgroup.skip("this process cannot create a control group");
         };
         let mut member = Command::new("sleep").arg("600").spawn().unwrap();
         let mut other = Command::new("sleep").arg("600").spawn().unwrap();

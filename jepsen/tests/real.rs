@@ -5,6 +5,7 @@ use jepsen::history::What;
 use jepsen::real::{Options, Progress, run};
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_needs::Need;
 use tercet_tests::slots;
 
 const NEMESES: [&str; 4] = ["kill-leader", "pause-cloud", "isolate-leader", "power-cut-all"];
@@ -21,7 +22,8 @@ fn nothing_acknowledged_is_lost_when_leaders_die_links_break_and_power_fails() {
     let options = Options { seed, time: Duration::from_secs(1), nemeses, out: folder.path().to_owned() };
     let report = run(&options, &Arc::new(Progress::default())).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
     for (name, why) in &report.skipped {
-        eprintln!("skipped {name}: {why}");
+        let need = if *name == "power-cut-all" { Need::LoopDevices } else { Need::Namespaces };
+        need.skip(format!("{name} needs {why}"));
     }
     let failures: Vec<_> = report.judged.iter().filter(|judged| judged.verdict.fails()).collect();
     if !failures.is_empty() {

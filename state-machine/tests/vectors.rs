@@ -77,12 +77,11 @@ fn the_published_vectors_are_what_this_build_writes() {
 /// The independent verifier in Python knows only docs/PROTOCOL.md.
 #[test]
 fn the_independent_check_agrees_with_the_vectors() {
-    if std::process::Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("skipped: python3 is not installed, so docs/vectors/check.py cannot run");
+    if tercet_needs::Need::Python.lacks("python3") {
         return;
     }
     let run = std::process::Command::new("python3").arg(folder().join("check.py")).output();
-    let run = run.expect("python3 starts, it just did");
+    let run = run.expect("python3 starts");
     let (out, err) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
     assert!(run.status.success(), "check.py refuses the vectors:\n{out}{err}");
     assert!(out.contains("certificate") && out.contains("evidence"), "check.py checked too little:\n{out}");

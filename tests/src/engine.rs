@@ -44,8 +44,7 @@ pub struct Engine {
 impl Engine {
     /// So many engines; `None`, and a word why, where this machine cannot run any.
     pub fn some<const N: usize>() -> Option<[Self; N]> {
-        if Command::new("dockerd").arg("--version").output().is_err() {
-            eprintln!("skipped: no dockerd here; .ci/setup installs it");
+        if tercet_needs::Need::Docker.lacks("dockerd") {
             return None;
         }
         let image = image();
@@ -54,7 +53,7 @@ impl Engine {
             match Self::start(&image, dockerd) {
                 Ok(engine) => engines.push(engine),
                 Err(why) => {
-                    eprintln!("skipped: dockerd does not run here: {why}");
+                    tercet_needs::Need::Containers.skip(format!("dockerd does not run here: {why}"));
                     return None;
                 }
             }
@@ -64,10 +63,11 @@ impl Engine {
 
     /// Podman's service for Docker's API; `None`, with a message, where it does not run.
     pub fn podman() -> Option<Self> {
-        let installed =
-            Command::new("podman").arg("--version").output().map_err(|_| ".ci/setup installs it".to_owned());
-        let started = installed.and_then(|_| Self::start(&image(), podman));
-        started.inspect_err(|why| eprintln!("skipped: Podman does not run here: {why}")).ok()
+        if tercet_needs::Need::Podman.lacks("podman") || tercet_needs::Need::Docker.lacks("docker") {
+            return None;
+        }
+        let started = Self::start(&image(), podman);
+        started.inspect_err(|why| tercet_needs::Need::Containers.skip(format!("Podman does not run here: {why}"))).ok()
     }
 
     fn start(image: &Path, daemon: fn(&Path) -> Command) -> Result<Self, String> {

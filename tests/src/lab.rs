@@ -39,14 +39,16 @@ impl Lab {
             command.args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
             command
         };
-        let check = format!("for it in {}; do command -v $it || exit; done", needed.join(" "));
-        if !unshare().args(["sh", "-c", &check]).output().is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: it needs root and {}; .ci/setup installs them", needed.join(", "));
+        if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
+            tercet_needs::Need::Namespaces.skip("this process cannot create namespaces");
+            return None;
+        }
+        if needed.iter().any(|program| tercet_needs::Need::LabPrograms.lacks(program)) {
             return None;
         }
         let (programs, _slot) = (programs::folder(), slots::large());
         let folder = tempfile::Builder::new().prefix("tercet-lab-").tempdir().unwrap();
-        // A shell is the first process, because it reaps orphans.
+        // A shell is the first process, because it reaps orphans. The test inherits `TERCET_SKIPS`, so its skips are recorded.
         let status = unshare()
             .args(["bash", "-c", "\"$@\" & wait $!", "lab"])
             .arg(std::env::current_exe().unwrap())

@@ -17,8 +17,7 @@ pub struct StandIn {
 impl StandIn {
     /// It is honest at first. `None` without Python.
     pub fn start(cluster: &Cluster, node: &str) -> Option<Self> {
-        if Command::new("python3").arg("--version").output().is_err() {
-            eprintln!("skipped in part: python3 is not installed");
+        if tercet_needs::Need::Python.lacks("python3") {
             return None;
         }
         let [lie, real, context] = ["lie", "context.toml", "lying.toml"].map(|name| cluster.data_dir().join(name));

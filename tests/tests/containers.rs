@@ -32,7 +32,7 @@ impl Device {
 
     fn on(engine: Option<Engine>) -> Option<Self> {
         if !Path::new(BUSYBOX).exists() {
-            eprintln!("skipped: no static busybox here; .ci/setup installs it");
+            tercet_needs::Need::Busybox.skip("busybox is not installed");
             return None;
         }
         let mut device = Self { engine: engine?, agent: None, cluster: Cluster::small() };

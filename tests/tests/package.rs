@@ -18,8 +18,7 @@ fn the_archive_and_the_debian_package_run_a_cluster_where_they_are_unpacked() {
     run(Command::new("tar").arg("-xzf").arg(made(&out, ".tar.gz")).args(["--strip-components=1", "-C"]).arg(&unpacked));
     works(&unpacked, &folder.path().join("first"));
 
-    if Command::new("dpkg-deb").arg("--version").output().is_err() {
-        eprintln!("skipped: without dpkg-deb there is no Debian package");
+    if tercet_needs::Need::Dpkg.lacks("dpkg-deb") {
         return;
     }
     let unpacked = folder.path().join("deb");

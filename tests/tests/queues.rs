@@ -4,7 +4,6 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 use tercet_tests::process::{is_alive, signal};
 use tercet_tests::wait::check;
@@ -154,8 +153,8 @@ fn a_plan_refuses_another_guarantee_as_the_clouds_would() {
 
 #[test]
 fn commits_that_three_clouds_publish_reach_every_consumer_parents_first() {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/events/etcd-commits.ndjson");
-    let Ok(text) = fs::read_to_string(&data) else { return eprintln!("skipped: {} is absent", data.display()) };
+    let Some(data) = tercet_needs::shared("events/etcd-commits.ndjson") else { return };
+    let text = fs::read_to_string(data).unwrap();
     let mut commits: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     // The file is a part of a history, and nobody publishes the rest.
     let all: BTreeSet<String> = commits.iter().map(|commit| commit["id"].as_str().unwrap().to_owned()).collect();

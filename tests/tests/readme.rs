@@ -125,8 +125,8 @@ fn the_examples_of_the_audit_log_run_as_typed() {
 
 #[test]
 fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return eprintln!("skipped: python3 is not installed");
+    if tercet_needs::Need::Python.lacks("python3") {
+        return;
     }
     let expected = [
         "{'amount': 19.99}",
@@ -262,8 +262,8 @@ fn the_readme_links_to_every_page() {
 
 #[test]
 fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
-    if Command::new("age").arg("--version").output().is_err() {
-        return eprintln!("skipped: age is not installed; .ci/setup installs it");
+    if tercet_needs::Need::Age.lacks("age") {
+        return;
     }
     let page = read("docs/backup.md");
     let example =

@@ -146,7 +146,7 @@ fn parent(pid: i32) -> i32 {
 #[test]
 fn what_changed_its_user_ends_whichever_two_of_its_watchers_are_killed() {
     if !nix::unistd::getuid().is_root() {
-        return eprintln!("skipped: only root can change its user");
+        return tercet_needs::Need::Root.skip("only root can change its user");
     }
     let cluster = Cluster::small();
     let cli = cluster.cli();

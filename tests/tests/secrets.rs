@@ -68,8 +68,8 @@ fn until_logged(cli: &Cli, agent: &Process, text: &str) -> String {
 
 #[test]
 fn a_container_gets_its_secrets_and_its_logs_show_none_of_them() {
-    if !Path::new(BUSYBOX).exists() || Command::new("docker-registry").arg("--version").output().is_err() {
-        return eprintln!("skipped: busybox-static or docker-registry is not installed");
+    if tercet_needs::Need::Busybox.lacks(BUSYBOX) || tercet_needs::Need::Registry.lacks("docker-registry") {
+        return;
     }
     let Some([engine]) = Engine::some::<1>() else { return };
     let mut cluster = Cluster::small();

@@ -208,8 +208,8 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
 
 #[test]
 fn nodes_look_addresses_up_in_the_databases_that_they_are_given() {
-    let database = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data/geo/GeoIP2-Enterprise-Test.mmdb");
-    let Ok(database) = std::fs::read(database) else { return eprintln!("skipped: ../shared is not there") };
+    let Some(database) = tercet_needs::shared("geo/GeoIP2-Enterprise-Test.mmdb") else { return };
+    let database = std::fs::read(database).unwrap();
     let cluster = Cluster::small();
     let (cli, folder, file) = (cluster.cli(), cluster.data_dir().join("geo"), cluster.scratch().join("device.toml"));
     std::fs::create_dir(&folder).unwrap();

@@ -23,7 +23,7 @@ fn python() -> Option<PathBuf> {
         Command::new(python).args(["-c", import]).output().is_ok_and(|output| output.status.success())
     });
     if found.is_none() {
-        eprintln!("skipped: no python3 with the packages of tests/stock/requirements.txt");
+        tercet_needs::Need::OpenApi.skip("the client generator is not installed");
     }
     found
 }
@@ -64,8 +64,7 @@ fn the_description_is_valid_and_a_generated_client_submits_waits_and_reads() {
 
 #[test]
 fn promtool_finds_no_fault_with_the_metrics() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        eprintln!("skipped: no promtool, which Debian's package prometheus has");
+    if tercet_needs::Need::Promtool.lacks("promtool") {
         return;
     }
     let cluster = Cluster::small();

@@ -64,11 +64,7 @@ fn named(cluster: &Cluster, nodes: u16, zones: &str) -> (Process, u16) {
 }
 
 fn has_bind() -> bool {
-    let found = ["dig", "named"].iter().all(|program| Command::new(program).arg("-v").output().is_ok());
-    if !found {
-        eprintln!("skipped: no dig or no BIND here; .ci/setup installs them");
-    }
-    found
+    !(tercet_needs::Need::Bind.lacks("dig") || tercet_needs::Need::Bind.lacks("named"))
 }
 
 /// BIND as the primary server of the zone. Its policy refuses updates of `denied.shop.example`.

@@ -210,12 +210,7 @@ fn an_event_that_came_in_one_form_is_not_written_in_the_other() {
 
 #[test]
 fn every_real_event_is_accepted_in_both_modes() {
-    let folders = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let path = folders.map(|at| at.join("shared/data/events/etcd-commits.ndjson")).find(|path| path.exists());
-    let Some(path) = path else {
-        eprintln!("skipped: no shared/data/events/etcd-commits.ndjson above this crate");
-        return;
-    };
+    let Some(path) = tercet_needs::shared("events/etcd-commits.ndjson") else { return };
     let file = std::fs::read_to_string(path).expect("readable");
     for line in file.lines() {
         let content = structured(line).expect("accepted");

@@ -256,11 +256,8 @@ fn a_service_stays_where_it_is_unless_something_is_better() {
 /// Where most of a state's power is made, by region: public figures that are no part of the project.
 #[test]
 fn regions_of_states_are_those_of_most_of_their_power_plants() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data/geo/nerc_state_shares.json");
-    let Ok(text) = std::fs::read_to_string(path) else {
-        eprintln!("skipped: {path} is not there");
-        return;
-    };
+    let Some(path) = tercet_needs::shared("geo/nerc_state_shares.json") else { return };
+    let text = std::fs::read_to_string(path).unwrap();
     let shares: serde_json::Value = serde_json::from_str(&text).unwrap();
     for (state, regions) in shares["states"].as_object().unwrap() {
         let place = RegionTable::default().locate("US", Some(state)).unwrap();

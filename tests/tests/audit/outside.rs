@@ -27,11 +27,11 @@ fn installed(path: &str) -> PathBuf {
 
 impl Outside {
     pub fn start() -> Option<Self> {
-        let has = |program: &str| Command::new(program).arg("--help").output().is_ok();
-        if !(installed("chains/installed.json").exists() && installed("python/bin/ots").exists() && has("openssl")) {
-            eprintln!(
-                "skipped: openssl, ots, bcoin or anvil is missing; tests/stock/anchors/setup installs the last three"
-            );
+        if tercet_needs::Need::Openssl.lacks("openssl") {
+            return None;
+        }
+        if !(installed("chains/installed.json").exists() && installed("python/bin/ots").exists()) {
+            tercet_needs::Need::Chains.skip("ots, bcoin or anvil is not installed");
             return None;
         }
         let folder = tempfile::tempdir().unwrap();

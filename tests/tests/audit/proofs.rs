@@ -28,14 +28,6 @@ fn submit(cli: &Cli, id: &str, wait: &str) {
     cli.run(&["event", "submit", "--id", id, "--payload", r#"{"amount":5}"#, "--wait", wait]).ok();
 }
 
-fn has(program: &str, argument: &str) -> bool {
-    let is_there = Command::new(program).arg(argument).output().is_ok();
-    if !is_there {
-        eprintln!("skipped in part: {program} is not installed");
-    }
-    is_there
-}
-
 #[track_caller]
 fn assert_refused(cli: &Cli, arguments: &[&str], why: &str) {
     let refused = cli.run(arguments).expect(3);
@@ -45,7 +37,7 @@ fn assert_refused(cli: &Cli, arguments: &[&str], why: &str) {
 /// What the command line says of a bundle, offline. The Python verifier must agree.
 fn verified(file: &str, trust: &str) -> Value {
     let verified = Cli::offline().json(&["audit", "verify", file, "--trust", trust]);
-    if has("python3", "--version") {
+    if !tercet_needs::Need::Python.lacks("python3") {
         let run =
             Command::new("python3").arg(source("../docs/vectors/check.py")).args(["bundle", file, trust]).output();
         let run = run.unwrap();
@@ -198,8 +190,11 @@ fn no_secret_is_exported(cluster: &Cluster, snapshot: &Value) {
 fn go_reproduces_the_root(cluster: &Cluster, snapshot: &Value) {
     let entries = scratch(cluster, "entries.txt");
     cluster.cli().run(&["audit", "export", "--entries", "--out", &entries]).ok();
-    if !has("go", "version") || !Path::new(GOPATH).join("src/golang.org/x/mod").exists() {
-        return eprintln!("skipped in part: Go's sumdb/tlog is not installed");
+    if tercet_needs::Need::Go.lacks("go") {
+        return;
+    }
+    if !Path::new(GOPATH).join("src/golang.org/x/mod").exists() {
+        return tercet_needs::Need::Go.skip("sumdb/tlog is not installed");
     }
     let mut go = Command::new("go");
     go.args(["run", &source("stock/tlog_root.go")]).stdin(fs::File::open(&entries).unwrap());

@@ -36,7 +36,7 @@ fn viewer(cluster: &Cluster, tenant: &str) -> String {
 
 #[test]
 fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a_cost() {
-    let Some(library) = faketime() else { return eprintln!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return tercet_needs::Need::Faketime.skip("libfaketime is not installed") };
     let mut cluster = billing_cluster();
     let cli = cluster.cli();
     for tenant in ["shop", "bank"] {
@@ -108,7 +108,7 @@ fn a_month_closes_and_its_customer_verifies_the_invoice_offline_without_seeing_a
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/vectors/check.py");
     match std::process::Command::new("python3").args([script, "invoice", &bundle, &trust]).output() {
         Ok(checked) => assert!(String::from_utf8_lossy(&checked.stdout).contains(r#""gross": "3.9""#), "{checked:?}"),
-        Err(_) => eprintln!("skipped the independent verifier: python3 is not installed"),
+        Err(_) => tercet_needs::Need::Python.skip("the independent verifier cannot run"),
     }
     let table = cli.run(&["invoice", "export", "--all", "--month", &month_text, "--format", "csv"]).ok().text();
     assert!([",acme,tax,Tax 20 % on 3.25,", ",code,usage,"].iter().all(|it| table.contains(it)), "{table}");

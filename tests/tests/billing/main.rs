@@ -6,7 +6,7 @@ mod invoices;
 mod totals;
 mod usage_files;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tercet_tests::Cluster;
 
 /// Two meters, prices for two models, and the customers `code` (silver) and `conv` (gold).
@@ -28,10 +28,5 @@ fn write(cluster: &Cluster, name: &str, contents: impl AsRef<[u8]>) -> String {
 
 /// The folder with real request traces, cloud bills and their totals, if it is beside the repository or above it.
 fn shared_usage() -> Option<PathBuf> {
-    let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("shared/data/usage"));
-    let found = folders.find(|folder| folder.is_dir());
-    if found.is_none() {
-        eprintln!("skipped: there is no ../shared/data/usage");
-    }
-    found
+    tercet_needs::shared("usage")
 }

@@ -162,7 +162,7 @@ fn validate(file: &Path) {
     let beside = || programs::folder().with_file_name("focus");
     let folder = std::env::var_os("TERCET_FOCUS").map_or_else(beside, PathBuf::from);
     if !folder.join("bin/focus-validator").exists() {
-        return eprintln!("skipped: the FOCUS validator is not installed; run tests/focus/setup");
+        return tercet_needs::Need::Focus.skip("the FOCUS validator is not installed");
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("focus/validate.py");
     let done = Command::new(folder.join("bin/python3")).arg(script).arg(file).output().unwrap();

@@ -74,7 +74,7 @@ fn bill(cluster: &mut Cluster) -> (String, &'static str) {
     let month: Month = now.to_rfc3339()[..7].parse().unwrap();
     invoice(&cli, "aws", &month.to_string(), "draft");
     let Some(library) = tercet_tests::process::faketime() else {
-        eprintln!("libfaketime is not installed, so the invoice stays a draft");
+        tercet_needs::Need::Faketime.skip("the invoice stays a draft");
         return (month.to_string(), "draft");
     };
     cluster.stop();

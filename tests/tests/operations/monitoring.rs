@@ -101,8 +101,8 @@ fn every_prometheus_rule_links_to_its_own_section() {
 
 #[test]
 fn promtool_accepts_the_rules_their_tests_and_the_dashboards_queries() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        return eprintln!("skipped: no promtool; .ci/setup installs it");
+    if tercet_needs::Need::Promtool.lacks("promtool") {
+        return;
     }
     let rule = |query: &String| json!({ "record": "panel", "expr": query.replace("$__rate_interval", "1m") });
     let groups = queries().into_iter().map(|query| json!({ "name": query, "rules": [rule(&query)] }));

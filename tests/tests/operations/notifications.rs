@@ -71,8 +71,7 @@ fn read_post(stream: &TcpStream) -> Option<(String, Value)> {
 
 /// An Alertmanager that notifies the hook `pager`, and its URL.
 fn alertmanager(cluster: &Cluster, hooks: &Hooks) -> Option<(Process, String)> {
-    if Command::new(ALERTMANAGER).arg("--version").output().is_err() {
-        eprintln!("skipped: no {ALERTMANAGER}, so only webhooks are tested; .ci/setup installs it");
+    if tercet_needs::Need::Alertmanager.lacks(ALERTMANAGER) {
         return None;
     }
     let config = json!({

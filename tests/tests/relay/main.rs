@@ -76,8 +76,8 @@ struct Run {
 }
 
 fn run(liar: &'static str) {
-    if ["python3", "curl"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
-        return eprintln!("skipped: python3 or curl is not installed");
+    if tercet_needs::Need::Python.lacks("python3") || tercet_needs::Need::Curl.lacks("curl") {
+        return;
     }
     let engine = Engine::some::<1>();
     let forged_key = SigningKey::from_seed(&[6; 32]).public().to_string();

@@ -388,8 +388,8 @@ fn an_answer_that_the_trusted_keys_do_not_prove_is_no_success(cluster: &Cluster)
 }
 
 fn a_lying_cloud_gets_nothing_past_the_proxy(cluster: &Cluster) {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return eprintln!("skipped: python3 is not installed");
+    if tercet_needs::Need::Python.lacks("python3") {
+        return;
     }
     let (data, real) = (cluster.data_dir(), cluster.url("aws-1"));
     let mut python = Command::new("python3");

@@ -120,8 +120,8 @@ fn a_challenge_counts_as_served_only_once_the_external_name_server_has_it() {
 
 #[test]
 fn the_manuals_scripts_get_a_certificate_from_pebble_and_each_renewal_becomes_a_version_of_its_secret() {
-    if ["pebble", "lego"].iter().any(|program| Command::new(program).arg("-h").output().is_err()) {
-        return eprintln!("skipped: no pebble or no lego here; .ci/setup installs them");
+    if tercet_needs::Need::Acme.lacks("pebble") || tercet_needs::Need::Acme.lacks("lego") {
+        return;
     }
     let shop = Shop::start();
     let (data, folder) = (shop.cluster.data_dir(), shop.cluster.scratch());

@@ -47,7 +47,7 @@ impl Browser {
         let axe = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("browser/node_modules/axe-core/axe.min.js");
         let (Ok(axe), Ok(_)) = (std::fs::read_to_string(axe), Command::new("chromedriver").arg("--version").output())
         else {
-            eprintln!("skipped: no chromedriver or no axe-core; tests/browser/setup installs them");
+            tercet_needs::Need::Browser.skip("chromedriver or axe-core is not installed");
             return None;
         };
         let profile = tempfile::tempdir().unwrap();

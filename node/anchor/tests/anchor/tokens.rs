@@ -22,8 +22,7 @@ fn authority(key: &str) -> Option<TempDir> {
 
 /// The kind of key and further options of `openssl req`, for the root, the intermediate and the signer.
 fn authority_with([root, middle, signer]: [(&str, &str); 3]) -> Option<TempDir> {
-    if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("skipped: openssl is not installed");
+    if tercet_needs::Need::Openssl.lacks("openssl") {
         return None;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -46,11 +46,7 @@ fn within(label: &str) -> String {
 }
 
 fn installed(program: &str) -> bool {
-    let found = Command::new(program).arg("-v").output().is_ok_and(|output| output.status.success());
-    if !found {
-        eprintln!("skipped: no {program} here; .ci/setup installs it");
-    }
-    found
+    !tercet_needs::Need::Bind.lacks(program)
 }
 
 /// What `dig` prints, with single spaces.

@@ -24,7 +24,7 @@ impl Moto {
     async fn start() -> Option<Self> {
         let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../python/bin/moto_server");
         if !program.exists() {
-            eprintln!("skipped: no moto here; .ci/setup installs it");
+            tercet_needs::Need::Moto.skip("moto is not installed");
             return None;
         }
         let (folder, mut command) = (tempfile::tempdir().unwrap(), Command::new(program));

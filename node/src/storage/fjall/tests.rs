@@ -21,13 +21,16 @@ fn the_names_of_files_with_large_values_are_synced_before_a_generation_counts() 
         File::create(Path::new(&dir).join("counts")).unwrap();
         return;
     }
+    if tercet_needs::Need::Strace.lacks("strace") {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let calls = folder.path().join("calls");
     let name = "storage::fjall::tests::the_names_of_files_with_large_values_are_synced_before_a_generation_counts";
     let mut strace = Command::new("strace");
     strace.args(["-f", "-y", "-e", "trace=openat,fsync", "-o"]).arg(&calls).arg(std::env::current_exe().unwrap());
     let status = strace.args(["--exact", name]).env(WATCHED, folder.path().join("state")).output();
-    let status = status.expect("strace runs; .ci/setup installs it");
+    let status = status.expect("strace runs");
     assert!(status.status.success(), "{status:?}");
     let calls = fs::read_to_string(calls).unwrap();
     let last = |what: &str, more: &str| {

@@ -21,8 +21,6 @@ mod intel;
 mod trial;
 
 use std::fmt::Debug;
-use std::io::Write;
-use std::path::Path;
 use tercet_survey::hardware::{Policy, Root, Verdict, verify};
 
 /// 1 July 2025, when all the good vectors were valid.
@@ -30,13 +28,7 @@ const NOW_MS: u64 = 1_751_328_000_000;
 const NONCE: [u8; 32] = [7; 32];
 
 fn read_shared(name: &str) -> Option<Vec<u8>> {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data");
-    if !data.is_dir() {
-        // Written past the harness, which hides what a passing test prints.
-        writeln!(std::io::stderr(), "skipped: ../shared/data/{name} is absent").ok();
-        return None;
-    }
-    Some(std::fs::read(data.join(name)).unwrap())
+    tercet_needs::shared(name).map(|path| std::fs::read(path).unwrap())
 }
 
 fn root(files: &[&[u8]]) -> Root {

@@ -245,7 +245,7 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "the test reads a reference file")]
     fn every_subdivision_of_iso_3166_2_is_accepted_by_code_and_by_name() {
         let Ok(file) = std::fs::read("/usr/share/iso-codes/json/iso_3166-2.json") else {
-            return eprintln!("skipped: the package iso-codes is absent");
+            return tercet_needs::Need::IsoCodes.skip("iso_3166-2.json is absent");
         };
         let all: Value = serde_json::from_slice(&file).expect("JSON");
         let all = all["3166-2"].as_array().expect("a list");
