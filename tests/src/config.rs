@@ -1,6 +1,6 @@
 //! Reading and changing a `cluster.toml`.
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 
 fn nodes_of(config: &mut toml::Table) -> impl Iterator<Item = &mut toml::Table> {
     let clouds = config["clouds"].as_array_mut().expect("a list of clouds").iter_mut();
@@ -20,8 +20,7 @@ pub fn set(config: &mut toml::Table, node: &str, key: &str, value: &str) {
     found.insert(key.to_owned(), toml::Value::String(value.to_owned()));
 }
 
-/// Two addresses of a machine that the system says are free.
+/// Two addresses of a machine. Their ports are reserved on every address, so a node may also listen on `0.0.0.0`.
 pub fn free_addresses(ip: IpAddr) -> [SocketAddr; 2] {
-    let listeners = [0, 1].map(|_| TcpListener::bind((ip, 0)).expect("a free port"));
-    listeners.map(|listener| listener.local_addr().expect("a bound socket has an address"))
+    [(); 2].map(|()| SocketAddr::new(ip, crate::slots::port()))
 }

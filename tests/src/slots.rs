@@ -2,10 +2,14 @@
 //! one. More would starve each other of CPU, and elections with real timers would fail spuriously.
 
 use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
 use std::time::Duration;
 
 const SLOTS: usize = 2;
 const POLL: Duration = Duration::from_millis(50);
+/// These lie below the ephemeral ports, so the kernel gives none of them to another socket by itself.
+const PORTS: Range<u16> = 21_000..23_000;
 
 /// What a cluster holds while it runs.
 #[derive(Debug)]
@@ -41,6 +45,19 @@ pub fn large() -> Slot {
 pub fn measuring() -> Option<Slot> {
     let file = file("measuring");
     file.try_lock().is_ok().then(|| Slot { _held: vec![file] })
+}
+
+/// Reserves a port on every address until this process ends. A file lock keeps other tests from drawing it.
+pub fn port() -> u16 {
+    for _ in PORTS {
+        let port = fastrand::u16(PORTS);
+        let lock = file(&format!("port-{port}"));
+        if lock.try_lock().is_ok() && TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok() {
+            std::mem::forget(lock);
+            return port;
+        }
+    }
+    panic!("no port in {PORTS:?} is free");
 }
 
 fn open(slot: usize) -> File {

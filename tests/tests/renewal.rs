@@ -4,7 +4,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
-use tercet_tests::config::{address, set};
+use tercet_tests::config::{address, free_addresses, set};
 use tercet_tests::wait::check;
 use tercet_tests::{CLOUDS, Cluster, eventually, process, programs};
 
@@ -49,7 +49,10 @@ fn a_node_with_another_address_is_ready_again_after_new_certificates() {
     assert!(cluster.stop().success());
     let file = cluster.data_dir().join("cluster.toml");
     let mut config: toml::Table = std::fs::read_to_string(&file).unwrap().parse().unwrap();
-    let port = address(&config, "gcp-1", "client_addr").port();
+    // `tercetd up` draws ports for each address separately, so another node may have the same ones. On 0.0.0.0 they would collide.
+    let [peer, client] = free_addresses(address(&config, "gcp-1", "peer_addr").ip());
+    let port = client.port();
+    set(&mut config, "gcp-1", "peer_addr", &peer.to_string());
     // A name, as people have them.
     set(&mut config, "gcp-1", "client_addr", &format!("localhost:{port}"));
     set(&mut config, "gcp-1", "listen", "0.0.0.0");
