@@ -11,7 +11,7 @@ use tercet_core::records::{Broken, Records};
 use tercet_core::register;
 use tercet_core::time::WallMillis;
 
-/// The objects that are read under one lock.
+/// The number of objects that are read under one lock.
 const PAGE: usize = 256;
 
 /// A local alert about another cloud is hidden while the register has the alert that two clouds agreed on.
@@ -33,7 +33,8 @@ pub async fn local(shared: &Shared) -> Result<Vec<Alert>, Broken> {
     Ok(local_and_silent(shared).await?.0)
 }
 
-/// The same, and the nodes whose alerts are missing because they did not answer.
+/// Returns the local alerts of all nodes of this cloud, and the nodes whose alerts are missing because they did not
+/// answer.
 pub async fn local_and_silent(shared: &Shared) -> Result<(Vec<Alert>, Vec<NodeId>), Broken> {
     let (mut shown, now) = (Vec::new(), shared.env.wall.now());
     let (alerts, silent) = shared.local_alerts().await;
@@ -64,7 +65,7 @@ pub async fn local_and_silent(shared: &Shared) -> Result<(Vec<Alert>, Vec<NodeId
     Ok((shown, silent))
 }
 
-/// Those of these agreed alerts that are active.
+/// Returns the active agreed alerts that have these names.
 pub fn named(shared: &Shared, names: Vec<String>) -> Result<Vec<Alert>, Broken> {
     let now = shared.env.wall.now();
     names.into_iter().filter_map(|name| shared.replica.read(|view| one(view.records, name, now)).transpose()).collect()

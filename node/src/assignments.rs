@@ -1,5 +1,6 @@
-//! What each device should run, as a function of the register alone. A service's rollout decides that. Without one, as for a service
-//! that has just been created, every placed device runs the current revision, unless a release command has to run first.
+//! Computes the assignments of each device from the register alone. A service's rollout decides them. Without a
+//! rollout, as for a new service, every placed device runs the current revision, unless a release command has to run
+//! first.
 
 use crate::fleet::spec;
 use std::collections::BTreeMap;
@@ -14,7 +15,8 @@ use tercet_core::{mutant, register};
 /// The most versions of a service that are searched for a deletion that its rollout has missed.
 const MAX_UNSEEN_VERSIONS: usize = 64;
 
-/// By service, or by [`release_key`] for a release command. The device stops every service that is not among these.
+/// Returns a device's assignments, keyed by service, or by [`release_key`] for a release command. The device stops
+/// every service that is not among them.
 pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<String, Assignment>, Broken> {
     let mut is_placed = BTreeMap::<String, bool>::new();
     for id in register::needing(records, &ObjectId::new(DEVICE, device.as_str()), usize::MAX)? {
@@ -85,7 +87,8 @@ pub fn wanted(records: &dyn Records, service: &str) -> Result<Option<Revision>, 
     with_current_secrets(records, service, Revision::new(object.version, definition, BTreeMap::new())).map(Some)
 }
 
-/// A deleted secret keeps the version that the revision names.
+/// Updates a revision to the current versions of its secrets. A deleted secret keeps the version that the revision
+/// names.
 pub fn with_current_secrets(records: &dyn Records, service: &str, mut revision: Revision) -> Result<Revision, Broken> {
     for name in revision.definition.secret_names() {
         let secret = register::object(records, &secret(service, name))?.filter(|secret| secret.spec.is_some());
@@ -107,7 +110,8 @@ pub fn rollout(records: &dyn Records, service: &str, wanted: &Revision) -> Resul
     Ok(Some(rollout))
 }
 
-/// `None` if the service has no such version, which is possible only after a Byzantine cloud made the register roll back.
+/// Loads the revision that a rollout names. Returns `None` if the service has no such version, which is possible only
+/// after a Byzantine cloud made the register roll back (ordering.md, "Byzantine and renewed clouds").
 pub fn revision(records: &dyn Records, service: &str, named: &RevisionRef) -> Result<Option<Revision>, Broken> {
     let id = ObjectId::new(SERVICE, service);
     let definition = definition(&id, register::version(records, &id, named.version)?.and_then(|object| object.spec))?;

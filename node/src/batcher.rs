@@ -5,10 +5,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 pub struct Limits {
-    /// More commands in flight would only make each smaller.
+    /// The maximum number of commands in flight. More would only make each batch smaller.
     pub in_flight: usize,
     pub items: usize,
-    /// A larger item is proposed alone.
+    /// The maximum size of a batch. A larger item is proposed alone.
     pub bytes: usize,
 }
 

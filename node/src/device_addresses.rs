@@ -25,21 +25,23 @@ use tokio::time::Instant;
 const MAX_VERSIONS: usize = 256;
 /// The most devices of one agent that are observed.
 const MAX_DEVICES_OF_AGENT: usize = 16;
-/// For so long a heartbeat from the claimed address outweighs those from others. A machine may have several addresses.
+/// A heartbeat from the claimed address outweighs heartbeats from other addresses for this long, because a machine may
+/// have several.
 const MATCH_LASTS: Duration = Duration::from_secs(60);
 const LEADER_LIMIT: Duration = Duration::from_secs(1);
 
-/// What the leader knows of each device that claims an address.
+/// The leader's observations of the devices that claim their own address.
 #[derive(Default)]
 pub(crate) struct Observations(Mutex<BTreeMap<DeviceId, Observation>>);
 
 struct Observation {
     claimed: IpAddr,
-    /// When a heartbeat last came from that address, unless others have outlasted it.
+    /// When a heartbeat last came from the claimed address. A heartbeat from elsewhere clears it once `MATCH_LASTS` has
+    /// passed.
     matched: Option<Instant>,
 }
 
-/// A heartbeat's source, on its way to the leader.
+/// Tells the leader whether a device's heartbeat came from the address that the device claims.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Observe {
     device: DeviceId,
@@ -85,8 +87,8 @@ pub(crate) async fn observe(shared: &Shared, agent: &ObjectId, source: IpAddr) -
     Ok(())
 }
 
-/// A device's IP address, unless an administrator declared it. Only the version that set the address decides: an administrator who
-/// drains a device does not vouch for its address.
+/// Returns a device's IP address if the device claimed it itself, and `None` if an administrator declared it. Only the
+/// version that set the address decides: an administrator who drains a device does not vouch for its address.
 pub(crate) fn claimed(records: &dyn Records, device: &DeviceId) -> Result<Option<IpAddr>, Broken> {
     let id = ObjectId::new(DEVICE, device.as_str());
     let Some(mut setter) = register::object(records, &id)? else { return Ok(None) };
@@ -105,9 +107,9 @@ fn address_of(version: &Object) -> Option<IpAddr> {
 }
 
 fn is_by_administrator(records: &dyn Records, version: &Object) -> Result<bool, Broken> {
-    // Root keys have no name.
+    // A change without an author was signed by the root keys, which count as an administrator.
     let Some(author) = &version.by else { return Ok(true) };
-    // The same link may have named or removed the author.
+    // Check both heights, because the same link may have added or removed the author as an administrator.
     for height in [version.height, version.height.saturating_sub(1)] {
         let named = register::object_at(records, &ObjectId::new(ADMINISTRATORS, CLUSTER), height)?;
         let named = named.and_then(|named| serde_json::from_slice::<Named>(&named.spec?).ok());

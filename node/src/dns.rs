@@ -22,7 +22,8 @@ use tercet_dns::{Publisher, Server, Zone, keep_published_confirmed, publisher_en
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Beside cluster.toml. It holds secrets of other systems, so it is no object.
+/// The file of external name servers, beside cluster.toml. It is not a register object, because it holds other systems'
+/// secrets.
 const FILE: &str = "dns.toml";
 const MAX_FILE_BYTES: usize = 1 << 20;
 /// How often dns.toml is read and a port that could not be bound is tried again.
@@ -113,7 +114,8 @@ impl Listener {
     }
 }
 
-/// `None` if another node of this cluster serves the same address: nodes that share one take over from each other.
+/// Binds the DNS port. Returns `None` if another node of this cluster serves the same address: nodes that share an
+/// address take over from each other.
 async fn bind(cluster: &str, host: &str, port: u16) -> io::Result<Option<(Server, Option<UnixDatagram>)>> {
     let address = tokio::net::lookup_host((host, port)).await?.next().ok_or(ErrorKind::AddrNotAvailable)?;
     match claim(cluster, address) {
@@ -163,7 +165,8 @@ struct Publishers {
     /// The text that the tasks were started from, and the errors of its other entries.
     loaded: (String, Vec<String>),
     tasks: Vec<AbortOnDropHandle<()>>,
-    /// By publisher. They outlive a restart of the tasks, so that an edit of the file resolves nothing by itself.
+    /// The alert of each publisher. Alerts outlive a restart of the tasks, so that editing the file does not by itself
+    /// resolve one.
     server_alerts: BTreeMap<String, Arc<Alert>>,
     file_alert: Alert,
 }
@@ -175,7 +178,7 @@ impl Publishers {
         Self { shared, zones, published, loaded, tasks, server_alerts, file_alert }
     }
 
-    /// If the file cannot be read at all, the publishers that run keep running.
+    /// Reloads dns.toml. If the file cannot be read at all, the running publishers keep running.
     async fn reload(&mut self, folder: &Path) {
         let errors = read(folder).await.and_then(|text| self.load(text, folder)).unwrap_or_else(|why| vec![why]);
         let path = folder.join(FILE);
@@ -183,7 +186,8 @@ impl Publishers {
         self.file_alert.set((!errors.is_empty()).then_some(message));
     }
 
-    /// Returns the errors of single entries. Those are parsed again each time, since a missing key file may appear.
+    /// Starts the publishers in `text`, and returns the errors of single entries. While there are errors, the text is
+    /// parsed again each time, because a missing key file may appear.
     fn load(&mut self, text: String, folder: &Path) -> Result<Vec<String>, String> {
         if self.loaded.0 == text && self.loaded.1.is_empty() {
             return Ok(Vec::new());

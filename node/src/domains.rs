@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tercet_core::ids::CloudId;
 use tokio::task::JoinSet;
 
-/// What each domain keeps in this node's memory.
+/// Each domain's in-memory state on this node.
 #[derive(Default)]
 pub(crate) struct Domains {
     pub addresses: crate::device_addresses::Observations,

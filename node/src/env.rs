@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tercet_core::ids::NodeId;
 use tercet_core::time::WallMillis;
 
-/// Wall-clock time: displayed, and never decisive.
+/// A source of wall-clock time. It is displayed, and no safety decision depends on it.
 pub trait WallClock: Send + Sync + 'static {
     fn now(&self) -> WallMillis;
 }
@@ -30,7 +30,7 @@ pub trait PeerNetwork: Send + Sync + 'static {
     /// The next inbound connection, already authenticated. Failed handshakes are not reported.
     fn accept(&self) -> BoxFuture<'_, io::Result<Connection>>;
 
-    /// The certificates that this node proves itself with, and when they end. A simulated network needs none.
+    /// The certificates that authenticate this node, with their expiry times. A simulated network needs none.
     fn certificates(&self) -> Vec<CertificateEnd> {
         Vec::new()
     }
@@ -66,7 +66,7 @@ pub trait FrameSource: Send + 'static {
     fn recv(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>>;
 }
 
-/// All seams of one node.
+/// A node's interfaces to the outside world, which a simulation replaces.
 #[derive(Clone)]
 pub struct Env {
     pub wall: Arc<dyn WallClock>,

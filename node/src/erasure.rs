@@ -1,5 +1,6 @@
-//! The leader's tasks for erasure and retention: erasing what is due, learning from the other clouds what they have erased, and
-//! forgetting the ids of queues. Each node then scrubs its own files (`raft/scrub.rs`). None has a timer while it has nothing to do.
+//! The leader's tasks for erasure and retention: erasing due events, adopting the other clouds' erasure markers, and
+//! forgetting the message ids of queues. Each node then scrubs its own files (`raft/scrub.rs`). An idle task has no
+//! timer.
 
 use crate::federation::requests::CloudRequest;
 use crate::federation::{Shared, all_know};
@@ -20,7 +21,7 @@ use tercet_core::records::Broken;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The least time between two passes that find nothing to do.
+/// The minimum time between two passes that find nothing to do.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a page of waiting events of which none is due.
 const PAGE_PAUSE: Duration = Duration::from_millis(20);
@@ -33,7 +34,7 @@ const SWEEPS: u64 = 4;
 /// How long proposals may fail before that raises an alert.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
 
-/// Asks another cloud what it has of these events.
+/// Asks another cloud whether it holds each of these events, or has erased it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AskHoldings(#[serde(deserialize_with = "list::<MAX_PAGE, _, _>")] Vec<Tag>);
 
@@ -51,7 +52,7 @@ impl CloudRequest for AskHoldings {
 }
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
-    // These end only with the replica, which reports why.
+    // These tasks end only when the replica stops, and the replica reports the reason.
     let _ = tokio::join!(erase(&shared), adopt_markers(&shared), forget_ids(&shared));
 }
 
@@ -99,7 +100,8 @@ async fn erase(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// Runs whether or not this cloud knows of any order: a renewed one may not have the register yet.
+/// Adopts the other clouds' erasure markers for events whose bodies are missing here. It runs even if this cloud knows
+/// no erasure order, because a renewed cloud may not have the register yet.
 async fn adopt_markers(shared: &Shared) -> Result<(), Broken> {
     let (mut applied, mut pause) = (shared.replica.applied(), ASK_AFTER);
     loop {

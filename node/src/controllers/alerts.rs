@@ -9,16 +9,18 @@ use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::register;
 
-/// For so long all has to be well until an alert is resolved: the first time in an hour, the second time, and so on.
+/// How many seconds a problem must be absent before its alert is resolved: the first time within an hour, the second
+/// time, and so on.
 const CALM_S: [u64; 4] = [5, 60, 300, 900];
-/// Alerts for an outage of a cloud and of an endpoint. That has a slow way back of its own.
+/// The alert suffixes for an outage of a cloud (`DOWN`) and of an endpoint (`FAILS`). These alerts resolve without a
+/// delay, because failback already has one.
 pub const DOWN: &str = "down";
 pub const FAILS: &str = "fails";
 const HOUR_MS: u64 = 3_600_000;
-/// So many versions are looked at for that.
+/// How many versions of an object are searched for recent deletions.
 const VERSIONS: usize = 32;
 
-/// Something that this cloud finds wrong.
+/// An alert for a problem that this cloud observes.
 #[derive(Debug, Clone)]
 pub struct Raised {
     name: String,
@@ -35,7 +37,7 @@ impl Raised {
         Self::new(cloud, DOWN, Severity::Critical, format!("two clouds see {cloud} as down"))
     }
 
-    /// Not for what is over within so long.
+    /// Delays the alert until its problem has lasted this long.
     pub fn after(self, after: Duration) -> Self {
         Self { after, ..self }
     }
@@ -67,7 +69,7 @@ fn raise_and_resolve(round: &mut Round<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// How often an object was deleted of late.
+/// Counts how often an object was deleted within the last `within_ms`.
 pub fn deletions(round: &Round<'_>, id: &ObjectId, within_ms: u64) -> Result<usize, Broken> {
     let versions = round.replica.read(|view| register::history(view.records, id, VERSIONS))?;
     Ok(versions.iter().filter(|version| version.spec.is_none() && version.time.0 + within_ms > round.now.0).count())

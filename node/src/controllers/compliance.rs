@@ -14,13 +14,15 @@ use tercet_core::time::WallMillis;
 use tokio::time::Instant;
 
 const EVERY: Duration = Duration::from_secs(10);
-/// Longer than that: a cloud that was away is told what it missed before it believes a gap.
+/// The delay of a burn-rate alert. It exceeds the evaluation interval, so that a cloud that was unreachable receives
+/// the counts that it missed before it takes the gap for downtime.
 const GRACE: Duration = Duration::from_secs(12);
-/// For so long after its last counts a month is judged. A tier that is changed later says nothing of it.
+/// How long after its last counts a month is evaluated for credits. A later change of a tier does not affect that
+/// month.
 const CREDIT_WINDOW_MS: u64 = 3 * DAY_MS;
 const PAGE: usize = 256;
 
-/// What was found last.
+/// The compliance controller, with the results of its latest evaluation.
 #[derive(Default)]
 pub struct Compliance {
     at: Option<Instant>,
@@ -49,7 +51,7 @@ impl Compliance {
             let (objects, courses, reporting) = (round.objects, courses(round)?, reporting(round)?);
             for (name, course) in &courses {
                 match objects.fleet.services.get(name).filter(|spec| spec.image.is_some() || course.since.is_none()) {
-                    // It is gone, or nobody will count for it any more.
+                    // The service was deleted or lost its image, so no device will report counts for it.
                     None => commands.push(measured::Command::Forget { service: name.clone() }),
                     Some(service) if course.since.is_some() || reporting.contains(name) => {
                         self.judge(round, service, course)?;

@@ -8,17 +8,19 @@ use tercet_core::records::{Broken, Records};
 
 const SUBJECT: &str = "usage";
 const WHAT: &str = "future";
-/// Customers per round.
+/// The number of customers that one round searches.
 const PAGE: usize = 64;
 
 #[derive(Default)]
 pub struct FutureUsage {
     /// The cut at which the latest search began.
     cut: u64,
-    /// The months that are left to search, the earliest last, and the last customer that was searched in that one.
+    /// The months that are left to search, with the earliest last. `after` is the last customer that was searched in
+    /// that month.
     months: Vec<Month>,
     after: Option<String>,
-    /// The earliest such month, if there is one; `None` until the first search has ended.
+    /// The earliest future month with usage, if there is one. The outer `None` means that the first search has not
+    /// ended.
     found: Option<Option<Month>>,
 }
 
@@ -34,7 +36,7 @@ impl Controller for FutureUsage {
                 Some(Some(month)) => {
                     format!("some usage is dated {month}, which has not begun; see `tercet usage show --month {month}`")
                 }
-                // A new leader keeps the alert until it knows better.
+                // A new leader keeps an existing alert until its first search has ended.
                 None if round.objects.has(ALERT, &alerts::name(SUBJECT, WHAT)) => {
                     "some usage is dated in a month that has not begun".into()
                 }
@@ -61,7 +63,7 @@ impl FutureUsage {
         if let Some(&month) = self.months.last() {
             let names = billing::customers_with_usage(records, By::EventMonth, month, self.after.as_deref(), PAGE)?;
             for name in &names {
-                // Corrections cancel a counter.
+                // Corrections may have brought a counter back to zero.
                 if billing::counters(records, By::EventMonth, month, name)?.iter().any(|it| !it.sum.is_zero()) {
                     (self.months, self.found) = (Vec::new(), Some(Some(month)));
                     return Ok(());

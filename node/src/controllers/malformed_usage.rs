@@ -1,5 +1,5 @@
-//! Alerts on usage events that a meter cannot read. An alert lasts until the month closes in which the latest one was met, because a
-//! corrected event can still reach that month's invoice.
+//! Alerts on usage events that a meter cannot read. An alert lasts until the month of the latest such event is closed,
+//! because a corrected event can still reach that month's invoice.
 
 use super::{Controller, Raised, Reconciling, Round};
 use tercet_core::alerts::Severity;

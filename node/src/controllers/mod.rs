@@ -50,12 +50,12 @@ const TICK: Duration = Duration::from_millis(500);
 /// How long proposals may fail before that raises an alert.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
 
-/// What controllers work with.
+/// The dependencies that all controllers share.
 pub struct Controllers {
     pub replica: Replica,
     pub federation: Arc<Federation>,
     pub env: Env,
-    /// The folder with databases of addresses.
+    /// The directory of IP address databases.
     pub databases: Option<PathBuf>,
 }
 
@@ -66,7 +66,7 @@ trait Controller: Send {
         Vec::new()
     }
 
-    /// Adds to the round everything that should be so now, not only what has changed. It must not wait for the network.
+    /// Adds the complete desired state to the round, not only its changes. It must not wait for the network.
     fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a>;
 
     /// Called while this cloud is cut off from both others, when its probes say nothing about them.
@@ -82,27 +82,28 @@ struct Round<'a> {
     env: &'a Env,
     objects: &'a ObjectCache,
     reports: &'a Reports,
-    /// Since the round before; everything, in the first one.
+    /// The objects that have changed since the previous round. In the first round, these are all objects.
     changed: &'a [ObjectId],
-    /// No object, no device's report and no rollout's result has changed since the round before, so earlier results still hold.
+    /// Whether no object, device report or rollout result has changed since the previous round, so that earlier results
+    /// still hold.
     is_unchanged: bool,
     now: WallMillis,
-    /// Objects as they should be. Each takes effect once two clouds want the same.
+    /// The desired state of objects. Each entry takes effect once two clouds propose it.
     desired: Vec<Desired>,
     /// Every current problem. An alert that is not among these is resolved.
     alerts: Vec<Raised>,
     /// Commands for this cloud's own Raft log.
     commands: Vec<Command>,
-    /// By service, for those that have a rollout. It is kept from round to round.
+    /// The current rollout of each service that has one. The map is kept from round to round.
     rollouts: &'a mut BTreeMap<String, rollouts::Current>,
-    /// By endpoint, for those that answered this cloud's latest probe.
+    /// The answer of each endpoint that responded to this cloud's latest probe.
     answers: BTreeMap<String, probes::Answered>,
     /// Whether a controller needs the next round even if no object changes.
     is_active: bool,
 }
 
 impl Controllers {
-    /// Without external name servers.
+    /// Runs the controllers without tracking external name servers.
     #[cfg(test)]
     pub async fn run(self) {
         self.run_with(Published::default()).await;
@@ -112,7 +113,8 @@ impl Controllers {
         tokio::join!(self.run_while_leading(&published), unapplied::run(&self.replica));
     }
 
-    /// In the order in which they run. `Alerts` comes last, because it reconciles what the others raised.
+    /// Creates the controllers in the order in which they run. `Alerts` is last, because it reconciles the alerts of
+    /// the others.
     fn controllers(&self, published: &Published) -> Vec<Box<dyn Controller>> {
         vec![
             Box::new(survey::Survey::new(self.databases.clone())),
@@ -144,7 +146,7 @@ impl Controllers {
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(|now| !now.is_leader) => {}
-                // The replica has stopped, and says why.
+                // `lead` returns only if the replica has stopped, and the replica reports the reason.
                 _ = self.lead(published) => return,
             }
         }
@@ -192,7 +194,7 @@ impl Controllers {
             earlier_reports = Some(reports);
             let mut blocked = None;
             for command in moved.into_iter().chain(commands) {
-                // What is still wanted is proposed again, by this leader or the next.
+                // After a failure, this leader or the next proposes the remaining desired state again.
                 blocked = match self.federation.is_upgraded().await {
                     true => self.replica.propose(None, &command).await.err().map(|error| error.to_string()),
                     false => Some("a node of this cloud runs an older version; finish the upgrade".to_owned()),

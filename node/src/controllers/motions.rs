@@ -17,15 +17,16 @@ use tercet_core::register::motion::{LIFE_MS, MAX_WISHES, Motion, Wish};
 use tercet_core::wire::sha256;
 use tokio::time::Instant;
 
-/// After a motion that came to nothing; it doubles. A cloud that comes to agree later writes one of its own.
+/// The pause before a motion that no other cloud agreed to is repeated. It doubles each time. A cloud that agrees later
+/// writes its own motion, so it need not wait for the pause.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(86_400);
-/// For so long what another cloud said counts as what it sees now.
+/// For this long, another cloud's motion counts as that cloud's current observation.
 const FRESH_MS: u64 = 5_000;
-/// What is not wanted for so long is forgotten.
+/// The backoff state of a proposal is forgotten once no controller has wanted it for this long.
 const MEMORY: Duration = Duration::from_secs(600);
 
-/// How an object should be.
+/// The desired state of one object.
 #[derive(Debug, Clone)]
 pub struct Desired {
     id: ObjectId,
@@ -45,19 +46,19 @@ impl Desired {
         Self { id: ObjectId::new(kind, name), spec: None, why: why.into(), after: Duration::ZERO, is_lasting: false }
     }
 
-    /// For what does not change by the second.
+    /// Marks a desired state that rarely changes, so that an older matching motion of another cloud still counts.
     pub fn lasting(self) -> Self {
         Self { is_lasting: true, ..self }
     }
 
-    /// Only once it was wanted in every round for so long.
+    /// Delays the proposal until the state has been desired in every round for this long.
     pub fn after(self, after: Duration) -> Self {
         Self { after, ..self }
     }
 }
 
-/// Takes the objects out of the round that need register rules which this cloud cannot learn yet, so that they hold up no others.
-/// Returns one of them.
+/// Removes from the round the objects that need register rules which this cloud cannot adopt yet, so that they block no
+/// others. Returns one of the removed objects.
 pub async fn hold_back(round: &mut Round<'_>) -> Result<Option<ObjectId>, Broken> {
     if round.replica.read(|view| view.state.register().learnt_rules(view.records))? == register::RULES {
         return Ok(None);
@@ -89,7 +90,8 @@ pub async fn hold_back(round: &mut Round<'_>) -> Result<Option<ObjectId>, Broken
 
 #[derive(Default)]
 pub struct Motions {
-    /// By object, the version to replace and the spec.
+    /// The timers of each pending proposal, keyed by its object, the version that it replaces, and the hash of its
+    /// spec.
     open: BTreeMap<(ObjectId, Option<Hash>, Option<Hash>), Open>,
     last_round: Option<Instant>,
 }
@@ -102,12 +104,15 @@ struct Open {
 }
 
 impl Motions {
-    /// After a proposal that failed.
+    /// Resets the timers after a Raft proposal has failed, so that all pending motions are written again without their
+    /// backoff.
     pub fn write_again(&mut self) {
         self.open.values_mut().for_each(|open| open.write_at = None);
     }
 
-    /// What is to be proposed now.
+    /// Returns the commands that write, or vote for, the motions that are due in this round. A cloud votes only for an
+    /// operation that it wants itself (PROTOCOL.md, "The register"); otherwise one faulty cloud could change objects
+    /// alone.
     pub fn due(&mut self, round: Round<'_>) -> Result<Vec<Command>, Broken> {
         let Round { replica, objects, now: at, desired, .. } = round;
         let turn = replica
@@ -125,7 +130,8 @@ impl Motions {
             let open = self.open.entry((id.clone(), replaces, wanted)).or_insert(new);
             if Some(std::mem::replace(&mut open.seen, now)) != last_round {
                 open.since = now;
-                // What is seen anew is said anew. What lasts only waited for its turn.
+                // The state is desired again after a gap. That is a new observation, so shorten its backoff. A lasting
+                // state keeps its backoff, because it was only waiting for its turn in a round.
                 if !is_lasting {
                     open.write_at = open.write_at.min(Some(now + after + FIRST_PAUSE / 4));
                 }

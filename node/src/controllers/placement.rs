@@ -17,11 +17,11 @@ use tercet_core::services::{
 };
 use tokio::time::Instant;
 
-/// After so long other devices are tried in place of those on which a service does not come up.
+/// If a service has not started on the new devices of its move after this long, other devices are tried.
 const MOVE_LIMIT_MS: u64 = 600_000;
-/// What is mended within so long calls nobody.
+/// A problem that is fixed within this time raises no alert.
 const GRACE: Duration = Duration::from_secs(20);
-/// Devices that come up together are all there before the first three of them are chosen.
+/// The delay of a first placement, so that devices that start together are all known before any are chosen.
 const SETTLED: Duration = Duration::from_secs(1);
 /// A better placement must have been available for this long before a service moves to it.
 const STEADY: Duration = Duration::from_secs(120);
@@ -43,11 +43,12 @@ pub struct Placement {
     failed: FailedSearches,
     /// Since when each service has waited for another cloud to choose the same new devices.
     waiting: BTreeMap<String, Instant>,
-    /// What the latest look at all services added to its round.
+    /// The desired objects and the alerts from the latest pass over all services. They are reused while nothing
+    /// changes.
     found: (Vec<Desired>, Vec<Raised>),
 }
 
-/// What steps depend on, beside the objects.
+/// The inputs of the planner, other than the objects.
 #[derive(Default, PartialEq)]
 struct Inputs {
     availability: Availability,
@@ -73,7 +74,7 @@ impl Placement {
     async fn place(&mut self, round: &mut Round<'_>) {
         let fleet = &round.objects.fleet;
         round.is_active |= !fleet.devices.is_empty();
-        // Only moves and choices that wait depend on the time.
+        // Only moves and pending choices depend on the time, so without them the previous results still hold.
         if round.is_unchanged && fleet.moves.is_empty() && self.waiting.is_empty() {
             round.desired.extend_from_slice(&self.found.0);
             round.alerts.extend_from_slice(&self.found.1);
@@ -121,7 +122,8 @@ impl Placement {
         }
     }
 
-    /// Goes through the services in the same order in every cloud: those that are placed first, so that no failover waits for new ones.
+    /// Computes each service's next step, in the same order in every cloud. Placed services go first, so that no
+    /// failover waits for new services.
     async fn plan(&mut self, fleet: &Fleet) {
         let Inputs { availability, services, disputed } = &self.inputs;
         let mut planner = Planner::new(fleet, availability).remembering(std::mem::take(&mut self.failed));
@@ -149,7 +151,7 @@ impl Placement {
             }
             self.steps.insert(name.clone(), step);
         }
-        // These moves can wait, so they get only the room that is left.
+        // Moves that only spread a service over clouds can wait, so they get the capacity that is left.
         self.spreads.clear();
         for (name, observed) in services.iter().filter(|(name, _)| !fleet.moves.contains_key(*name)) {
             let is_lopsided = fleet.placements.get(name).is_some_and(|placed| fleet.majority(placed).is_some());
@@ -165,7 +167,8 @@ impl Placement {
         self.failed = planner.into_failed_searches();
     }
 
-    /// Alerts at once, and moves when the better devices have been steady.
+    /// Raises an alert at once if one cloud holds a service's majority, and moves the service once the better devices
+    /// have been available for `STEADY`.
     fn spread(&self, round: &mut Round<'_>, name: &str) {
         let fleet = &round.objects.fleet;
         let Some((placed, better)) = fleet.placements.get(name).zip(self.spreads.get(name).or(fleet.moves.get(name)))
@@ -189,7 +192,7 @@ impl Placement {
         }
     }
 
-    /// Says why a replica with a volume is where the service would otherwise not be.
+    /// Raises an alert if a replica stays on its device only because its volumes pin it there.
     fn raise_pinned(&self, round: &mut Round<'_>, name: &str, observed: &Observed) {
         let fleet = &round.objects.fleet;
         let keeps_data = observed.keeps_data || fleet.definitions[name].keeps_data();
@@ -262,7 +265,7 @@ fn observe(round: &Round<'_>, name: &str, service: &ServiceSpec) -> Observed {
         let state = round.reports.state(device, name, service);
         let is_placed = fleet.placements.get(name).is_some_and(|placed| placed.contains(*device));
         match rollout.map(|rollout| (rollout.spec.stage(device), rollout.spec.is_trial())) {
-            // A planned absence raises no alert.
+            // A replica that restarts for an update counts as running, so that it raises no alert.
             Some((Some(Stage::Updating), _)) if is_placed => state.counts() || state == ReplicaState::Starts,
             // A move waits until a new version has proven itself.
             Some((Some(Stage::Updating), _) | (None, true)) if !is_placed => false,
@@ -307,7 +310,8 @@ fn has_alert(round: &Round<'_>, device: &DeviceId, what: &str) -> bool {
     round.objects.has(ALERT, &alerts::name(device.as_str(), what))
 }
 
-/// Replicas leave a device once this alert stands, so a restart of the engine moves nothing.
+/// Raises an alert for each device whose container engine does not answer. Replicas leave the device only once this
+/// alert is active, so a quick restart of the engine moves nothing.
 fn raise_without_engine(round: &mut Round<'_>) {
     let (fleet, reports) = (&round.objects.fleet, round.reports);
     for device in fleet.agents.keys().filter(|device| !fleet.drained.contains(*device)) {
@@ -325,7 +329,8 @@ fn raise_silent(round: &mut Round<'_>) {
     let fleet = &round.objects.fleet;
     for device in fleet.agents.keys().filter(|device| !fleet.drained.contains(*device)) {
         let status = round.reports.status(device);
-        // One that never reported is not there yet, unless this cloud forgot what it heard.
+        // A device that has never reported raises no alert. But an existing alert stays, because this cloud may have
+        // forgotten the device's heartbeats.
         if status == Some(Status::Stale) || (status != Some(Status::Alive) && has_alert(round, device, SILENT)) {
             let says = format!("no heartbeat from device {device}; start `tercet device run` there, or drain it");
             round.alerts.push(Raised::new(device.as_str(), SILENT, Severity::Medium, says));

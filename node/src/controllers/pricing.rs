@@ -9,9 +9,9 @@ use tercet_core::billing::{BILLING, CUSTOMER, Day, PRICE};
 use tercet_core::records::Broken;
 use tercet_core::services::kind::{CREDIT, TIER};
 
-/// A change to one of these affects every customer.
+/// A change to an object of these kinds affects every customer.
 const SHARED: [&str; 6] = [PRICING, SNAPSHOT, PRICE, BILLING, TIER, CREDIT];
-/// These are named after the one customer that they affect.
+/// An object of these kinds is named after the one customer that it affects.
 const OWN: [&str; 3] = [CUSTOMER, ADJUSTMENT, DECISION];
 /// The most customers that one round assesses, so that failovers do not wait.
 const PER_ROUND: usize = 128;
@@ -45,7 +45,7 @@ impl Pricing {
         }
         round.is_active |= !self.to_assess.is_empty();
         self.wanted.retain(|_, spec| spec.steps.last().is_some_and(|step| step.from > today));
-        // Reasons state margins, so they stay out of the motion and of its certificate.
+        // A step's reasons state profit margins, so they are left out of the motion and its certificate.
         let why = format!("automatic pricing, by snapshot {}", basis.snapshot());
         round
             .desired

@@ -15,15 +15,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
-/// An answer that takes longer is none. A handshake between continents takes three round trips.
+/// The timeout of a probe. It allows for a handshake between continents, which takes three round trips.
 const LIMIT: Duration = Duration::from_millis(1_400);
-/// Each has a connection open.
+/// The maximum number of concurrent probes, each of which holds a connection.
 const MAX_UNDER_WAY: usize = 32;
-/// From this `load` on an endpoint is busy.
+/// An endpoint that reports at least this `load` is busy.
 const BUSY: f64 = 0.9;
 /// How much of a probe's body is read.
 const MAX_BODY_BYTES: usize = 64 << 10;
-/// The words by which common health checks say that all is well, and that no request will succeed. Any other `status` is degraded.
+/// The `status` values by which common health checks report health (`HEALTHY`) and failure (`FAILING`). Any other value
+/// means degraded.
 const HEALTHY: &[&str] = &[
     "alive",
     "available",
@@ -54,10 +55,10 @@ const FAILING: &[&str] = &[
 /// The pause between probes of a replica that this cloud has never reached.
 const UNREACHABLE_PAUSE: Duration = Duration::from_secs(15);
 
-/// `None` if the probe failed.
+/// A probe as a future, which yields `None` if the probe fails.
 pub type Asking = BoxFuture<'static, Option<Outcome>>;
 
-/// What a probe found. All but `Failing` count as up.
+/// The result of a probe. Every outcome except `Failing` counts as up.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Outcome {
     /// An endpoint answered over the network.
@@ -66,7 +67,7 @@ pub enum Outcome {
     Degraded,
     /// An endpoint answered with a `status` that says that it fails.
     Failing,
-    /// It is known without a probe of an endpoint.
+    /// The subject is known to be up without a probe of an endpoint.
     Known,
     /// A replica that this cloud has never reached did not answer, but its agent says that it is healthy.
     Unreachable,
@@ -75,10 +76,10 @@ pub enum Outcome {
 /// An endpoint's answer to its latest probe.
 #[derive(Debug, Clone, Copy)]
 pub struct Answered {
-    /// When it was asked.
+    /// When the probe was sent.
     pub at: Instant,
     pub took: Duration,
-    /// The field `load` of its JSON body; 1 if its `status` is degraded.
+    /// The field `load` of the answer's JSON body; 1 if its `status` is degraded.
     pub load: Option<f64>,
 }
 
@@ -92,10 +93,10 @@ pub struct Probes {
 struct Streak {
     asked: Instant,
     under_way: u32,
-    /// When it answered last, or was asked first.
+    /// When the subject last answered. Before its first answer, this is the time of the first probe.
     heard: Instant,
     probed: Option<Probed>,
-    /// Of the latest probe, unless it failed: the outcome, when it was asked, and how long it took.
+    /// The outcome, start time and duration of the latest probe; `None` if it failed.
     latest: Option<(Outcome, Instant, Duration)>,
     was_reached: bool,
     unreachable: Option<Instant>,
@@ -110,8 +111,8 @@ impl Streak {
         self.probed.map_or(0, |probed| probed.failures)
     }
 
-    /// A subject that has just begun to fail is asked again at once. A dead machine answers nothing, so its tries overlap: three
-    /// timeouts in a row would take longer than `down_after`.
+    /// Whether the next probe should start. A subject that has just begun to fail is probed again at once. Probes of a
+    /// dead machine overlap, because three timeouts in a row would take longer than `down_after`.
     fn is_due(&self) -> bool {
         match self.under_way {
             0 => self.asked.elapsed() >= EVERY || (1..TRIES).contains(&self.failures()),
@@ -139,7 +140,8 @@ impl Streak {
 }
 
 impl Probes {
-    /// Takes the answers that came, and begins those of these probes whose turn it is. Other subjects are forgotten.
+    /// Collects the finished probes, and starts those in `all` that are due. Subjects that are not in `all` are
+    /// forgotten.
     pub fn run(&mut self, all: BTreeMap<Subject, Asking>) {
         self.known.retain(|subject, _| all.contains_key(subject));
         while let Some(Ok((subject, outcome, asked, took))) = self.under_way.try_join_next() {
@@ -159,14 +161,15 @@ impl Probes {
         }
     }
 
-    /// After a change of an endpoint, whose new address may be out of reach.
+    /// Forgets whether an endpoint was reachable. Call it when the endpoint changes, because its new address may not
+    /// be.
     pub fn forget_address(&mut self, subject: &Subject) {
         if let Some(streak) = self.known.get_mut(subject) {
             (streak.was_reached, streak.unreachable) = (false, None);
         }
     }
 
-    /// `None` before the first answer.
+    /// The result of a subject's latest probes; `None` until the first one has finished.
     pub fn probed(&self, subject: &Subject) -> Option<Probed> {
         let streak = self.known.get(subject)?;
         let failing_ms = streak.heard.elapsed().as_millis() as u64;
@@ -189,7 +192,8 @@ impl Probes {
         matches!(self.known.get(subject).and_then(|streak| streak.latest), Some((Outcome::Degraded, ..)))
     }
 
-    /// A new connection each time, as a new client would make. What it answers leads nowhere else.
+    /// Creates an HTTP probe of an endpoint. It opens a new connection each time, as a new client would, and follows no
+    /// redirects.
     pub fn endpoint(&mut self, address: &str, host: &str, probe: &Probe) -> Asking {
         let http = self.http.get_or_insert_with(|| {
             let _ = rustls::crypto::ring::default_provider().install_default();
@@ -239,12 +243,13 @@ pub fn tcp(address: SocketAddr) -> Asking {
     Box::pin(async move { TcpStream::connect(address).await.ok().map(|_| Outcome::Reached { load: None }) })
 }
 
-/// The node that serves a cloud's log proves that it still runs. A stream alone says nothing while no event passes.
+/// Creates a probe of another cloud, which dials the node that serves that cloud's log. An open stream proves nothing
+/// while no event flows through it.
 pub fn cloud(network: Arc<dyn PeerNetwork>, via: Option<NodeId>) -> Asking {
     Box::pin(async move { network.dial(via?).await.ok().map(|_| Outcome::Known) })
 }
 
-/// What is known without asking.
+/// Creates a probe whose result is already known, and that sends nothing.
 pub fn known(is_up: bool) -> Asking {
     Box::pin(std::future::ready(is_up.then_some(Outcome::Known)))
 }

@@ -1,5 +1,6 @@
-//! The rollout controller. It gathers what this cloud observes of each service with an image, and proposes the next version of its
-//! `rollout` object. The rule is in the core. This controller runs before placement and traffic, which follow [`Round::rollouts`].
+//! The rollout controller. It gathers this cloud's observations of each service with an image, and proposes the next
+//! version of its `rollout` object. The state machine crate has the rule. This controller runs before placement and
+//! traffic, which follow [`Round::rollouts`].
 
 use super::traffic::endpoint_names;
 use super::{Controller, Desired, Raised, Reconciling, Round, placement};
@@ -37,7 +38,7 @@ pub struct Rollouts {
     published: Published,
     started: Instant,
     services: BTreeMap<String, Service>,
-    /// Services that are looked at in every round. The others wait for a change.
+    /// The services that are reconciled in every round. The others wait for a change.
     unsteady: BTreeSet<String>,
     /// Rollouts without a service.
     orphans: Vec<String>,
@@ -157,13 +158,14 @@ impl Service {
         Ok(Some(Self { wanted, rollout: rollout.map(Arc::new), earlier, timers, removed }))
     }
 
-    /// A version that drops a volume may fail, and the service then returns to the one that has it.
+    /// Whether the service has volumes to keep. The stable version's count too, because a version that drops a volume
+    /// may fail and be reverted.
     fn keeps_data(&self) -> bool {
         let declared = &self.wanted.definition;
         declared.keeps_data() || self.earlier.iter().any(|it| declared.keeps_data_of(&it.definition))
     }
 
-    /// Returns whether the service is steady.
+    /// Reconciles one service's rollout, and returns whether the rollout is steady.
     fn reconcile(&mut self, round: &mut Round<'_>, name: &str, routed: &Routed<'_>, now_ms: u64, rules: u32) -> bool {
         let (objects, fleet) = (round.objects, &round.objects.fleet);
         let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
@@ -175,7 +177,7 @@ impl Service {
             inputs.release = round.reports.replica(device, &release_key(name));
             devices.insert(device.clone());
         }
-        // Older rules cannot record that it has failed.
+        // Older register rules cannot record a failed rotation of secrets, so none is tried under them.
         inputs.rotated = self.earlier.as_ref().filter(|_| rules >= RELEASES_SINCE).map(RevisionRef::of);
         round.is_active |= !devices.is_empty();
         self.removed.retain(|device, _| devices.contains(device));
@@ -194,7 +196,7 @@ impl Service {
             }
             return false;
         };
-        // Volumes do not move, and a person's choice of device stands.
+        // A single replica is not moved for an update if it has volumes, or if a person chose its device.
         let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
         let single = fleet.placements.get(name).filter(|placed| placed.len() == 1).and_then(BTreeSet::first);
         let keeps_data = self.keeps_data();
@@ -209,14 +211,14 @@ impl Service {
         raise_alerts(round, name, &rollout, decision.all_fail);
         round.is_unchanged &= round.rollouts.get(name).is_some_and(|before| before.avoid == decision.avoid);
         round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid: decision.avoid, keeps_data });
-        // An alert that is not raised in a round is resolved.
+        // A service with an alert is not steady: an alert that is not raised again in each round is resolved.
         decision.is_steady && round.alerts.len() == quiet
     }
 }
 
-/// The DNS as it concerns one service.
+/// The DNS state of the hosts that are routed to one service.
 struct Routed<'a> {
-    /// Each with its zone.
+    /// The service's hosts, each with its zone.
     hosts: &'a [(&'a str, &'a str)],
     heights: Heights,
     published: &'a Published,
@@ -263,7 +265,8 @@ fn agent<'a>(round: &Round<'a>, name: &str, device: &DeviceId) -> Agent<'a> {
     }
 }
 
-/// The search is made only while the single replica waits for its update.
+/// Whether another device can take a service's single replica. The search runs only while that replica waits for its
+/// update.
 fn has_spare(round: &Round<'_>, name: &str, rollout: &RolloutSpec, device: &DeviceId) -> bool {
     if !rollout.is_outdated(device) || rollout.stage(device) != Some(Stage::Serving) {
         return false;

@@ -24,12 +24,12 @@ use tercet_survey::addresses::{self, Databases, Found};
 use tercet_survey::hardware::{Policy, Root, Verdict, verify};
 use tokio::time::Instant;
 
-/// How often it is looked whether databases were replaced, or attestations are over.
+/// The interval between checks for replaced databases and expired attestations.
 const EVERY: Duration = Duration::from_secs(5);
-/// So many devices are surveyed in one round, and so many surveys wanted.
+/// The maximum number of devices that one round surveys, and of surveys that it proposes.
 const SLICE: usize = 512;
 
-/// A database's file, its size, and when it was written.
+/// A database file's path, size and modification time.
 type Stamp = (PathBuf, u64, Option<SystemTime>);
 
 #[derive(Default)]
@@ -43,10 +43,11 @@ pub struct Survey {
     roots: Vec<Root>,
     looked: Option<Instant>,
     due: BTreeSet<DeviceId>,
-    /// What was found, where the register says something else. They take turns, behind the one that came last.
+    /// The surveys that differ from those in the register. They are proposed round-robin, starting after the device
+    /// `last`.
     differing: BTreeMap<DeviceId, SurveySpec>,
     last: Option<DeviceId>,
-    /// The addresses that devices claim themselves, each with what heartbeats showed when it was last surveyed.
+    /// The addresses that devices claim themselves, each with whether heartbeats confirmed it at the last survey.
     claimed: BTreeMap<DeviceId, (IpAddr, Option<bool>)>,
 }
 
@@ -135,7 +136,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Whether they are other ones than before.
+    /// Reloads the address databases if their files have changed, and returns whether they had.
     async fn read_databases(&mut self) -> bool {
         let (Some(folder), known) = (self.folder.clone(), self.stamps.clone()) else { return false };
         let read = move || Some(stamps(&folder)).filter(|now| *now != known).map(|now| (open(&now), now));
@@ -161,7 +162,8 @@ impl Survey {
         Ok(SurveySpec { address: declared.address.clone().filter(|_| !found.is_empty()), found, hardware, refused })
     }
 
-    /// Whether this cloud takes the address for the device's own. Without a heartbeat, as after an election, the survey stays as it is.
+    /// Whether this cloud accepts the address as the device's own. Without a heartbeat, as after an election, the
+    /// survey stays as it is.
     fn counts(&mut self, round: &Round<'_>, device: &DeviceId, address: IpAddr) -> Result<bool, Broken> {
         let id = ObjectId::new(DEVICE, device.as_str());
         let (stored, claimed) = round.replica.read(|view| {
@@ -204,7 +206,7 @@ impl Survey {
         found
     }
 
-    /// `None` without an attestation.
+    /// Verifies a device's attestation. Returns `None` if it has none.
     fn attest(&self, round: &Round<'_>, device: &DeviceId) -> Result<Option<Result<Hardware, String>>, Broken> {
         let id = ObjectId::new(ATTESTATION, device.as_str());
         let (fed, versions) =

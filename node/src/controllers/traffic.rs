@@ -17,9 +17,10 @@ use tercet_core::services::{DeviceId, HealthCheck, Probe, Protocol, ServiceDefin
 use tercet_core::traffic::{ENDPOINT, EndpointSpec, Health, OUTAGE, OutageSpec, Subject, TRIES, Traffic};
 use tercet_core::wire::sha256;
 
-/// Three heartbeats at their default interval.
+/// The silence after which a device is suspect: three heartbeats at their default interval.
 const MISSED_HEARTBEATS: Duration = Duration::from_secs(15);
-/// A replica's returns count for this long. Those of other endpoints and of clouds count for a day.
+/// How long a replica's return from an outage lengthens its next failback. For other endpoints and for clouds it is a
+/// day.
 const REPLICA_MEMORY_MS: u64 = 3_600_000;
 
 #[derive(Default)]
@@ -68,7 +69,8 @@ fn watch(round: &mut Round<'_>, probes: &mut Probes) -> Result<(), Broken> {
 
 fn subjects(round: &Round<'_>, probes: &mut Probes) -> Result<BTreeMap<Subject, Asking>, Broken> {
     let traffic = &round.objects.traffic;
-    // With one other cloud it can say that it is back, since the third may be gone by then.
+    // A cloud counts itself as up, so that it can end its own outage with only one other cloud. The third may be down
+    // by then.
     let me = round.replica.read(|view| Ok(view.state.me().clone()))?;
     let mut all = BTreeMap::from([(Subject::Cloud(me), probes::known(true))]);
     for peer in round.federation.peers() {
@@ -86,8 +88,9 @@ fn subjects(round: &Round<'_>, probes: &mut Probes) -> Result<BTreeMap<Subject, 
     Ok(all)
 }
 
-/// A replica is up if its agent says so and this cloud's probe does not contradict that. `None` for any other endpoint, and for a
-/// replica that is updated in place: a planned absence is no outage.
+/// Creates the probe of a replica, which is up if its agent says so and this cloud's probe does not contradict that.
+/// Returns `None` for any other endpoint, and for a replica that is updated in place, because a planned restart is no
+/// outage.
 fn replica(
     round: &Round<'_>,
     subject: &Subject,
@@ -112,7 +115,7 @@ fn replica(
         Some(check) => probes::tcp(SocketAddr::new(address, check.port())),
         None => return Ok(Some(probes::known(true))),
     };
-    // A new leader has never reached a machine that died before its time.
+    // A new leader has never reached a machine that died before the election, but must still count its failed probes.
     let is_suspect =
         traffic.health(subject) == Health::Down && round.reports.silence(&device) > Some(MISSED_HEARTBEATS);
     Ok(Some(probes.replica(subject, probe, is_suspect)))
@@ -128,7 +131,8 @@ fn probeable(address: &str) -> Option<IpAddr> {
     (!is_link_local && !address.is_unspecified() && !address.is_multicast()).then_some(address)
 }
 
-/// The service's probe with the device's port in place of the container's. If that port is not published, a connection to one that is.
+/// Returns the service's probe with the device's port in place of the container's. If the probed port is not published,
+/// returns a TCP check of a published one.
 fn published_check(service: &ServiceDefinition) -> Option<HealthCheck> {
     let published = || service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     let device_port = |container: u16| match service.is_on_host_network() {
@@ -162,7 +166,7 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     };
     let next = if is_replica { Health::next_of_replica } else { Health::next };
     let (health, mut after_ms) = next(health, probed, timing, returns);
-    // Unlike a load, a status does not swing with the traffic that it moves.
+    // A degraded `status` takes effect sooner than a high load, because moving traffic cannot make it oscillate.
     let is_degraded = health == Health::Busy && probes.is_degraded(subject);
     if is_degraded {
         after_ms = after_ms.min(timing.down_after_ms);
@@ -180,8 +184,8 @@ fn observe(round: &mut Round<'_>, name: &str, subject: &Subject, probes: &Probes
     Ok(())
 }
 
-/// A service's rollout says which replicas are endpoints. Without one, a replica is an endpoint from when it runs until it is placed
-/// elsewhere.
+/// Keeps an endpoint for each serving replica of a routed service. The service's rollout says which replicas serve.
+/// Without a rollout, a replica is an endpoint from when it runs until it is placed elsewhere.
 fn follow_services(round: &mut Round<'_>, reports: &Reports) {
     let (traffic, fleet) = (&round.objects.traffic, &round.objects.fleet);
     let mut wanted = BTreeSet::<String>::new();
@@ -227,7 +231,8 @@ fn follow_services(round: &mut Round<'_>, reports: &Reports) {
     }
 }
 
-/// Two hosts can share the short hash. The second then takes a long one, so that it never replaces the first one's endpoint.
+/// Names a replica's endpoint. If two hosts share the short hash, the second takes the long one, so that it never
+/// replaces the first one's endpoint.
 fn replica_endpoint(device: &DeviceId, host: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let [short, long] = endpoint_names(device, host);
     if is_taken(&short) { long } else { short }

@@ -8,7 +8,7 @@ use tercet_core::records::Broken;
 
 const SUBJECT: &str = "usage";
 const WHAT: &str = "unpriced";
-/// Customers per round.
+/// The number of customers that one round searches.
 const PAGE: usize = 64;
 
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub struct Unpriced {
     /// The cut at which the latest search began.
     cut: u64,
     search: Option<Search>,
-    /// `None` until the first search has ended.
+    /// Whether the latest search found unpriced usage; `None` until the first search has ended.
     is_found: Option<bool>,
 }
 
@@ -48,7 +48,7 @@ impl Controller for Unpriced {
             {
                 (self.search, self.is_found) = (None, Some(is_found));
             }
-            // A new leader keeps the alert until it knows better.
+            // A new leader keeps an existing alert until its first search has ended.
             if self.is_found.unwrap_or_else(|| round.objects.has(ALERT, &alerts::name(SUBJECT, WHAT))) {
                 let says = "some usage cannot be charged, for lack of a price or a declared customer; see `tercet invoice list`";
                 round.alerts.push(Raised::new(SUBJECT, WHAT, Severity::Medium, says));

@@ -23,7 +23,8 @@ pub struct Weights {
 struct Host {
     /// Each endpoint with its share, in permille, and its halvings.
     answers: Vec<(String, u32, u8)>,
-    /// Earlier probes measured the traffic of earlier answers, which resolvers cache for the TTL.
+    /// Probes before this time are ignored. They measure the traffic of earlier DNS answers, which resolvers cache for
+    /// the TTL.
     valid_from: Instant,
     samples: BTreeMap<String, Samples>,
     /// When each endpoint's latest sample was taken.

@@ -1,4 +1,5 @@
-//! Sends parcels of message copies to another cloud, one at a time, and receives them.
+//! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
+//! receives them.
 
 use super::{Failed, QueueLeader, expect_honest, upkeep};
 use crate::federation::frames::{Answer, Question};
@@ -15,11 +16,14 @@ use tokio::time::{sleep, timeout};
 
 /// The register rules that came with queues. A node that knows them can apply a parcel.
 const QUEUE_RULES: u32 = 4;
-/// Without news the other cloud is asked so often what it has: it may have lost some.
+/// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
+/// lost some.
 const QUIET: Duration = Duration::from_secs(1);
-/// News that nobody waits for gather so long. What is acknowledged meanwhile travels without its content.
+/// New messages are batched for this long unless a publisher waits for their copies. A message that is acknowledged
+/// meanwhile is sent without its content.
 const GATHER: Duration = Duration::from_millis(50);
-/// After a parcel that got no answer; it doubles. A program that knows no queues hangs up on each.
+/// The first backoff after a parcel that got no answer. It doubles, because a version without queues closes the
+/// connection on every parcel.
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +39,7 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             let _ = connections.changed().await;
             continue;
         }
-        // As with notes: a state that may be an old one says nothing.
+        // Send nothing while this cloud's state may be a restored backup. Signing notes has the same rule.
         if !shared.is_vouched_for() || shared.is_outdated()? {
             sleep(PAUSE).await;
             continue;
@@ -58,7 +62,8 @@ pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> 
             while !has_news() && applied.changed().await.is_ok() {}
             let _ = timeout(GATHER, urgent.wait_for(|page| *page > pages)).await;
         };
-        // After a quiet while it is asked first: it will have most of what came from the third cloud.
+        // After an idle period, send no parcel but ask again first: the other cloud will already have most copies from
+        // the third.
         if is_behind()? || timeout(QUIET, news).await.is_ok() {
             // A parcel carries the remaining delays and TTLs, so downtime should be counted first.
             upkeep::await_clocks(shared, leader, None).await?;

@@ -16,16 +16,17 @@ use tercet_core::records::Broken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Requests that wait for Raft, and their bytes.
+/// The maximum number of requests that wait for Raft. `MAX_WAITING_BYTES` bounds their size.
 const MAX_WAITING: usize = 8_192;
 const MAX_WAITING_BYTES: usize = 64 << 20;
-/// Commands in Raft's hands. More would only make each smaller.
+/// The maximum number of Raft proposals in flight. More would only make each batch smaller.
 const MAX_UNDER_WAY: usize = 2;
-/// The most bytes of a command, unless it has one request. A message counts for at least a batch's share of them.
+/// The maximum size of a batch with more than one request. Each message counts as at least `FULL_BYTES / MAX_BATCH`.
 const FULL_BYTES: usize = 256 << 10;
-/// Between two looks at what is due.
+/// The minimum interval between two checks for deadlines that are due.
 const TICK: Duration = Duration::from_millis(20);
-/// Logged time goes on from the last entry when another node leads, so while anything waits for it there is one so often.
+/// The maximum time between log entries while a deadline is pending. A new leader resumes the logged time from the last
+/// entry, so this bounds the time that an election loses.
 const MAX_SILENCE_MS: u64 = 10_000;
 
 /// The leader's state, while this node leads.
@@ -53,9 +54,9 @@ pub(super) struct QueueLeader {
     pub since: Instant,
     /// How many pages of this cloud's journal each cloud has.
     pub copied: watch::Sender<[u64; CLOUDS]>,
-    /// The page that somebody waits to see copied.
+    /// The highest journal page whose replication a publisher is waiting for.
     pub urgent: watch::Sender<u64>,
-    /// Of those who wait for messages of a queue, one looks.
+    /// A lock for each queue, so that only one of its long-polling consumers watches for messages at a time.
     pub lookouts: Mutex<BTreeMap<QueueName, Arc<tokio::sync::Mutex<()>>>>,
     requests: mpsc::Sender<Pending>,
     room: Semaphore,
@@ -82,10 +83,10 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
             return;
         }
     }
-    // Before the first request, which is then already served by the current rules.
+    // Upgrade before the first request, so that the current rules already apply to it.
     upkeep::upgrade(&shared, &leader).await;
     let copying = join_all(shared.other_clouds().into_iter().map(|cloud| copies::send(&shared, &leader, cloud)));
-    // These end only with the replica, which says why.
+    // These tasks end only when the replica stops, and the replica reports the reason.
     let _ = tokio::join!(
         gather(&shared, &leader, pending),
         keep_time(&shared, &leader),
@@ -103,7 +104,7 @@ impl QueueLeader {
             Request::Settle { receipts, .. } => receipts.len() * LEAST,
             Request::Redrive { .. } | Request::Purge { .. } => FULL_BYTES,
         };
-        // Consumers make room, and are not refused for lack of it.
+        // Only publishes count against the byte limit. Consumers drain the queue, so the limit never refuses them.
         let takes = if matches!(request, Request::Publish { .. }) { bytes } else { 0 };
         let _room = self.room.try_acquire_many(takes as u32).map_err(|_| ProposeError::Overloaded)?;
         let (answer, answered) = oneshot::channel();
@@ -132,7 +133,7 @@ async fn propose_batch(shared: Arc<Shared>, leader: Arc<QueueLeader>, mut batch:
         Ok(_) => Vec::new(),
         Err(failed) => vec![Err(failed); answers.len()],
     };
-    // Whoever asked may be gone.
+    // A caller may have disconnected, so a failed send is ignored.
     answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result)));
 }
 
@@ -145,7 +146,7 @@ async fn keep_time(shared: &Shared, leader: &QueueLeader) -> Result<(), Broken> 
             Ok(due.map(|due| due.saturating_sub(view.now.0)))
         })?;
         match left {
-            // What fails is still due.
+            // If the proposal fails, the deadline is still due, and the next iteration retries.
             Some(0) => drop(leader.propose(shared, Step::Tick).await),
             Some(ms) => drop(timeout(Duration::from_millis(ms), applied.changed()).await),
             None => drop(applied.changed().await),

@@ -57,20 +57,21 @@ pub enum Task {
     Stats,
 }
 
-/// What the answer to a request waits for.
+/// The conditions that a request waits for before it is answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// Another cloud holds what was published.
+    /// Whether to wait until another cloud holds a copy of the published messages.
     pub copied: bool,
-    /// There is something to receive, within so long. It is not taken then: who asked may be gone, and asks again if not.
+    /// The long-poll time of a receive. A message that arrives meanwhile is not delivered, because the caller may have
+    /// disconnected; the caller asks again instead.
     pub poll: Duration,
-    /// Earlier deliveries, which count towards the most that is to be received as long as they last.
+    /// The receipts of earlier deliveries. While their leases last, they count towards the maximum number to receive.
     pub holding: Vec<Receipt>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Served {
-    /// The last of them did it.
+    /// The clouds that the request passed through. The last one served it.
     pub path: Vec<CloudId>,
     pub found: Found,
 }
@@ -109,7 +110,7 @@ pub enum Failed {
     Raft(#[from] ProposeError),
 }
 
-/// The replica has stopped over it, and says why.
+/// A fatal error has stopped the replica, which reports the reason. The request's outcome is unknown.
 impl From<Broken> for Failed {
     fn from(_: Broken) -> Self {
         ProposeError::OutcomeUnknown.into()
@@ -134,7 +135,7 @@ impl Task {
     }
 }
 
-/// A request on its way from a follower.
+/// A queue request that a follower forwards to its leader.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ToLeader(ForwardedRequest);
 
@@ -180,7 +181,7 @@ impl CloudRequest for ForwardedRequest {
     async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
         expect_honest(shared, from)?;
         run(shared, self).await.map_err(|failed| match failed {
-            // Who leads here means nothing to a client there.
+            // The client of another cloud cannot use this cloud's leader, so report the cloud as unreachable.
             Failed::Raft(ProposeError::NotLeader { .. } | ProposeError::NoLeader | ProposeError::Stopped) => {
                 refusal(Code::HomeUnreachable, format!("cloud {} has no leader at the moment; try again", shared.me))
             }
@@ -226,7 +227,7 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
         });
     })?;
     let (name, limit) = (request.queue.clone(), request.task.limit());
-    // A home that hangs is not waited for once there is another one.
+    // Stop waiting for a home cloud that hangs once the queue has failed over to another.
     let mut agreed = shared.replica.agreed();
     let moved = async {
         let now =
@@ -246,7 +247,8 @@ async fn run(shared: &Shared, mut request: ForwardedRequest) -> Result<Served, F
     })
 }
 
-/// A state that was put back from a backup would decide again, and maybe otherwise, whether a quorum came in time.
+/// Returns the leader's queue state, unless this cloud's state is outdated. A state restored from a backup would decide
+/// again, and maybe differently, whether a quorum came in time.
 fn leading(shared: &Shared) -> Result<Arc<QueueLeader>, Failed> {
     if shared.is_outdated()? {
         return Err(Rejection::EpochNotOpen.into());
@@ -259,7 +261,7 @@ fn honest_clouds(shared: &Shared) -> Vec<CloudId> {
     shared.connected_clouds().into_iter().filter(|cloud| expect_honest(shared, cloud).is_ok()).collect()
 }
 
-/// A cloud that is proven to lie has no say in what was delivered.
+/// Refuses a convicted cloud, which must not influence which messages count as delivered.
 fn expect_honest(shared: &Shared, cloud: &CloudId) -> Result<(), Failed> {
     match shared.replica.read(|view| Ok(view.state.is_flagged(cloud)))? {
         true => Err(refusal(

@@ -7,12 +7,13 @@ use crate::federation::requests::CloudRequest;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::route::Route;
 
-/// How 0.2.0 asks for a clock: with a request to a queue that cannot exist, which still older nodes refuse.
+/// The request by which version 0.2.0 asks for a clock. It names a queue that cannot exist, so still older nodes refuse
+/// it.
 pub(super) fn clock_request() -> ForwardedRequest {
     ForwardedRequest { queue: "system/clock".parse().expect("a valid name"), route: Route::new(0), task: Task::Stats }
 }
 
-/// `None` if the question is not about queues.
+/// Answers an older node's question about queues. Returns `None` for any other question.
 pub(crate) async fn answer(shared: &Shared, from: &CloudId, question: Question) -> Option<Answer> {
     Some(match question {
         Question::Errand(request) if request.route.path.is_empty() && *request == clock_request() => {

@@ -15,9 +15,9 @@ use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::tenants::TenantSignature;
 use tokio::time::timeout;
 
-/// So long a sender waits for other clouds to hold its messages.
+/// How long a publisher waits for other clouds to hold copies of its messages.
 const COPYING: Duration = Duration::from_secs(3);
-/// So long the next one who waits for messages leaves them to the one before.
+/// How long the next long-polling consumer waits, so that the previous one can take the messages that woke it.
 const HEAD_START: Duration = Duration::from_millis(10);
 
 pub(super) async fn serve(
@@ -76,7 +76,8 @@ async fn publish(
                 *result = Ok(Published::TimedOut { voted: ended.reached, missing: ended.missing });
             }
         }
-        // A repeat may be known from another cloud's parcel.
+        // A duplicate may have arrived in another cloud's parcel, so wait for the copies of all pages, not only this
+        // cloud's own.
         Ok(if results.contains(&Ok(Published::Accepted { new: false })) { queues.pages() } else { queues.own_pages() })
     })?;
     let genesis = &shared.directory.genesis;
@@ -84,7 +85,8 @@ async fn publish(
     if !results.iter().any(|result| matches!(result, Ok(Published::Accepted { .. }))) {
         return Ok(Found::Published { results, held_by: CloudSet::default() });
     }
-    // The next home has to learn that the quorum came in time. Of a broadcast the sender is told who is missing.
+    // A message with a quorum needs a copy, so that the next home knows that the quorum came in time. A broadcast does
+    // not fail without copies: the answer tells its sender which clouds lack one.
     let needs_copy = wants_copy || needs_quorum;
     let connected = shared.connected_clouds();
     let targets = genesis.set(connected.iter().filter(|cloud| spec.is_target(cloud)));
@@ -106,7 +108,8 @@ async fn publish(
     Ok(Found::Published { results, held_by })
 }
 
-/// Clouds vote on nothing that its tenant has not signed.
+/// Verifies the tenant's signature of a batch (PROTOCOL.md, "Tenant signatures"). The other clouds do not vote for a
+/// message without a valid one, so its quorum would time out.
 fn verified(shared: &Shared, name: &QueueName, messages: &[Content], signature: Signed) -> Result<Signed, Failed> {
     let tenant = shared.replica.read(|view| Ok(view.state.tenant(&name.tenant).cloned()))?;
     let tenant = tenant.ok_or_else(|| Rejection::UnknownTenant(name.tenant.clone()))?;

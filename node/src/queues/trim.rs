@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 /// The register rules that came with trimming. A node that knows them can serve a trimmed journal.
 const TRIM_RULES: u32 = 6;
-/// Pages gather for this long, so that trimming takes few Raft entries.
+/// Pages accumulate for this long, so that trimming takes few Raft entries.
 const DELAY: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Broken> {
@@ -17,7 +17,7 @@ pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Bro
     loop {
         copied.mark_unchanged();
         if next(read_by_all(shared, leader)?)?.is_none() {
-            // The sender is in `leader`, so it outlives this.
+            // The channel cannot close: `leader` holds its sender, and outlives this task.
             let _ = copied.changed().await;
             continue;
         }

@@ -62,7 +62,7 @@ pub(super) async fn run(shared: &Shared, leader: &QueueLeader) {
     while !upgrade(shared, leader).await {
         sleep(PAUSE).await;
     }
-    // These end only with the replica, which reports why.
+    // These tasks end only when the replica stops, and the replica reports the reason.
     let _ = tokio::join!(
         compare_clocks(shared, leader),
         drop_removed_targets(shared, leader),
@@ -70,8 +70,8 @@ pub(super) async fn run(shared: &Shared, leader: &QueueLeader) {
     );
 }
 
-/// Waits briefly while this node's clock shows downtime that is not confirmed yet, and that would pass a deadline in this queue (in
-/// any queue if `None`). Returns false if that is still so.
+/// Waits briefly while this node's clock shows downtime that no other cloud has confirmed, and that would pass a
+/// deadline in this queue (in any queue if `None`). Returns false if the downtime is still unconfirmed.
 pub(super) async fn await_clocks(
     shared: &Shared,
     leader: &QueueLeader,
@@ -114,8 +114,9 @@ async fn compare_clocks(shared: &Shared, leader: &QueueLeader) -> Result<(), Bro
     }
 }
 
-/// A cloud that lags in the register may hold messages for a target that it has not heard of yet. So the backlog is dropped only
-/// when no other cloud is ahead, and only as far as it was here before they were asked.
+/// Drops the backlog of targets that were removed from a queue. If this cloud lags in the register, it may hold
+/// messages for a target that it does not know yet. So it drops a backlog only when no other cloud is ahead, and only
+/// the messages that it held before it asked.
 async fn drop_removed_targets(shared: &Shared, leader: &QueueLeader) -> Result<(), Broken> {
     let (genesis, mut applied) = (&shared.directory.genesis, shared.replica.applied());
     loop {
