@@ -20,12 +20,12 @@ const AMBIGUOUS: &str =
     "the device's report does not identify this service; if this persists, upgrade tercet on the device";
 const RUNS_ROLES: &str = "its agent runs `tercet agent run`, which starts no services; run `tercet device run` instead";
 
-/// An object as its type has it; `None` if it is not there.
+/// Reads and decodes an object's spec. Returns `None` if the object does not exist or cannot be decoded.
 pub fn spec<T: DeserializeOwned>(records: &dyn Records, id: &ObjectId) -> Result<Option<T>, Broken> {
     Ok(register::object(records, id)?.and_then(|object| serde_json::from_slice(&object.spec?).ok()))
 }
 
-/// As much of the fleet as concerns one service.
+/// Loads the part of the fleet that concerns one service.
 pub fn around_service(records: &dyn Records, name: &str) -> Result<Fleet, Broken> {
     let mut fleet = Fleet::default();
     add(&mut fleet, records, &[GRID], OWN_GRID)?;
@@ -51,7 +51,7 @@ pub fn around_device(records: &dyn Records, device: &DeviceId) -> Result<Fleet, 
     let mut fleet = Fleet::default();
     add(&mut fleet, records, &[GRID], OWN_GRID)?;
     add(&mut fleet, records, &[SURVEY, DEVICE], device.as_str())?;
-    // All of them: what is left out here is stopped there.
+    // Load every service, without a page limit: the device stops any service that is missing here.
     for service in placed_on(records, device)? {
         add(&mut fleet, records, &[SERVICE], &service)?;
     }
@@ -77,18 +77,18 @@ pub struct Reports(BTreeMap<DeviceId, Heard>);
 
 struct Heard {
     status: Status,
-    /// The time since its latest heartbeat.
+    /// The time since the agent's latest heartbeat.
     silence: Option<Duration>,
-    /// `None` for an older agent, which sends only `standing`.
+    /// The device's detailed status. `None` for an older agent, which sends only `standing`.
     details: Option<DeviceStatus>,
-    /// It is a candidate for roles, as only `tercet agent run` is.
+    /// Whether the agent is a candidate for roles, which means that it runs `tercet agent run`.
     runs_roles: bool,
     standing: Vec<Standing>,
     /// All services on the device. Read only if the report has a key that two of them could share.
     placed: Vec<String>,
 }
 
-/// How a service does on one device.
+/// The state of a service's replica on one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaState {
     /// The device has no agent, or the service no image.
@@ -128,7 +128,7 @@ impl Reports {
         Ok(Self(all))
     }
 
-    /// Whether both tell the same of every device, apart from the time since its latest heartbeat.
+    /// Whether both sets of reports are equal, apart from the time since each device's latest heartbeat.
     pub fn say_the_same(&self, other: &Self) -> bool {
         let same = |(one, other): (&Heard, &Heard)| {
             let Heard { status, silence: _, details, runs_roles, standing, placed } = one;
@@ -138,7 +138,7 @@ impl Reports {
         self.0.keys().eq(other.0.keys()) && self.0.values().zip(other.0.values()).all(same)
     }
 
-    /// `None` for a device without an agent.
+    /// The liveness of a device's agent; `None` for a device without an agent.
     pub fn status(&self, device: &DeviceId) -> Option<Status> {
         self.0.get(device).map(|heard| heard.status)
     }
@@ -212,7 +212,7 @@ impl ReplicaState {
         }
     }
 
-    /// Whether nothing is known against it.
+    /// Whether the replica counts as running: it is reported healthy, or no agent watches it.
     pub fn counts(&self) -> bool {
         matches!(self, Self::Runs | Self::Unwatched)
     }

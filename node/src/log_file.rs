@@ -9,13 +9,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The most bytes of one file.
 pub const MAX_BYTES: u64 = 16 << 20;
-/// So many full files are kept beside the one in use: `log.txt.1` is the latest.
+/// The number of rotated files that are kept beside the current one. `log.txt.1` is the newest.
 pub const KEPT_FILES: usize = 3;
 
 pub struct LogFile {
     path: PathBuf,
     max_bytes: u64,
-    /// Told of each file that is opened.
+    /// A callback for each file that is opened.
     opened: fn(&File) -> io::Result<()>,
     current: Mutex<Current>,
 }
@@ -26,7 +26,7 @@ struct Current {
 }
 
 impl LogFile {
-    /// Opens the file at its end, and lets the process's output follow it from now on.
+    /// Opens the file for appending, and redirects the process's stdout and stderr to it.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::open_with(path, MAX_BYTES, |file| {
             nix::unistd::dup2_stdout(file)?;
@@ -39,7 +39,7 @@ impl LogFile {
         Ok(Self { path: path.to_owned(), max_bytes, opened, current })
     }
 
-    /// Goes on in a file of this name, which is a new one if the former was moved away.
+    /// Reopens the path, which creates a new file if the old one was moved away.
     pub fn reopen(&self) -> io::Result<()> {
         let mut current = self.lock();
         *current = Current::open(&self.path, self.opened)?;
@@ -83,7 +83,7 @@ impl Write for &LogFile {
             && current.bytes + lines.len() as u64 > self.max_bytes
             && self.rotate(&mut current).is_err()
         {
-            // Where no file can be made the former goes on; it is tried again after as much.
+            // If rotation fails, keep writing to the old file, and retry after another `max_bytes`.
             current.bytes = 0;
         }
         current.file.write_all(lines)?;

@@ -17,7 +17,7 @@ use tercetd::{node, up};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-/// A fifth of a busy node's time went into glibc's allocator.
+/// The node uses mimalloc, because glibc's allocator takes a fifth of a busy node's time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -194,13 +194,13 @@ This command needs the cloud's root key (roots/<cloud>.key) and the certificate 
 It asks all nodes first, and refuses while the cloud is running, or if it finds state of the cloud's nodes. It never deletes state, and has no effect until the renewed nodes start. A cloud that still has a majority of its nodes needs no new epoch: start those nodes, and the others copy their state from them.";
 
 fn main() -> ExitCode {
-    // Whatever this process or a library makes on disk is for its owner alone.
+    // Make every file that this process or a library creates accessible to its owner only.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let cli = Cli::parse();
     allow_open_files();
     let log = cli.log.clone();
     let done = start_logging(cli.log.as_deref(), &cli.command).and_then(|log_file| {
-        // At least two, since a write to the log may hold one up.
+        // Use at least two workers, because a write to the log may block one.
         let workers = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
         tercetd::raft::about_to_start();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
@@ -237,7 +237,7 @@ fn main() -> ExitCode {
                 }
             }
         });
-        // Only a node that was stopped while it read its log has something left.
+        // Do not wait for blocking tasks. One remains only if the node was stopped while it replayed its log.
         runtime.shutdown_background();
         done
     });
@@ -250,11 +250,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// As many as the system lets this process have: each connection, table and 16 MiB of log is one, and shells often allow 1,024.
+/// Raises the limit of open files to the hard limit. Each connection, table and 16 MiB of Raft log takes a file, and
+/// shells often allow only 1,024.
 fn allow_open_files() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        // Where it is refused things stay as they are.
+        // If this fails, the node runs with the current limit.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
 }
@@ -297,8 +298,8 @@ impl Up {
     }
 }
 
-/// Libraries tell every step of their own at info. openraft warns of each message that a member which is down does not take; the node
-/// itself says once which one that is.
+/// The default log filter. Libraries are too verbose at `info`. openraft warns of every message to a member that is
+/// down, which the node itself reports once.
 const NODE_LOG: &str = "warn,tercetd=info,openraft=error";
 
 fn start_logging(filter: Option<&str>, command: &Command) -> Result<Option<Arc<LogFile>>> {
@@ -312,7 +313,8 @@ fn start_logging(filter: Option<&str>, command: &Command) -> Result<Option<Arc<L
         }
         None => EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default)),
     };
-    // A full disk or a reader that has gone costs lines of the log: saying so would panic, on the same stderr.
+    // Drop log lines silently if the disk is full or the reader has gone. Reporting that on the same stderr would
+    // panic.
     let logging =
         tracing_subscriber::fmt().with_env_filter(filter).fmt_fields(EscapedFields).log_internal_errors(false);
     let Some(path) = file else {

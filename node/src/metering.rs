@@ -1,5 +1,5 @@
-//! The leader's task for metering: it proposes one page after another while a listed cut is not counted. Nothing runs until a meter is
-//! declared, which takes a cloud whose nodes all know the command.
+//! The leader's task for metering. It proposes one page after another until every listed cut is counted. Nothing runs
+//! until a meter is declared, which requires that all nodes of the cloud know the command.
 
 use crate::federation::Shared;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use tercet_core::command::Command;
 use tercet_core::records::Broken;
 use tokio::time::sleep;
 
-/// The least time between two checks for work, and before a failed proposal is repeated.
+/// The minimum time between two checks for work, and before a failed proposal is repeated.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Bodies usually follow their votes within moments.
+/// How long metering may be stalled before that raises an alert. Missing event bodies usually arrive much sooner.
 const PAUSED_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
-    // It ends only with the replica, which reports why.
+    // The task ends only when the replica stops, and the replica reports the reason.
     let _ = count(&shared).await;
 }
 

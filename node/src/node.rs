@@ -35,7 +35,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long a port may be in use: a process that was killed a moment ago still holds it.
+/// How long to retry binding a port that is in use, because a process that was just killed may still hold it.
 const PORT_PATIENCE: Duration = Duration::from_secs(5);
 const PORT_RETRY: Duration = Duration::from_millis(100);
 /// The folder beside cluster.toml with databases of addresses.
@@ -57,7 +57,7 @@ impl Core {
         Self::start_on(directory, key, config, log, env).await
     }
 
-    /// The same with a given log: a simulated disk that outlives its node.
+    /// Starts the core on a given Raft log, such as a simulated disk that outlives its node.
     pub async fn start_on(
         directory: Arc<Directory>,
         key: SigningKey,
@@ -68,7 +68,7 @@ impl Core {
         Self::start_with(directory, SigningKeys::in_memory(key), config, log, env, None).await
     }
 
-    /// The same with keys that outlive the node too, as a rotation needs.
+    /// Starts the core on a given Raft log and a key store that outlives the node, as key rotation requires.
     pub async fn start_with_keys(
         directory: Arc<Directory>,
         store: Arc<dyn KeyStore>,
@@ -148,7 +148,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let network =
         TlsNetwork::start_among(directory.clone(), Some(members.clone()), certificates.clone(), peer_listener);
     let network = Arc::new(network?);
-    // Both tasks run before there is a replica to report to.
+    // The next two tasks start before the replica, so they get its local alerts later through this cell.
     let alerts = Arc::new(OnceLock::new());
     let addresses = follow_addresses(config.file.clone(), network.clone(), alerts.clone());
     let _addresses = AbortOnDropHandle::new(tokio::spawn(addresses));
@@ -156,7 +156,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     let renewal = keys::follow_with_alerts(credentials.clone(), Arc::new(Os), alerts.clone(), looked.clone());
     let _renewal = AbortOnDropHandle::new(tokio::spawn(renewal));
     let env = Env { wall: Arc::new(Os), entropy: Arc::new(Os), network };
-    // A thread of its own: whoever applies a long log again looks at nothing else, and tasks that it wakes would wait for a worker.
+    // Start on a separate thread. Replaying a long log never yields, so on an async worker it would delay the tasks
+    // that it wakes.
     let mut starting = tokio::task::spawn_blocking({
         let (config, directory, env) = (config.clone(), directory.clone(), env.clone());
         let start = async move {
@@ -202,7 +203,7 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         () = &mut stop => {
             tracing::info!("stopping");
             service::tell(service::STOPPING);
-            // While the API still answers: what it is asked now goes to the next leader.
+            // Hand over leadership while the API still answers, so that requests are forwarded to the next leader.
             core.replica.hand_over().await;
             Ok(())
         }
@@ -238,7 +239,7 @@ fn open_members(config: &Config, directory: Arc<Directory>) -> Result<Members> {
     Ok(Members::new(directory, config.node.clone(), saved, Box::new(save)))
 }
 
-/// On SIGHUP, takes up where other nodes moved to.
+/// Reloads the other nodes' addresses from cluster.toml on each SIGHUP.
 async fn follow_addresses(file: PathBuf, network: Arc<TlsNetwork>, alerts: Arc<OnceLock<LocalAlerts>>) {
     let mut hangup = signal(SignalKind::hangup()).expect("the runtime has its signals enabled");
     while hangup.recv().await.is_some() {
@@ -269,7 +270,7 @@ async fn replica_config(config: &Config) -> Result<ReplicaConfig> {
     // Opening may replay a journal: not on an async worker.
     let engine = tokio::task::spawn_blocking(move || storage::open(engine_kind, &state)).await?;
     let engine = engine.context("cannot open the applied state")?;
-    // After opening: a broken state was set aside, and this is a fresh folder.
+    // Mark the folder after opening, because opening may have set a broken state aside and created a new folder.
     config.mark(&marked)?;
     let mut members: Vec<NodeId> = cloud.nodes.iter().map(|entry| entry.node.clone()).collect();
     // cluster.toml may also name nodes that joined later.

@@ -16,9 +16,9 @@ use tercet_core::time::WallMillis;
 use tercet_core::traffic::{Subject, Timing, Traffic, ZoneSpec};
 use tercet_core::wire::sha256;
 
-/// So many objects are read under one lock.
+/// The number of objects that are read under one lock.
 const PAGE: usize = 256;
-/// After more changes than these all is read again.
+/// If the cache is more than this many changes behind, it reloads all objects.
 const MAX_BEHIND: usize = 16_384;
 const MAX_PASSES: usize = 4;
 
@@ -26,16 +26,16 @@ const MAX_PASSES: usize = 4;
 pub struct ObjectCache {
     pub fleet: Fleet,
     pub traffic: Traffic,
-    /// Of the latest link that changed any of them.
+    /// The height of the latest link that changed a cached object.
     pub height: u64,
     kinds: Vec<&'static str>,
-    /// Also of what was deleted.
+    /// The current version of each object, including deleted ones.
     versions: BTreeMap<ObjectId, Version>,
     head: Option<Place>,
 }
 
 pub struct Version {
-    /// What a change names that replaces it.
+    /// The object hash, which a change must name in order to replace this version.
     pub hash: Hash,
     /// The hash of its spec; `None` where it was deleted.
     pub spec: Option<Hash>,
@@ -48,7 +48,8 @@ impl ObjectCache {
         Self { kinds: kinds.into_iter().collect(), ..Self::default() }
     }
 
-    /// Catches up, and says what changed. It ends on one link, unless the list keeps running ahead.
+    /// Catches up with the register, and returns the changed objects. The cache then reflects a single link, unless the
+    /// register changed during each of `MAX_PASSES` passes.
     pub async fn follow(&mut self, replica: &Replica) -> Result<Vec<ObjectId>, Broken> {
         let mut changed = Vec::new();
         for _ in 0..MAX_PASSES {
@@ -95,25 +96,27 @@ impl ObjectCache {
         self.version(kind, name).is_some_and(|version| version.spec.is_some())
     }
 
-    /// Zones and queues have to know when a cloud is down.
+    /// Whether the clouds must probe each other, which they do once a zone or a queue is declared.
     pub fn watches_clouds(&self) -> bool {
         !self.traffic.zones.is_empty() || self.of(QUEUE).next().is_some()
     }
 
-    /// Without a zone, clouds go by what a zone usually says. `None` for what nobody has to watch.
+    /// The failover timing of a cloud or an endpoint. Without a zone, clouds use a zone's defaults. Returns `None` if
+    /// the subject needs no probing.
     pub fn timing(&self, subject: &Subject) -> Option<Timing> {
         let ZoneSpec { down_after_ms, return_after_ms, .. } = ZoneSpec::default();
         let is_watched = || matches!(subject, Subject::Cloud(_)) && self.watches_clouds();
         self.traffic.timing(subject).or_else(|| is_watched().then_some(Timing { down_after_ms, return_after_ms }))
     }
 
-    /// The objects of a kind that are there.
+    /// Lists the objects of a kind, without the deleted ones.
     pub fn of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a ObjectId> {
         let all = self.versions.range(ObjectId::new(kind, "")..).take_while(move |(id, _)| id.kind == kind);
         all.filter(|(_, version)| version.spec.is_some()).map(|(id, _)| id)
     }
 
-    /// What is there, and what was: a lying cloud can make the list go back.
+    /// Lists the objects in the register and those in the cache. A cached object may have vanished, because a Byzantine
+    /// cloud can cause a rollback (ordering.md, "Byzantine and renewed clouds").
     async fn everything(&self, replica: &Replica) -> Result<Vec<ObjectId>, Broken> {
         let mut all: Vec<ObjectId> = self.versions.keys().cloned().collect();
         for kind in &self.kinds {
@@ -129,7 +132,7 @@ impl ObjectCache {
         Ok(all)
     }
 
-    /// Returns why the object is left out, if it is.
+    /// Updates one object in the cache. Returns the reason if its spec cannot be read.
     fn put(&mut self, id: &ObjectId, object: Option<Object>) -> Option<String> {
         let spec = object.as_ref().and_then(|object| object.spec.as_deref());
         let unreadable = self.fleet.put(id, spec).and(self.traffic.put(id, spec)).err();

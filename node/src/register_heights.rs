@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 
-/// Longer than the leader waits for a cloud that hangs.
+/// The timeout of a request to the leader. It exceeds the leader's own timeout for a cloud that hangs.
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// The height of each cloud that answered and is not convicted.
@@ -28,7 +28,7 @@ impl ForLeader for AskHeights {
     }
 }
 
-/// Empty if the leader does not answer.
+/// Returns the register heights of the other clouds, or none if the leader does not answer.
 pub(crate) async fn of_others(shared: &Shared) -> Heights {
     shared.replica.ask(AskHeights, shared, LIMIT).await.unwrap_or_default()
 }

@@ -7,12 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The most connections of clients at once.
+/// The maximum number of concurrent client connections.
 const MAX_CLIENTS: u64 = 1024;
-/// The most tables of the store that stay open.
+/// The maximum number of the store's table files that stay open.
 const MAX_TABLES: u64 = 900;
 
-/// How many files some may have open. What is left is for the log, for peers, and for what is opened for a moment.
+/// The file descriptor budgets of client connections and of the store's tables. The rest is left for the Raft log,
+/// peers and short-lived files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Files {
     pub clients: usize,
@@ -20,7 +21,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// As the system's limit for this process is now.
+    /// Computes the budgets from the process's current limit of open files.
     pub fn allowed() -> Self {
         Self::of(getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(now, _)| now))
     }
@@ -30,7 +31,7 @@ impl Files {
     }
 }
 
-/// Who an address counts as: one host has a whole /64 of IPv6.
+/// Maps an address to the host that its quota is charged to. An IPv6 /64 counts as one host.
 pub fn host(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
@@ -44,19 +45,19 @@ pub struct Shares<K> {
 }
 
 impl<K: Ord> Shares<K> {
-    /// With so many places for each.
+    /// Creates a quota of `each` slots for every key.
     pub fn new(each: usize) -> Self {
         Self { each, held: BTreeMap::new() }
     }
 
-    /// A place, given back when it is dropped; `None` while whoever asks holds a full share.
+    /// Takes a slot, which is released when it is dropped. Returns `None` if the key already holds all its slots.
     pub fn take(&mut self, who: K) -> Option<OwnedSemaphorePermit> {
         self.places(who).try_acquire_owned().ok()
     }
 
-    /// All places of somebody, to wait for one.
+    /// Returns a key's semaphore, so that the caller can wait for a slot.
     pub fn places(&mut self, who: K) -> Arc<Semaphore> {
-        // Whoever holds nothing, and waits for nothing, is forgotten.
+        // Forget the keys that neither hold a slot nor wait for one.
         self.held.retain(|_, places| Arc::strong_count(places) > 1);
         self.held.entry(who).or_insert_with(|| Arc::new(Semaphore::new(self.each))).clone()
     }

@@ -11,13 +11,13 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub struct Committed {
     pub traffic: Traffic,
-    /// Of the latest link that changed any of it.
+    /// The height of the latest link that changed one of these objects.
     pub height: u64,
     /// Clouds that the other two see as down.
     pub down: Vec<CloudId>,
 }
 
-/// Follows the register for as long as somebody listens.
+/// Publishes the committed traffic objects as the register changes, until every receiver is dropped.
 pub fn follow(replica: &Replica) -> watch::Receiver<Arc<Committed>> {
     let (replica, (tell, told)) = (replica.clone(), watch::channel(Arc::default()));
     tokio::spawn(async move {

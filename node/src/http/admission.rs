@@ -21,21 +21,22 @@ use tercet_core::records::Broken;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a request waits for admission before it is refused, and how many may.
+/// How long a request waits for admission before it is refused. The next constant limits how many may wait.
 const PATIENCE: Duration = Duration::from_millis(250);
 const MAX_AT_DOOR: usize = 1024;
-/// What a request costs beside its bytes: events that come one by one cost more than those of a batch.
+/// A request's fixed cost, added to its size, because single events cost more than events in a batch.
 const REQUEST_BYTES: u64 = 1024;
-/// How often audits are looked at while something waits for them.
+/// The interval at which other clouds' audits are polled while events wait for FINAL.
 const LOOK: Duration = Duration::from_millis(5);
-/// For so long after a refusal this node counts as one that refuses.
+/// After a refusal, this node reports for this long that it is refusing events.
 const REFUSES: Duration = Duration::from_secs(2);
 
 pub struct Admission {
     inner: Mutex<Inner>,
-    /// Told when a request is committed.
+    /// Signalled when a request is committed.
     committed: watch::Sender<()>,
-    /// Whose turn it is to be parsed and verified. The other workers are left for Raft, the other clouds and leases.
+    /// Limits how many requests are parsed and verified at once, to leave workers for Raft, the other clouds and
+    /// leases.
     turns: Semaphore,
 }
 
@@ -45,7 +46,7 @@ struct Inner {
     queue: VecDeque<(u64, oneshot::Sender<Pass>)>,
 }
 
-/// A request that was let in. It gives back its room when it is dropped.
+/// The permit of an admitted request. Dropping it releases the request's capacity.
 pub struct Pass {
     admission: Arc<Admission>,
     bytes: u64,
@@ -55,16 +56,16 @@ pub struct Pass {
 /// How long this node's clients wait for FINAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
-    /// What became FINAL just now.
+    /// The latency of the events that most recently became FINAL.
     pub latest: Duration,
-    /// The oldest that is not FINAL yet.
+    /// The age of the oldest event that is not FINAL yet.
     pub oldest: Duration,
-    /// Whether events are refused because that is too long.
+    /// Whether events are being refused because the wait for FINAL is too long.
     pub refuses: bool,
 }
 
 impl Admission {
-    /// Begins to look at audits. The task ends with the last handler.
+    /// Starts admission control and its task that polls audits. The task ends when the last handler is dropped.
     pub fn start(replica: &Replica, me: &CloudId) -> Arc<Self> {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         let log = log_of(replica, me).unwrap_or_default();
@@ -79,11 +80,11 @@ impl Admission {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Nothing panics while it is held, and it stays valid between its statements.
+        // Poisoning is harmless: no code panics under this lock, and the state is valid after every statement.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a request of so many bytes in, or says when to come back.
+    /// Admits a request of this size, or refuses it with a time to retry after.
     pub async fn enter(self: &Arc<Self>, bytes: usize) -> Result<Pass, Problem> {
         let bytes = bytes as u64 + REQUEST_BYTES;
         let mut turn = {
@@ -102,16 +103,16 @@ impl Admission {
             return Ok(pass);
         }
         turn.close();
-        // It may have been let in at this very moment.
+        // The request may have been admitted just as the timeout expired.
         turn.try_recv().map_err(|_| Problem::busy(self.inner().gate.refuse(bytes, Instant::now())))
     }
 
-    /// Waits for its turn to do what keeps a worker busy for long: parsing and verifying.
+    /// Waits for a permit for the CPU-heavy work of a request: parsing and verifying.
     pub async fn turn(&self) -> SemaphorePermit<'_> {
         self.turns.acquire().await.expect("this semaphore is never closed")
     }
 
-    /// How much of the room is taken, 0 to 1.
+    /// The fraction of the admission capacity that is in use, from 0 to 1.
     pub fn load(&self) -> f64 {
         self.inner().gate.load()
     }
@@ -126,19 +127,19 @@ impl Admission {
         Pass { admission: self.clone(), bytes, since: Instant::now() }
     }
 
-    /// Lets in who waits and has room now.
+    /// Admits waiting requests, in order, while there is capacity.
     fn call(self: &Arc<Self>) {
         loop {
             let next = self.inner().next();
             let Some((bytes, tell)) = next else { return };
-            // Whoever left at this very moment gives the room back by that.
+            // If the request has just given up, the send fails, and dropping the pass releases its capacity.
             let _ = tell.send(self.pass(bytes));
         }
     }
 }
 
 impl Inner {
-    /// The next waiting request, with the room that it needs.
+    /// Dequeues the next waiting request and reserves its capacity, if it fits.
     fn next(&mut self) -> Option<(u64, oneshot::Sender<Pass>)> {
         while self.queue.front().is_some_and(|(_, tell)| tell.is_closed()) {
             self.queue.pop_front();
@@ -149,7 +150,7 @@ impl Inner {
 }
 
 impl Pass {
-    /// The request is committed: from now on it waits for FINAL.
+    /// Records that the request is committed. It keeps its capacity until its events are FINAL.
     pub fn committed(mut self, replica: &Replica) -> Result<(), Broken> {
         let end = replica.read(|view| Ok(view.state.own_size()))?;
         let bytes = std::mem::take(&mut self.bytes);
@@ -168,7 +169,7 @@ impl Drop for Pass {
     }
 }
 
-/// This cloud's own log, and how far the other cloud is that audited the most of it.
+/// Returns the size of this cloud's log, and the longest prefix of it that another cloud has audited.
 fn log_of(replica: &Replica, me: &CloudId) -> Result<Log, Broken> {
     replica.read(|view| {
         let others = view.state.genesis().clouds().filter(|cloud| *cloud != me);
@@ -177,7 +178,7 @@ fn log_of(replica: &Replica, me: &CloudId) -> Result<Log, Broken> {
     })
 }
 
-/// Looks at audits for as long as something waits for them.
+/// Polls the other clouds' audits while committed requests wait for FINAL, and admits waiting requests.
 async fn look(admission: Weak<Admission>, mut commits: watch::Receiver<()>, replica: Replica, me: CloudId) {
     while commits.changed().await.is_ok() {
         let mut waits = true;

@@ -25,7 +25,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 /// How long a request for the outcome of a change outlives its token: that change may be what revoked it.
 const OUTCOME_GRACE: Duration = Duration::from_secs(2);
 
-/// What an open request was admitted with.
+/// The token and the required rights of an open request, kept in order to check them again.
 struct Admission {
     context: Arc<Context>,
     token: String,
@@ -46,7 +46,8 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
         Ok(caller) => caller,
         Err(problem) => {
             if problem.code == Code::Forbidden {
-                // A client that is still sending may take the end of its stream for an error, and miss the answer.
+                // Drain the body first. A client that is still sending could otherwise see a reset stream, and miss the
+                // answer.
                 let _ = super::request::read_body(&parts.headers, body, 0).await;
             }
             return problem.into_response();
@@ -105,7 +106,7 @@ impl Admission {
                 return late.unwrap_or_else(|| refuse(problem));
             }
         };
-        // Whatever the answer holds was read before this check, so it holds nothing from after a revocation.
+        // The answer's data was read before this check, so it contains nothing from after a revocation.
         if !awaits_outcome && let Err(problem) = self.check() {
             return refuse(problem);
         }

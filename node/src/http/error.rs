@@ -19,17 +19,17 @@ use tercet_core::rejection::{Code, Rejection};
 
 pub use tercet_api::problem::MEDIA_TYPE as PROBLEM_TYPE;
 
-/// What clients are told to wait before they try again, in seconds, where nobody knows better.
+/// The default value of Retry-After, in seconds.
 const DEFAULT_RETRY_AFTER_S: u64 = 1;
-/// The member that says the same as the header Retry-After.
+/// The name of the JSON member that repeats the header Retry-After.
 const RETRY_AFTER_S: &str = "retryAfterS";
 
-/// A refusal on its way to the client.
+/// An error response, before it is encoded as a problem document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub code: Code,
     pub detail: String,
-    /// What some codes say beside the text.
+    /// Additional JSON members that some error codes carry.
     extra: Map<String, Value>,
     /// The handler had begun, so the request may have taken effect whatever the code says.
     has_started: bool,
@@ -40,12 +40,12 @@ impl Problem {
         Self { code, detail: abridge(detail.into()), extra: Map::new(), has_started: false }
     }
 
-    /// The same refusal for a request that was cut short.
+    /// Marks the error as having interrupted a running handler, so that the request's outcome is unknown.
     pub fn after_start(self) -> Self {
         Self { has_started: true, ..self }
     }
 
-    /// More comes in than this cloud makes FINAL.
+    /// The error of admission control: events arrive faster than this cloud can make them FINAL.
     pub fn busy(retry_after: Duration) -> Self {
         let seconds = retry_after.as_secs_f64().ceil() as u64;
         let detail =
@@ -79,7 +79,7 @@ impl Problem {
         )
     }
 
-    /// Only the leader can answer; says who leads and where.
+    /// The error for a request that only the leader can answer. It names the leader and its address.
     pub fn not_leader(leader: Option<NodeId>, members: &Members) -> Self {
         let Some(leader) = leader else { return ProposeError::NoLeader.into() };
         let problem =
@@ -107,7 +107,7 @@ impl From<Problem> for tercet_api::Problem {
             title: code.title().to_owned(),
             status: code.status(),
             code: code.as_str().to_owned(),
-            // A handler may have added to it.
+            // Shorten the detail again, because a handler may have appended to it.
             detail: abridge(detail),
             retryable: code.retryable(),
             outcome: if code.has_no_side_effects() && !has_started { Outcome::None } else { Outcome::Unknown },

@@ -18,12 +18,12 @@ use tercet_core::traffic::{Subject, ZoneSpec};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How long a verdict is reused.
+/// How long the result of a staleness check is reused.
 const CACHED: Duration = Duration::from_millis(500);
 /// How often an open stream checks whether its cloud is cut off.
 const STREAM_CHECK: Duration = Duration::from_secs(1);
 
-/// The latest verdict, and until when it holds. Concurrent requests share one check.
+/// The result of the latest staleness check, and its expiry time. Concurrent requests share one check.
 #[derive(Default)]
 pub struct Freshness(Mutex<Option<(Instant, Option<Stale>)>>);
 
@@ -32,7 +32,7 @@ pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, n
     let is_shared = context.policy.shows(&request).is_some_and(|shows| shows != Shows::LocalState);
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && is_shared;
     if request.headers().contains_key(UNLESS_CUT_OFF_HEADER) && context.staleness().await == Some(Stale::CutOff) {
-        // A client that is still sending may take the end of its stream for an error, and miss the answer.
+        // Drain the body first. A client that is still sending could otherwise see a reset stream, and miss the answer.
         let (parts, body) = request.into_parts();
         let _ = super::request::read_body(&parts.headers, body, 0).await;
         return Problem::new(Code::HomeUnreachable, Stale::CutOff.reason())
@@ -55,7 +55,8 @@ pub async fn mark_stale(State(context): State<Arc<Context>>, request: Request, n
     let cut_off = async move {
         loop {
             tokio::time::sleep(STREAM_CHECK).await;
-            // In a task of its own: a stream whose client does not read is not polled, and must not hold the verdict's lock.
+            // Check in a separate task: a stream whose client does not read is not polled, and must not hold the lock
+            // of the cached result.
             let context = context.clone();
             if tokio::spawn(async move { context.staleness().await }).await.is_ok_and(|it| it == Some(Stale::CutOff)) {
                 return;

@@ -48,7 +48,7 @@ use tercet_core::tenants::Tenant;
 use tokio::sync::{Semaphore, SemaphorePermit, watch as signal};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// What handlers work with.
+/// The dependencies of the HTTP handlers.
 #[derive(Clone)]
 pub struct Api {
     pub directory: Arc<Directory>,
@@ -68,21 +68,21 @@ impl Api {
     }
 }
 
-/// The most request bodies, in KiB, that are held in memory at once.
+/// The maximum total size of the request bodies in memory, in KiB.
 const MAX_BODIES_KIB: usize = 64 << 10;
-/// The most watch streams.
+/// The maximum number of open watch streams.
 pub const MAX_WATCHERS: usize = 256;
 
-/// Among so many of a cloud's latest events an unknown one is looked for under other sources.
+/// If an event is not found, the sources of this many recent events are tried, to suggest the right one.
 const LATEST_SOURCES: u64 = 256;
 
-/// So many events are compared with their tenant's quota under one lock: if it is reached, each is looked up.
+/// The number of events whose quota is checked under one lock. At the quota, each event needs a lookup.
 const QUOTA_RUN: usize = 256;
 
 /// How long an answer to a write may wait for this node's own state to show it.
 const READ_YOUR_WRITES: Duration = Duration::from_secs(2);
 
-/// What one running API shares between its requests.
+/// The state that all requests of a running API share.
 pub(crate) struct Context {
     pub api: Api,
     pub fed: FedId,
@@ -117,7 +117,7 @@ pub fn router(api: Api) -> axum::Router {
     router_with(api, None, SealingKeys::default())
 }
 
-/// The same for a node that reloads its credentials from files.
+/// Builds the API's router for a node that reloads its credentials from files.
 pub(crate) fn router_with(api: Api, credentials: Option<Arc<Credentials>>, sealing: SealingKeys) -> axum::Router {
     let domains = resources::routes();
     let context = Context::start(api, credentials, sealing, &domains);
@@ -128,7 +128,7 @@ pub(crate) fn router_with(api: Api, credentials: Option<Arc<Credentials>>, seali
     domains.into_router(context)
 }
 
-/// What a node answers until it has opened its log and state, and applied what the state lacks.
+/// The router that a node serves while it opens its state and replays its Raft log.
 pub fn starting() -> axum::Router {
     let refuse = async |headers: HeaderMap| {
         let detail = "this node is starting and replaying its Raft log (its log.txt shows the progress); wait, or ask another node";
@@ -177,8 +177,8 @@ impl Context {
         })
     }
 
-    /// Reads a body that may be large. Room in memory is taken as its bytes arrive, so nobody holds up others by
-    /// announcing much and sending nothing; it is given back with the second value.
+    /// Reads a body that may be large. Memory is reserved as the bytes arrive, so a client cannot block others by
+    /// announcing a large body and sending nothing. Dropping the returned permit releases the memory.
     async fn read_large(
         &self,
         headers: &HeaderMap,
@@ -195,9 +195,8 @@ impl Context {
         Ok((bytes.await?, room))
     }
 
-    /// A tenant as this node knows it. A follower may not have applied yet what the leader answered
-    /// a moment ago, so it waits a little before it says that a tenant is unknown. A cloud that lost its state
-    /// knows of nothing: it says that, and not that there is nothing, so that others are asked.
+    /// Looks up a tenant. A follower may lag behind the leader's last answer, so it waits briefly before it reports an
+    /// unknown tenant. A cloud that lost its state reports that instead, so that the client asks another cloud.
     async fn tenant(&self, tenant: &TenantId) -> Result<Tenant, Problem> {
         let replica = &self.api.replica;
         let deadline = Instant::now() + READ_YOUR_WRITES;
@@ -217,8 +216,8 @@ impl Context {
         }
     }
 
-    /// What the state machine would refuse of these for the tenant's quota or as erased, without a way through Raft's log. Under load each
-    /// look at the state waits for what is being applied, so there are few.
+    /// Predicts, without a Raft proposal, which of these events would be rejected as over the tenant's quota or as
+    /// erased. It checks them in batches, because under load each read of the state waits for `apply`.
     fn over_quota(&self, tenant: &Tenant, keys: &[&EventKey]) -> Result<Vec<Option<Rejection>>, Problem> {
         let mut refused = Vec::with_capacity(keys.len());
         for run in keys.chunks(QUOTA_RUN) {
@@ -235,14 +234,16 @@ impl Context {
         Ok(refused)
     }
 
-    /// Why an event is not found. A CloudEvent is found with its own source alone, which is easily forgotten: the latest ones are tried.
+    /// Builds the error for an event that is not found. Clients easily forget a CloudEvent's source, so the error
+    /// suggests a recent source that has an event with this id.
     fn unknown_event(&self, tenant: &TenantId, key: &EventKey) -> Problem {
         self.unknown_event_or(tenant, key, || {
             Rejection::UnknownEvent { tenant: tenant.clone(), key: key.clone() }.into()
         })
     }
 
-    /// The same, with `unknown` as the answer if the event was not erased and has no other source.
+    /// Builds the error for an event that is not found, and falls back to `unknown` if the event was not erased and has
+    /// no other source.
     fn unknown_event_or(&self, tenant: &TenantId, key: &EventKey, unknown: impl Fn() -> Problem) -> Problem {
         if let Err(erased) = resources::erasure::expect_not_erased(self, tenant, key, Code::UnknownEvent) {
             return erased;
@@ -271,7 +272,7 @@ impl Context {
         Problem::new(Code::UnknownEvent, detail)
     }
 
-    /// Refuses to show what clouds tell each other alone.
+    /// Refuses to show an event that holds a secret, which only the clouds may exchange.
     fn may_show(tenant: &TenantId, key: &EventKey) -> Result<(), Problem> {
         if tenant.is_reserved() && values::is_confidential(key) {
             return Err(Problem::new(
@@ -282,7 +283,7 @@ impl Context {
         Ok(())
     }
 
-    /// Only the leader can answer what depends on the latest signed note.
+    /// Refuses the request on a follower. Only the leader can give an answer that depends on the latest signed note.
     fn must_lead(&self) -> Result<(), Problem> {
         let leadership = self.api.replica.leadership().borrow().clone();
         if leadership.is_leader {
@@ -300,8 +301,8 @@ impl Context {
         Err(Problem::new(Code::NotFound, detail))
     }
 
-    /// Waits until this node shows what was committed at `index`, so that clients read their writes.
-    /// A node that lags longer than [`READ_YOUR_WRITES`] says so by its answers, not by an error.
+    /// Waits until this node has applied the entry at `index`, so that clients read their own writes. After
+    /// [`READ_YOUR_WRITES`] it returns without an error, and reads may then be stale.
     async fn applied_up_to(&self, index: u64) {
         let mut applied = self.api.replica.applied();
         let _ = timeout(READ_YOUR_WRITES, applied.wait_for(|applied| *applied >= index)).await;
@@ -325,7 +326,7 @@ impl Stopping {
     pub async fn wait(&self) {
         let mut signal = self.0.clone();
         if signal.wait_for(|stopping| *stopping).await.is_err() {
-            // The server is gone without a word, as in a test that has none.
+            // The sender was dropped without a stop signal, as in a test without a server, so never resolve.
             std::future::pending::<()>().await;
         }
     }

@@ -12,11 +12,11 @@ use tercet_core::ids::{LeaseId, TenantId};
 use tokio::time::Instant;
 
 const OLDER_VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.2.1", "0.2.2"];
-/// Further clients are not recorded.
+/// The maximum number of clients that are recorded.
 const MAX_CLIENTS: usize = 256;
 const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// When each was last seen.
+/// The time at which each older client was last seen.
 #[derive(Default)]
 pub(crate) struct OlderClients(Mutex<BTreeMap<OlderClient, Instant>>);
 

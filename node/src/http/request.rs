@@ -23,7 +23,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_DISCARDED_BYTES: usize = 64 << 20;
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const MAX_KEY_BYTES: usize = 255;
-/// Bytes of each half of a request's name.
+/// The size of each half of a request id, in bytes.
 const HALF: usize = 8;
 
 /// Path parameters, decoded and typed.
@@ -55,7 +55,8 @@ pub async fn read_body(headers: &HeaderMap, body: Body, limit: usize) -> Result<
     read_growing(headers, body, limit, |_| Ok(())).await
 }
 
-/// The same, and asks `grow` before it takes more memory: with how many bytes it will hold then.
+/// Reads the whole body within a size limit. Before each allocation it calls `grow` with the new total size, and `grow`
+/// may refuse.
 pub async fn read_growing(
     headers: &HeaderMap,
     body: Body,
@@ -63,7 +64,7 @@ pub async fn read_growing(
     grow: impl FnMut(usize) -> Result<(), Problem>,
 ) -> Result<Bytes, Problem> {
     if let Err(refused) = expect_plain(headers) {
-        // To its end, as one that is too large.
+        // Drain the body, so that a client that is still sending receives the error.
         let _ = timeout(BODY_TIMEOUT, collect(body.into_data_stream(), None, 0, |_| Ok(()))).await;
         return Err(refused);
     }
@@ -82,8 +83,8 @@ async fn collect(
 ) -> Result<Bytes, Problem> {
     let largest = declared.unwrap_or(limit);
     let (mut bytes, mut read) = (Vec::new(), 0);
-    // What is too large is read to its end (up to a limit of its own) and forgotten: a client that is
-    // still sending would otherwise find its connection reset in place of the answer.
+    // An oversized body is read to its end, up to `MAX_DISCARDED_BYTES`, and discarded. A client that is still sending
+    // would otherwise get a connection reset instead of the answer.
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| Problem::invalid("the request body was cut off; send it again"))?;
         read += chunk.len();
@@ -94,7 +95,7 @@ async fn collect(
             continue;
         }
         if read > bytes.capacity() {
-            // Twice as much each time, so that little is copied, and never more than was announced.
+            // Double the capacity to limit copying, but do not exceed the announced length.
             let capacity = (2 * read).min(largest).max(read);
             grow(capacity)?;
             bytes.reserve_exact(capacity - bytes.len());
@@ -104,7 +105,7 @@ async fn collect(
     if largest > limit || read > limit { Err(Problem::body_too_large(limit)) } else { Ok(bytes.into()) }
 }
 
-/// Every body is read here, so none is taken for text that is not.
+/// Refuses a body with a `Content-Encoding`, so that compressed bytes are never taken for plain ones.
 pub fn expect_plain(headers: &HeaderMap) -> Result<(), Problem> {
     let codings = headers.get_all(header::CONTENT_ENCODING).iter();
     let mut codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
@@ -158,8 +159,8 @@ pub fn unsupported(found: &str, expected: &[&str]) -> Problem {
     Problem::new(Code::UnsupportedMediaType, detail)
 }
 
-/// The client's own name for a request: a string in quotes, as the IETF's draft has it (draft-ietf-httpapi-idempotency-key-header), or bare, as
-/// many clients send it.
+/// Parses the `Idempotency-Key` header. It may be a quoted string (draft-ietf-httpapi-idempotency-key-header), or bare,
+/// as many clients send it.
 pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -187,8 +188,9 @@ fn read_key(text: &str) -> Option<String> {
 }
 
 impl Context {
-    /// Names a command after the client's key, so that a repetition is answered and not done again. The first half of the name is the key and what
-    /// it is for, the second what the request says: so another content under a known key is noticed, and refused.
+    /// Derives a command's request id from the client's idempotency key, so that a retry gets the stored answer. The
+    /// first half of the id hashes the key and the target, and the second half the content. A key that is reused with
+    /// other content is thus detected and refused.
     pub fn request_id(
         &self,
         headers: &HeaderMap,

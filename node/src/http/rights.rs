@@ -17,15 +17,15 @@ use tercet_core::register;
 use tercet_core::rejection::Code;
 use tercet_core::services::{Device, kind};
 
-/// Who asks.
+/// The authenticated sender of a request.
 #[derive(Debug, Clone)]
 pub enum Caller {
-    /// Whoever has the cluster's token, or is an administrator: the token's hash says who.
+    /// A holder of the cluster token, or an administrator. The hash identifies the token that was used.
     Administrator(Hash),
     Account(Arc<(AccountId, Account)>),
 }
 
-/// Who may call a route.
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Anyone, without a token.
@@ -42,14 +42,14 @@ pub enum Access {
     LeaderViewer,
 }
 
-/// The handler checks the other parameters.
+/// The query parameters that authorization reads. The handler checks the others.
 #[derive(serde::Deserialize)]
 struct TenantSearch {
     tenant: Option<TenantId>,
     lease: Option<String>,
 }
 
-/// What a route's answer holds.
+/// The kind of state that a route's answer contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shows {
     /// State that the clouds share. A read is marked as stale while this node may be behind.
@@ -60,7 +60,7 @@ pub enum Shows {
     ChangeOutcome,
 }
 
-/// What a route declares in `routes!`.
+/// The properties that a route declares in `routes!`.
 #[derive(Debug, Clone, Copy)]
 pub struct Rule {
     pub access: Access,
@@ -95,7 +95,7 @@ impl Policy {
         Some(self.rule(request.method(), request.extensions().get::<MatchedPath>()?.as_str())?.shows)
     }
 
-    /// What this request needs; `None` if it needs no token.
+    /// The rights that this request needs; `None` if it needs no token.
     pub async fn demand(&self, parts: &mut Parts) -> Option<Demand> {
         let declared = parts.extensions.get::<MatchedPath>().and_then(|route| self.rule(&parts.method, route.as_str()));
         let right = match declared.map(|rule| rule.access) {
@@ -124,7 +124,7 @@ impl Policy {
     }
 }
 
-/// What one request needs, for as long as it is open.
+/// The rights that one request needs for as long as it is open.
 #[derive(Debug)]
 pub enum Demand {
     Account,
@@ -141,7 +141,7 @@ impl Caller {
         }
     }
 
-    /// Whoever shows this token; `None` if it is nobody's, or its time is over.
+    /// Authenticates a token. Returns `None` if it is unknown or has expired.
     pub fn of(context: &Context, token: &str) -> Result<Option<Self>, Problem> {
         Ok(super::tokens::authenticate(context, token)?.ok())
     }
@@ -161,7 +161,7 @@ impl Caller {
         Err(Problem::new(Code::Forbidden, detail))
     }
 
-    /// What stands in Tercet's own tenants is for administrators.
+    /// Whether the caller has this right in a tenant. Only administrators have rights in Tercet's reserved tenants.
     pub fn may(&self, tenant: &TenantId, right: Right) -> bool {
         match self {
             Self::Administrator(_) => true,
@@ -169,7 +169,7 @@ impl Caller {
         }
     }
 
-    /// The account whose token it showed, for histories; `None` if that is no account's.
+    /// The account whose token the caller used, for recording in histories; `None` if the token belongs to no account.
     pub fn account(&self, context: &Context) -> Result<Option<AccountId>, Problem> {
         match self {
             Self::Account(known) => Ok(Some(known.0.clone())),
@@ -180,7 +180,8 @@ impl Caller {
         }
     }
 
-    /// Whether it sees an object: those of tenants that it may read, itself, who administrates, and what hardware is verified against.
+    /// Whether the caller may read an object. An account may read its tenants' objects, itself, the list of
+    /// administrators, and the hardware roots.
     pub fn sees(&self, id: &ObjectId) -> bool {
         let Self::Account(known) = self else { return true };
         match id.kind.as_str() {

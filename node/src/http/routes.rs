@@ -70,7 +70,8 @@ impl Routes {
         Self { document, ..Self::default() }
     }
 
-    /// Puts a handler where its description says, and completes that: its id is unique, and its errors are listed by status.
+    /// Mounts a handler at the path in its OpenAPI description, and adds a unique operation id and the error responses
+    /// to that description.
     pub fn serve<H, T>(mut self, name: &str, handler: H, rule: Rule, errors: &[Code]) -> Self
     where
         H: Handler<T, Arc<Context>>,
@@ -93,7 +94,8 @@ impl Routes {
         self.mount(&path, method, handler, rule)
     }
 
-    /// Serves the one operation of a path under the name by which others know it, too: that is the end of its path, and its id.
+    /// Also serves the single operation of the path `of` at `path`. The last segment of `path` becomes its operation
+    /// id.
     pub fn alias<H, T>(mut self, of: &str, path: &str, handler: H) -> Self
     where
         H: Handler<T, Arc<Context>>,
@@ -119,14 +121,14 @@ impl Routes {
         self
     }
 
-    /// Adds what is measured. It is asked when somebody scrapes.
+    /// Registers a metrics collector, which is called on each scrape.
     pub fn measure(mut self, measure: fn(&mut Registry) -> Measure) -> Self {
         self.measures.push(measure);
         self
     }
 
     pub fn and(mut self, other: Self) -> Self {
-        // Schemas of one name are taken for one and the same.
+        // Merging treats schemas with the same name as identical, so check that they are.
         #[cfg(test)]
         for (name, schema) in other.document.components.iter().flat_map(|components| &components.schemas) {
             let known = self.document.components.as_ref().and_then(|components| components.schemas.get(name));
@@ -164,7 +166,7 @@ pub fn operations(item: &mut PathItem) -> impl Iterator<Item = (Method, &mut Ope
     all.into_iter().filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
 }
 
-/// Lists its own errors and those that any request like it can meet, by status.
+/// Adds an operation's error responses, grouped by status: its own codes, and those that any similar request can get.
 fn describe_errors(path: &str, operation: &mut Operation, access: Access, own: &[Code]) {
     let mut codes = vec![Code::Internal, Code::NoLeader, Code::OutcomeUnknown, Code::Overloaded];
     codes.extend(own);

@@ -30,23 +30,25 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tower::Service as _;
 
-/// What part of all places one address may hold: idle connections need no token, so one client could hold all.
+/// One address may hold at most `1 / SHARE` of all connection slots. Idle connections need no token, so one client
+/// could otherwise hold them all.
 const SHARE: usize = 4;
 /// How often the log says that a limit is reached.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
-/// How long to wait for a place until somebody else is asked to leave.
+/// How long a new connection waits for a slot before another connection is evicted.
 const PLACE_PATIENCE: Duration = Duration::from_secs(1);
-/// How many at once are told that there is no place for them, and how long that may take. Others are closed without a word.
+/// The maximum number of refused connections that are being sent an error at once. Further ones are closed without an
+/// answer.
 const MAX_REFUSALS: usize = 8;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send a request's head; also how long an HTTP/1 connection may idle.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// An idle HTTP/2 connection is probed so often, and closed if it does not answer for so long.
+/// The interval of pings on an idle HTTP/2 connection. It is closed if a ping gets no answer within `PING_TIMEOUT`.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// The most requests at once on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 256;
 /// How long running requests may take to finish when the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -65,7 +67,7 @@ pub async fn serve(
     serve_few(clients, listener, tls, routers, stop).await
 }
 
-/// The same with a given number of connections.
+/// Serves the API with at most `places` concurrent connections.
 pub async fn serve_few(
     places: usize,
     listener: TcpListener,
@@ -81,7 +83,7 @@ pub async fn serve_few(
     let mut tasks = tokio::task::JoinSet::new();
     let mut stop = pin!(stop);
     loop {
-        // A finished connection's task leaves nothing to look at.
+        // Reap the tasks of finished connections, whose results are not needed.
         while tasks.try_join_next().is_some() {}
         let (stream, from) = tokio::select! {
             () = &mut stop => break,
@@ -119,10 +121,10 @@ async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
     }
 }
 
-/// A connection's place, given back when it is dropped.
+/// A connection's slot in the total limit and in its address's limit. Dropping it releases both.
 type Place = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-/// The places that there are, and who gets one.
+/// Allocates connection slots, in total and for each address.
 struct Places {
     all: usize,
     free: Arc<Semaphore>,
@@ -145,13 +147,14 @@ impl Places {
         }
     }
 
-    /// A place; or why there is none for this address, if there is still room to say it.
+    /// Takes a slot for a new connection. If its address is at the limit, returns the error to send, or `Err(None)` if
+    /// too many refusals are in progress.
     async fn enter(&mut self, from: IpAddr) -> Result<(Arc<Guest>, Place), Option<(Problem, OwnedSemaphorePermit)>> {
         let host = host(from);
         let own = self.shares.places(host);
         let share = match own.clone().try_acquire_owned() {
             Ok(share) => Some(share),
-            // Whoever leaves does so at once.
+            // An evicted connection closes at once, so its slot is free soon.
             Err(_) if self.guests.put_out_one(Some(host)) => {
                 timeout(PLACE_PATIENCE, own.acquire_owned()).await.ok().and_then(Result::ok)
             }
@@ -188,7 +191,7 @@ impl Places {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Source(pub IpAddr);
 
-/// What every connection needs.
+/// The state that every connection needs.
 #[derive(Clone)]
 struct Connection {
     acceptor: TlsAcceptor,
@@ -224,7 +227,7 @@ impl Connection {
         }
     }
 
-    /// Answers the first request with the reason why there is no place.
+    /// Answers a refused connection's first request with the reason, and then closes the connection.
     fn refuse(&self, stream: TcpStream, why: Problem, place: OwnedSemaphorePermit) -> impl Future<Output = ()> + use<> {
         let (acceptor, told) = (self.acceptor.clone(), Arc::new(Notify::new()));
         async move {
@@ -262,7 +265,8 @@ where
     }
 }
 
-/// The version comes from the TLS handshake, so that no time goes unlimited into guessing it.
+/// Configures the HTTP server. The version comes from the TLS handshake (ALPN), because detecting it from the first
+/// bytes would have no timeout.
 fn builder(is_http2: bool) -> Builder<TokioExecutor> {
     let builder = Builder::new(TokioExecutor::new());
     let mut builder = if is_http2 { builder.http2_only() } else { builder.http1_only() };
@@ -278,7 +282,7 @@ fn builder(is_http2: bool) -> Builder<TokioExecutor> {
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(MAX_STREAMS)
-        // Beyond our own limit, so that who exceeds that is told.
+        // Set this above the node's own limit, so that a client that exceeds that limit gets an explanation.
         .max_header_list_size(2 * MAX_HEAD_BYTES as u32);
     builder
 }

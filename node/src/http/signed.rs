@@ -30,7 +30,8 @@ pub fn device_key(records: &dyn Records, device: &DeviceId) -> Result<Option<Pub
     declared.and_then(|device| device.agent).map_or(Ok(None), |agent| agent_key(records, &agent))
 }
 
-/// Refuses the HMAC of an agent, given as `TENANT/NAME`, that must sign.
+/// Refuses the HMAC of an agent, given as `TENANT/NAME`, that must sign (PROTOCOL.md, "Agents' reports"). Without this
+/// check, a Byzantine cloud could use the shared secret to forge the agent's reports.
 pub fn expect_hmac_allowed(context: &Context, agent: &str) -> Result<(), Problem> {
     let must_sign = context.api.replica.read(|view| {
         let Some(key) = agent_key(view.records, agent)? else { return Ok(false) };

@@ -23,7 +23,7 @@ pub const MAX_DIRECT: usize = 64;
 /// How long a proposal may take before its outcome is called unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What became of one submission that was committed.
+/// The result of one committed submission.
 type Received = Result<Receipt, Rejection>;
 
 struct Queued {
@@ -31,7 +31,7 @@ struct Queued {
     answer: oneshot::Sender<Result<Received, ProposeError>>,
 }
 
-/// Proposes for the handlers.
+/// Proposes the handlers' commands to Raft.
 pub struct Submits {
     proposer: Arc<Proposer>,
     queue: mpsc::Sender<Queued>,
@@ -43,7 +43,7 @@ struct Proposer {
     wall: Arc<dyn crate::env::WallClock>,
     /// Exponentially weighted mean of the time from proposal to apply, in microseconds.
     latency_us: AtomicU64,
-    /// The latest of those times, each in the place of its proposal's number; 0 where there is none yet.
+    /// A ring buffer of the latest commit latencies, indexed by proposal number; 0 marks an unused entry.
     latest_us: [AtomicU64; 32],
     proposals: AtomicU64,
 }
@@ -62,7 +62,7 @@ impl Submits {
     pub async fn submit(&self, submission: Submission) -> Result<Received, ProposeError> {
         let (answer, outcome) = oneshot::channel();
         self.queue.try_send(Queued { submission, answer }).map_err(|_| ProposeError::Overloaded)?;
-        // The answer is dropped only if the task that proposes was, after it may have proposed.
+        // The sender is dropped only with the proposing task, which may already have proposed the submission.
         outcome.await.unwrap_or(Err(ProposeError::OutcomeUnknown))
     }
 
@@ -157,7 +157,7 @@ fn submit_command(created_at: WallMillis, items: Vec<Submission>) -> Command {
 fn receipts(reply: Result<Reply, Rejection>, count: usize) -> Vec<Received> {
     match reply {
         Ok(Reply::Submitted(receipts)) if receipts.len() == count => receipts,
-        // Only the answer to an earlier, different request with the same Idempotency-Key is like this.
+        // A reply of another shape can only be the cached answer to a different request with the same Idempotency-Key.
         Ok(_) => vec![Err(reused_key()); count],
         Err(rejection) => vec![Err(rejection); count],
     }

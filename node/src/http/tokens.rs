@@ -1,4 +1,4 @@
-//! Finds out whose bearer value a request shows: a value bound to this cloud, a root pass, or a token itself.
+//! Authenticates a request's bearer value: a value bound to this cloud, a root pass, or an unbound token.
 //!
 //! A cloud that receives a token itself can use it at the other clouds. So this node raises an alert when it receives one that could have
 //! been bound, and refuses all of them if the `authentication` object says so.
@@ -49,7 +49,7 @@ pub struct Tokens {
     exposed: Mutex<BTreeMap<Hash, Exposed>>,
 }
 
-/// A token that this node has received itself.
+/// A token that this node has received unbound.
 struct Exposed {
     /// `None` for the cluster token.
     account: Option<AccountId>,
@@ -92,8 +92,8 @@ pub fn authenticate(context: &Context, bearer: &str) -> Result<Authenticated, Pr
     Ok(if context.tokens.refuses_unbound(&context.api.replica)? { Err(UNBOUND.into()) } else { Ok(caller) })
 }
 
-/// The hash of the cluster token, if an authenticated bearer value is of it. An account may list that hash too, so the hash in a
-/// [`Caller`] does not tell.
+/// Returns the hash of the cluster token, if an authenticated bearer value belongs to that token. An account may list
+/// the same hash, so the hash in a [`Caller`] is not enough to decide this.
 pub fn cluster_token(context: &Context, bearer: &str) -> Option<Hash> {
     match BoundValue::read(bearer) {
         Some(value) => context.admin_tokens.with_key(value.key()),

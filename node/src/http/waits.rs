@@ -50,7 +50,8 @@ impl WaitSearch {
 }
 
 impl WaitFor {
-    /// Whether waiting is over. A quarantined event rarely moves again, so its waiters learn it.
+    /// Whether an event at this level ends the wait. QUARANTINED ends it too, because such an event rarely changes
+    /// again.
     fn is_met(self, level: Level) -> bool {
         match self {
             Self::Final => matches!(level, Level::Final | Level::Sealed | Level::Quarantined),
@@ -68,7 +69,7 @@ struct Table {
     by_tag: HashMap<Tag, (Arc<Notify>, usize), TagHashes>,
 }
 
-/// One waiting request; dropping it makes room.
+/// One waiting request. Dropping it frees its slot.
 struct Waiter<'a> {
     waiters: &'a Waiters,
     tag: Tag,
@@ -84,7 +85,7 @@ impl Waiters {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        // Nothing panics while it is held, and the table stays valid between its statements.
+        // Poisoning is harmless: no code panics under this lock, and the table is valid after every statement.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -138,7 +139,7 @@ async fn wake(mut facts: tokio::sync::broadcast::Receiver<Arc<crate::raft::FactB
         let Some(waiters) = waiters.upgrade() else { return };
         match batch {
             Ok(batch) if !batch.facts.is_empty() => waiters.wake(&batch.facts),
-            // Facts were missed: whoever waits must look.
+            // Facts may have been missed, so every waiter must read its level again.
             Ok(_) | Err(RecvError::Lagged(_)) => waiters.wake_all(),
             Err(RecvError::Closed) => return,
         }
@@ -148,8 +149,8 @@ async fn wake(mut facts: tokio::sync::broadcast::Receiver<Arc<crate::raft::FactB
 /// An event, or one content under its key.
 pub type Subject = (Tag, Option<Hash>);
 
-/// Waits until all events of a batch have what the query asks for, and tells their levels then. Logs keep their order, so
-/// the last event is waited for first, and the others are rarely waited for at all.
+/// Waits until all events of a batch have the requested level, and updates their levels. Logs are ordered, so it waits
+/// for the last event first; the others then rarely need a wait.
 pub async fn wait_for_levels(
     context: &Context,
     stopping: &Stopping,
@@ -202,7 +203,7 @@ async fn wait_for(
         let mut changed = std::pin::pin!(waiter.changed.notified());
         changed.as_mut().enable();
         let level = context.api.replica.read(|view| view.state.level_of(view.records, &tag, content.as_ref()))?;
-        // Nothing is SEALED without the third cloud.
+        // While a cloud is down no event can become SEALED, so requests waiting for SEALED return at FINAL.
         if level.is_some_and(|level| wanted.is_met(level) || (level == Level::Final && !context.down().is_empty())) {
             return Ok(level);
         }
