@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long to retry binding a port that is in use, because a process that was just killed may still hold it.
-const PORT_PATIENCE: Duration = Duration::from_secs(5);
+const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT_RETRY: Duration = Duration::from_millis(100);
 /// The folder beside cluster.toml with databases of addresses.
 const DATABASES_DIR: &str = "geo";
@@ -298,7 +298,7 @@ async fn listen(entry: &NodeEntry, address: &Address, key: &str) -> Result<TcpLi
     let bind = || TcpListener::bind((to.0.as_str(), to.1));
     let in_use = |bound: &io::Result<_>| matches!(bound, Err(e) if e.kind() == io::ErrorKind::AddrInUse);
     let mut bound = bind().await;
-    while in_use(&bound) && begun.elapsed() < PORT_PATIENCE {
+    while in_use(&bound) && begun.elapsed() < PORT_TIMEOUT {
         tokio::time::sleep(PORT_RETRY).await;
         bound = bind().await;
     }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a request waits for admission before it is refused. The next constant limits how many may wait.
 const PATIENCE: Duration = Duration::from_millis(250);
-const MAX_AT_DOOR: usize = 1024;
+const MAX_WAITING: usize = 1024;
 /// A request's fixed cost, added to its size, because single events cost more than events in a batch.
 const REQUEST_BYTES: u64 = 1024;
 /// The interval at which other clouds' audits are polled while events wait for FINAL.
@@ -92,7 +92,7 @@ impl Admission {
             if inner.queue.is_empty() && inner.gate.enter(bytes) {
                 return Ok(self.pass(bytes));
             }
-            if inner.queue.len() >= MAX_AT_DOOR {
+            if inner.queue.len() >= MAX_WAITING {
                 return Err(Problem::busy(inner.gate.refuse(bytes, Instant::now())));
             }
             let (tell, turn) = oneshot::channel();

@@ -36,7 +36,7 @@ const SHARE: usize = 4;
 /// How often the log says that a limit is reached.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 /// How long a new connection waits for a slot before another connection is evicted.
-const PLACE_PATIENCE: Duration = Duration::from_secs(1);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of refused connections that are being sent an error at once. Further ones are closed without an
 /// answer.
 const MAX_REFUSALS: usize = 8;
@@ -156,7 +156,7 @@ impl Places {
             Ok(share) => Some(share),
             // An evicted connection closes at once, so its slot is free soon.
             Err(_) if self.guests.put_out_one(Some(host)) => {
-                timeout(PLACE_PATIENCE, own.acquire_owned()).await.ok().and_then(Result::ok)
+                timeout(SLOT_TIMEOUT, own.acquire_owned()).await.ok().and_then(Result::ok)
             }
             Err(_) => None,
         };
@@ -173,7 +173,7 @@ impl Places {
             if self.free.available_permits() == 0 && !self.guests.put_out_one(None) {
                 self.complain(format!("clients hold {} connections, the limit; further ones wait", self.all));
             }
-            if let Ok(Ok(place)) = timeout(PLACE_PATIENCE, self.free.clone().acquire_owned()).await {
+            if let Ok(Ok(place)) = timeout(SLOT_TIMEOUT, self.free.clone().acquire_owned()).await {
                 return Ok((self.guests.enter(host), (place, share)));
             }
         }

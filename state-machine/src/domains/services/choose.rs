@@ -14,7 +14,7 @@ use std::ops::Add;
 pub const STEPS: u64 = 1_000_000;
 
 /// While the search has found no placement at all, it may take this many times its budget.
-const PATIENCE: u64 = 50;
+const FIND_BUDGET_FACTOR: u64 = 50;
 
 /// The input of a placement search for one service.
 #[derive(Debug, Clone, Copy)]
@@ -97,7 +97,7 @@ pub(super) fn solve<'a>(
     steps: u64,
 ) -> Result<Placement, bool> {
     let limits = Limits::of(problem.rule, &problem.constraints);
-    let effort = Effort { to_find: steps.max(STEPS).saturating_mul(PATIENCE), to_improve: steps };
+    let effort = Effort { to_find: steps.max(STEPS).saturating_mul(FIND_BUDGET_FACTOR), to_improve: steps };
     match select(devices, &limits, problem, effort) {
         (Some(devices), optimal) => Ok(Placement { devices: names(&devices), optimal }),
         (None, is_certain) => Err(is_certain),

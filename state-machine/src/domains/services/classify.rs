@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// A verified fact with a lower confidence (in permille) does not replace an equal declared fact, because it would only
 /// lower that fact's confidence.
-const SURE: u16 = 800;
+const MIN_OVERRIDE: u16 = 800;
 /// The confidence of a declared vendor after the device's attestation was refused. It is too low for any level that
 /// requires a confidence.
 const DOUBTED: u16 = 500;
@@ -142,7 +142,7 @@ fn verified<T>(value: T, confidence: u16) -> Known<T> {
 
 fn prefer<T: PartialEq>(declared: &mut Option<Known<T>>, found: Option<Known<T>>) {
     let Some(found) = found else { return };
-    if found.confidence >= SURE || declared.as_ref().is_none_or(|declared| declared.value != found.value) {
+    if found.confidence >= MIN_OVERRIDE || declared.as_ref().is_none_or(|declared| declared.value != found.value) {
         *declared = Some(found);
     }
 }

@@ -19,7 +19,7 @@ const UNHEALTHY_MS: u64 = 5_000;
 const FAILING_MS: u64 = 30_000;
 /// The maximum wait for something that may never come: an endpoint that the register refuses, or another replica of a
 /// move.
-const PATIENCE_MS: u64 = 60_000;
+const MAX_WAIT_MS: u64 = 60_000;
 /// After this long without progress, devices that the service has left are tried again.
 const RETRY_DEVICES_MS: u64 = 600_000;
 const MAX_FAILING_DEVICES: usize = 32;
@@ -151,7 +151,7 @@ impl<'a> Step<'a> {
     fn overdue(&self) -> Option<String> {
         let deadline_ms = self.inputs.wanted.definition.deadline_ms.unwrap_or(DEFAULT_DEADLINE_MS);
         let is_leaving = self.now.replicas.values().any(|replica| replica.stage == Stage::Leaving);
-        let planned_ms = if is_leaving { self.ttl_wait_ms() + PATIENCE_MS } else { self.min_healthy_ms() };
+        let planned_ms = if is_leaving { self.ttl_wait_ms() + MAX_WAIT_MS } else { self.min_healthy_ms() };
         let is_open = self.now.is_trial() || (self.now.stable.is_none() && self.now.failure.is_none());
         if !is_open || self.inputs.placed.is_empty() || self.unchanged_ms < deadline_ms.saturating_add(planned_ms) {
             return None;
@@ -264,7 +264,7 @@ impl<'a> Step<'a> {
         };
         let placed = || self.inputs.placed.iter();
         let is_replaced = placed().any(|other| self.is_in_service(other))
-            && (self.unchanged_ms >= PATIENCE_MS || !placed().any(is_coming));
+            && (self.unchanged_ms >= MAX_WAIT_MS || !placed().any(is_coming));
         let is_useful = view.condition == Condition::Healthy && self.now.replicas[device].stage == Stage::Serving;
         if is_replaced || !is_useful || !self.has_alternative(device) {
             self.enter(device, Stage::Leaving);
@@ -381,7 +381,7 @@ impl<'a> Step<'a> {
 
     /// Whether the replica serves both before and after this step, and has its DNS endpoints.
     fn is_listed(&self, device: &DeviceId, view: &View) -> bool {
-        let has_endpoints = !matches!(view.dns, Dns::Absent | Dns::Changing) || view.stage_ms >= PATIENCE_MS;
+        let has_endpoints = !matches!(view.dns, Dns::Absent | Dns::Changing) || view.stage_ms >= MAX_WAIT_MS;
         has_endpoints && [self.now.stage(device), self.next.stage(device)] == [Some(Stage::Serving); 2]
     }
 
