@@ -125,8 +125,8 @@ fn the_examples_of_the_audit_log_run_as_typed() {
 
 #[test]
 fn the_python_recipes_fail_over_and_fence_off_the_former_leader() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return eprintln!("skipped: python3 is not installed");
+    if tercet_needs::Need::Python.lacks("python3") {
+        return;
     }
     let expected = [
         "{'amount': 19.99}",
@@ -238,7 +238,8 @@ fn every_link_and_anchor_exists() {
 fn the_source_files_that_the_manual_names_exist() {
     let files = files();
     let mut missing = BTreeSet::new();
-    for page in ["ARCHITECTURE.md", "jepsen/README.md"] {
+    let internals = files.iter().map(String::as_str).filter(|file| file.starts_with("docs/internals/"));
+    for page in ["ARCHITECTURE.md", "jepsen/README.md"].into_iter().chain(internals) {
         let page = prose(&read(page));
         let quoted = page.split('`').skip(1).step_by(2).map(|name| name.trim_start_matches(['·', ' ']));
         let sources = quoted.filter(|name| name.ends_with(".rs") && !name.contains("WORD"));
@@ -261,8 +262,8 @@ fn the_readme_links_to_every_page() {
 
 #[test]
 fn a_scheduled_backup_is_read_by_age_and_restored_from_a_pipe() {
-    if Command::new("age").arg("--version").output().is_err() {
-        return eprintln!("skipped: age is not installed; .ci/setup installs it");
+    if tercet_needs::Need::Age.lacks("age") {
+        return;
     }
     let page = read("docs/backup.md");
     let example =

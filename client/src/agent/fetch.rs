@@ -15,7 +15,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The result of the latest attempt; `None` during the first one.
 pub type Outcome = Option<Result<Arc<Resolved>, String>>;
 
-/// Dropping it cancels the fetch.
+/// A background fetch of one revision's secrets and image. Dropping it cancels the fetch.
 pub struct Fetch {
     outcome: watch::Receiver<Outcome>,
     task: JoinHandle<()>,
@@ -33,16 +33,16 @@ impl Fetch {
     ) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = tokio::spawn(async move {
-            let (mut pause, mut said) = (FIRST_PAUSE, String::new());
+            let (mut pause, mut last_logged) = (FIRST_PAUSE, String::new());
             loop {
                 let fetched = attempt(&host, &tenant, &service, &revision, former.as_deref()).await;
                 let fetched = fetched.map(Arc::new).map_err(|why| host.secrets.redact(&service, &why));
                 sender.send_replace(Some(fetched.clone()));
                 wake.notify_one();
                 let Err(why) = fetched else { return };
-                if why != said {
+                if why != last_logged {
                     crate::tell!("{service}: {why}; retrying");
-                    said = why;
+                    last_logged = why;
                 }
                 tokio::time::sleep(pause).await;
                 pause = MAX_PAUSE.min(2 * pause);

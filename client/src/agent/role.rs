@@ -10,7 +10,7 @@ use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
 use super::watchdog::Watchdog;
 use super::wish::{NOT_AGAIN, Wish};
-use super::{Deployment, EngineError, Shared, grant, patience, progress};
+use super::{Deployment, EngineError, Shared, grant, progress, try_once};
 use crate::client::{Patience, Route};
 use crate::leases::{Candidate, Held, LeaderView};
 use std::convert::Infallible;
@@ -24,29 +24,31 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// How often the container is looked after, and the wish for a handover.
-const LOOK: Duration = Duration::from_millis(500);
-/// How long a cloud may take to say who is preferred.
-const ASK: Duration = Duration::from_secs(2);
-/// For how long a standby that is newly preferred reports at each look.
-const ANSWERING: Duration = Duration::from_secs(5);
-/// Pause after a tenure that failed, so that somebody else gets the role; twice as long after each further one, four times.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
-const LONGER: u32 = 3;
-/// A container that is down again and again for so long does not run here, and one that runs for so long does.
-const UNSETTLED: Duration = Duration::from_secs(10);
-/// How long a container may take to stop when nothing presses.
+/// The interval at which the agent checks its readiness, its container and the role's preferred holder.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a cloud may take to return the role's state, such as its preferred holder.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a standby keeps reporting at every check after it has become the preferred holder.
+const EAGER_REPORTING: Duration = Duration::from_secs(5);
+/// The pause after a failed tenure, so that another agent gets the role. It doubles with each further failure in a row,
+/// up to three times.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 3;
+/// A leader gives up the role if its container keeps exiting for this long. Running for this long resets the timer.
+const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
+/// How long a container may take to stop when the lease is not about to expire.
 const STOP: Duration = Duration::from_secs(10);
-/// How long containers and `on_demote` may take together when nothing presses.
+/// How long stopping containers and `on_demote` may take together when the lease is not about to expire.
 const DEMOTION: Duration = STOP.saturating_add(hooks::TIMEOUT);
 
 struct Role {
     shared: Arc<Shared>,
     config: RoleConfig,
-    /// What must not go on without the role. Containers and hooks see `grant` and `token` in its folder while it is held.
+    /// The containers and the hook with which a tenure ends. Containers and hooks see `grant` and `token` in the
+    /// tenure's folder while the role is held.
     tenure: Tenure,
     hooks: Hooks,
-    /// The image of its container, if it has one.
+    /// The deployed image of the role's container, if the role has a container.
     deployed: Option<Arc<Deployed>>,
     wish: Wish,
 }
@@ -90,26 +92,30 @@ pub async fn run(
             () = refuse(&mut deployments) => return,
         };
         let Some(held) = held else { break };
-        // Before anything else of the tenure. It outlives what does not end with this round.
+        // Start the watchdog before any container or hook, so that they are stopped even if this process is killed. It
+        // keeps running after this iteration if the cleanup fails.
         let mut watchdog = role.watchdog(&held).await;
         let lead = async {
             match role.promote(&held).await {
                 Ok(()) => {
-                    // Whoever was handed the role and did not take it has to report again.
+                    // Require a new report from the preferred agent: it may have been handed the role and died without
+                    // taking it.
                     role.wish.ask_again();
                     role.lead(&held, &mut deployments).await
                 }
                 Err(why) => Ended::Failed(why),
             }
         };
-        // Whatever the work waits for, an engine or a silent cloud, the time is watched beside it.
+        // A holder may act only until its lease expires (PROTOCOL.md, "Leases", Time). The deadline is watched
+        // concurrently with the work, so that a hung engine or cloud cannot leave two leaders running. The agent stops
+        // with a quarter of the lease left; the watchdog takes over with an eighth left.
         let reserve = held.duration() / 8;
         let ended = tokio::select! {
             biased;
             () = held.ends_within(held.duration() / 4) => Ended::Lost,
-            () = role.keep_granted(&held) => Ended::Failed("this process was paused, so its watchdog stopped the role's container and hooks".into()),
+            () = role.keep_grant_current(&held) => Ended::Failed("this process was paused, so its watchdog stopped the role's container and hooks".into()),
             () = stopped(&mut stop) => Ended::Stopped,
-            never = role.keep_told(&held, &mut watchdog, reserve) => match never {},
+            never = role.feed_watchdog(&held, &mut watchdog, reserve) => match never {},
             ended = lead => ended,
         };
         match &ended {
@@ -124,7 +130,7 @@ pub async fn run(
         match &ended {
             Ended::Wanted(to) if role.config.container.is_some() => role.hand_over(held, to, watchdog).await,
             Ended::Wanted(to) => role.give_up(held, Some(to), watchdog, reserve).await,
-            // All that is left is for this process.
+            // The lease is about to expire, so this process uses all remaining time and reserves none for the watchdog.
             Ended::Lost => role.give_up(held, None, watchdog, Duration::ZERO).await,
             Ended::Stopped | Ended::Failed(_) => role.give_up(held, None, watchdog, reserve).await,
         }
@@ -132,10 +138,11 @@ pub async fn run(
             Ended::Stopped => break,
             Ended::Lost | Ended::Wanted(_) => failures = 0,
             Ended::Failed(why) => {
-                // Whoever is preferred would be handed the role at once.
-                role.shared.explain(&role.config.name, Some(format!("gave the role up: {why}")));
+                // Report not ready during the pause. Otherwise a preferred agent would be handed the role again at
+                // once.
+                role.shared.set_unready(&role.config.name, Some(format!("gave the role up: {why}")));
                 tokio::select! {
-                    () = sleep(AFTER_FAILURE * 2u32.pow(failures)) => failures = (failures + 1).min(LONGER),
+                    () = sleep(FAILURE_PAUSE * 2u32.pow(failures)) => failures = (failures + 1).min(MAX_DOUBLINGS),
                     () = refuse(&mut deployments) => return,
                     () = stopped(&mut stop) => break,
                 }
@@ -145,11 +152,11 @@ pub async fn run(
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // Whoever could say it being gone says it too.
+    // A dropped sender also counts as a request to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Tells the watchdog for how long the tenure may last from now. False if there is none any more.
+/// Sets the watchdog's deadline to `left` from now. Returns false if there is no watchdog, or it has exited.
 async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     match watchdog {
         Some(watchdog) => watchdog.allow(left).await,
@@ -157,7 +164,7 @@ async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     }
 }
 
-/// Who is no leader deploys nothing.
+/// Rejects every deployment request with `not-leader`. It runs while the agent does not lead.
 async fn refuse(deployments: &mut mpsc::Receiver<Deployment>) {
     while let Some(deployment) = deployments.recv().await {
         let _ = deployment.done.send(Err("not-leader".into()));
@@ -169,7 +176,8 @@ impl Role {
         crate::tell!("{}: {text}", self.config.name);
     }
 
-    /// Keeps ready, and waits until the role is won; `None` if the agent stops before.
+    /// Campaigns for the role whenever this agent is ready, until it is elected. Returns `None` if the agent stops
+    /// first.
     async fn stand_by(&self, stop: &mut watch::Receiver<bool>) -> Option<Held> {
         loop {
             let candidate = tokio::select! {
@@ -184,17 +192,17 @@ impl Role {
                 () = self.keep_ready() => {}
                 () = stopped(stop) => {}
             }
-            // Clouds that voted for this one would refuse everybody else for as long as a lease lasts.
+            // Withdraw the claim. Otherwise clouds that voted for it would refuse other candidates for a whole lease.
             candidate.withdraw().await;
         }
     }
 
-    /// Waits until this agent could lead.
+    /// Waits until this agent is ready to lead, and creates its candidate.
     async fn candidate(&self) -> Candidate {
         let shared = &self.shared;
         loop {
             if !self.prepare().await {
-                sleep(LOOK).await;
+                sleep(CHECK_INTERVAL).await;
                 continue;
             }
             let (client, trust, tenant) = (shared.client.clone(), shared.trust.clone(), shared.tenant.clone());
@@ -202,32 +210,32 @@ impl Role {
                 Ok(candidate) => return candidate,
                 Err(error) => self.say(&error.to_string()),
             }
-            sleep(AFTER_FAILURE).await;
+            sleep(FAILURE_PAUSE).await;
         }
     }
 
-    /// For as long as this agent could lead.
+    /// Repeats the readiness check, and returns when this agent is no longer ready to lead.
     async fn keep_ready(&self) {
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             if !self.prepare().await {
                 return;
             }
-            self.answer_wish().await;
+            self.report_if_preferred().await;
         }
     }
 
-    /// What a standby does again and again: a warm container runs, a cold one does not, and what is reported is true.
-    /// Whether it could lead.
+    /// One readiness check of a standby: ensures that a warm container runs and a cold one does not, and updates the
+    /// reported readiness and epoch. Returns whether the agent is ready to lead.
     async fn prepare(&self) -> bool {
         let able = self.could_lead().await;
         let epoch = self.config.epoch_file.as_deref().map_or(Ok(0), progress::read);
-        self.shared.stand(&self.config.name, |standing| standing.epoch = *epoch.as_ref().unwrap_or(&0));
+        self.shared.update_standing(&self.config.name, |standing| standing.epoch = *epoch.as_ref().unwrap_or(&0));
         let unready = able.and(epoch.map(drop)).err();
-        let said = unready.as_ref().map_or_else(|| "is ready now".into(), |why| format!("is not ready: {why}"));
+        let message = unready.as_ref().map_or_else(|| "is ready now".into(), |why| format!("is not ready: {why}"));
         let ready = unready.is_none();
-        if self.shared.explain(&self.config.name, unready) {
-            self.say(&said);
+        if self.shared.set_unready(&self.config.name, unready) {
+            self.say(&message);
         }
         ready
     }
@@ -237,7 +245,7 @@ impl Role {
         if let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) {
             let kept = match container.standby {
                 Standby::Warm => engine.ensure(&self.tenure.of, container, &self.tenure.folder).await.map(drop),
-                Standby::Cold => match self.release_strays(engine).await {
+                Standby::Cold => match self.stop_leftover_containers(engine).await {
                     Ok(()) => engine.could_run(&self.tenure.of, container).await,
                     Err(error) => Err(error.to_string()),
                 },
@@ -247,19 +255,20 @@ impl Role {
         hooks::check(&self.config.ready, &self.tenure.folder).await
     }
 
-    /// Ends what is left of a tenure that did not end: of this process, or of one that was killed with its watchdog.
+    /// Finishes the cleanup of an earlier tenure: one of this process, or of an agent that was killed with its
+    /// watchdog.
     async fn end_earlier(&self) -> Result<(), String> {
         let folder = &self.tenure.folder;
         let left = Promoted::lock(folder).and_then(|_| Promoted::left(folder)).map_err(|error| error.to_string())?;
-        // Somebody else may have the role by now.
+        // Containers get no grace period, because another agent may hold the role by now.
         if left.is_empty() { Ok(()) } else { self.demote(true, Duration::ZERO, || DEMOTION).await }
     }
 
     /// Stops containers of this role that run although this agent does not hold it.
-    async fn release_strays(&self, engine: &Engine) -> Result<(), EngineError> {
-        for stray in engine.of_role(&self.tenure.of, false).await? {
-            self.say(&format!("container {} runs without the role; stopping it", &stray[..stray.len().min(12)]));
-            engine.stop(&stray, Duration::ZERO).await?;
+    async fn stop_leftover_containers(&self, engine: &Engine) -> Result<(), EngineError> {
+        for leftover in engine.of_role(&self.tenure.of, false).await? {
+            self.say(&format!("container {} runs without the role; stopping it", &leftover[..leftover.len().min(12)]));
+            engine.stop(&leftover, Duration::ZERO).await?;
         }
         Ok(())
     }
@@ -277,49 +286,52 @@ impl Role {
             let started = self.take_container(held, engine, config).await;
             container = Some(started.map_err(|error| format!("container {}: {error}", config.name))?);
         }
-        // Not even a process that hangs lets it go on beside `on_demote`.
+        // `on_promote` is killed when a quarter of the lease is left, even if this process hangs, so that it never runs
+        // at the same time as `on_demote`.
         let left = || held.left().saturating_sub(held.duration() / 4);
         self.hooks.run(&self.config.on_promote, &variables(&grant), folder, left).await?;
         let grant = held.check().map_err(|lost| lost.to_string())?;
         let owned = Owned { token: grant.claim.token, container };
-        self.shared.stand(&self.config.name, |standing| standing.owns = Some(owned));
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = Some(owned));
         self.say(&format!("leads with fencing token {}", grant.claim.token));
         Ok(())
     }
 
-    /// Stops what belongs to the role, and gives it back: to whoever comes, or to `to` alone. Beside what did not stop nobody
-    /// else may act, so then the role's time has to run out.
+    /// Stops the role's containers and hooks, and releases the role: to `to` if given, otherwise to any candidate. If
+    /// the cleanup fails, the lease is left to expire, so that no successor starts early beside a running container.
     async fn give_up(&self, held: Held, to: Option<&HolderId>, mut watchdog: Option<Watchdog>, reserve: Duration) {
         let left = || held.left().saturating_sub(reserve);
-        // What it was told last may be over at this moment.
+        // Renew the watchdog's deadline first, because the previous one may be about to pass.
         allow(&mut watchdog, left()).await;
-        // SIGTERM only if there is a second for it: less is none to the engine.
+        // The engine counts the grace period in whole seconds. Keep one second of the lease for the kill that follows.
         let grace = left().saturating_sub(Duration::from_secs(1)).min(STOP);
         let ended = tokio::select! {
             ended = self.demote(left().is_zero(), grace, left) => ended,
-            never = self.keep_told(&held, &mut watchdog, reserve) => match never {},
+            never = self.feed_watchdog(&held, &mut watchdog, reserve) => match never {},
         };
         match ended {
             Ok(()) => held.release(to.cloned()).await,
             Err(why) => {
                 self.say(&format!("{why}; no other candidate gets the role until the lease expires"));
-                // It goes on trying, at once.
+                // Make the watchdog retry the cleanup at once.
                 allow(&mut watchdog, Duration::ZERO).await;
             }
         }
     }
 
-    /// First the switch; what runs here finishes what it has begun.
+    /// Releases the role to `to` first, and stops the container only after the drain, so that it can finish its
+    /// requests.
     async fn hand_over(&self, held: Held, to: &HolderId, mut watchdog: Option<Watchdog>) {
-        // Not ready for another turn until the drain is over.
-        self.shared.explain(&self.config.name, Some("draining after a handover".into()));
-        self.shared.stand(&self.config.name, |standing| standing.owns = None);
+        // Report not ready, so that this agent is not given the role again until the drain is over.
+        self.shared.set_unready(&self.config.name, Some("draining after a handover".into()));
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let drain = self.config.drain;
         allow(&mut watchdog, held.left() + drain).await;
-        // Telling the clouds may take longer than the grant holds.
+        // Remove the grant files before the release, because reaching the clouds may take longer than the grant is
+        // valid.
         grant::forget(&self.tenure.folder, &self.shared.id);
         held.release(Some(to.clone())).await;
-        allow(&mut watchdog, drain + LOOK).await;
+        allow(&mut watchdog, drain + CHECK_INTERVAL).await;
         sleep(drain).await;
         allow(&mut watchdog, DEMOTION).await;
         if let Err(why) = self.demote(false, STOP, || DEMOTION).await {
@@ -327,46 +339,47 @@ impl Role {
         }
     }
 
-    /// Stops what belongs to the role in the time that is `left`, of which containers have `grace`, and with force after it. An
-    /// error says what may go on. If it `is_late`, a watchdog is about to do the same, and waits meanwhile.
+    /// Stops the role's containers and runs `on_demote`, within the time that `left` returns. Containers are killed
+    /// after `grace`. An error names the part that may still be running. With `is_late`, the watchdog is about to do
+    /// the same, so the `promoted` file stays locked to make it wait.
     async fn demote(&self, is_late: bool, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         let folder = &self.tenure.folder;
-        self.shared.stand(&self.config.name, |standing| standing.owns = None);
+        self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let (promoted, mut kept) = (Promoted::lock(folder), None);
         let ended = match (&promoted, Promoted::left(folder)) {
             (Err(error), _) if error.kind() == ErrorKind::WouldBlock => Err(error.to_string()),
-            // The watchdog did it while this process stood still: a second `on_demote` could undo what the next holder's hook
-            // did. But the engine may have been about to start a container.
+            // The watchdog ended the tenure while this process was paused. Skip `on_demote`, which could now undo the
+            // next holder's `on_promote`. Still stop containers, because the engine may have been about to start one.
             (_, Ok(token)) if token.is_empty() => {
                 kept = promoted.ok();
                 self.tenure.stop_containers(Duration::ZERO, left()).await
             }
-            // Without the file nobody knows.
+            // The tenure has not ended, or the `promoted` file is unreadable and its state unknown, so clean up fully.
             _ => {
                 kept = promoted.ok().filter(|_| is_late);
                 self.tenure.end(&self.hooks, grace, left).await
             }
         };
         if let Err(why) = ended {
-            self.shared.explain(&self.config.name, Some(why.clone()));
+            self.shared.set_unready(&self.config.name, Some(why.clone()));
             return Err(why);
         }
         let cleared = kept.map_or_else(|| Promoted::lock(folder), Ok).and_then(|mut it| it.clear());
         cleared.map_err(|error| error.to_string())
     }
 
-    /// For what must not outlive the role.
+    /// Starts the watchdog of this tenure, with a deadline an eighth of the lease before it expires.
     async fn watchdog(&self, held: &Held) -> Option<Watchdog> {
         let left = held.left().saturating_sub(held.duration() / 8);
         Watchdog::start(&self.tenure, held.check().ok()?.claim.token, left).await
     }
 
-    /// Shows containers and hooks each renewal. Returns once the watchdog has begun to end the tenure: it was told too late for
-    /// how long it may go on.
-    async fn keep_granted(&self, held: &Held) {
+    /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog has begun to end the tenure,
+    /// which happens when this process was too late to extend the watchdog's deadline.
+    async fn keep_grant_current(&self, held: &Held) {
         let folder = &self.tenure.folder;
         loop {
-            sleep(LOOK.min(held.duration() / 8)).await;
+            sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
             let Ok(grant) = held.check() else { continue };
             if Promoted::left(folder).is_ok_and(|left| left != grant.claim.token.to_string()) {
                 return;
@@ -375,37 +388,38 @@ impl Role {
         }
     }
 
-    /// Tells the watchdog of each renewal, for ever; it takes `reserve` of the role's time to end what the agent does not. One
-    /// that has ended is replaced.
-    async fn keep_told(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
+    /// Keeps extending the watchdog's deadline to `reserve` before the lease expires, which leaves the watchdog time to
+    /// clean up if the agent does not. Restarts a watchdog that has exited.
+    async fn feed_watchdog(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
         loop {
-            sleep(LOOK.min(held.duration() / 8)).await;
+            sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
             if !allow(watchdog, held.left().saturating_sub(reserve)).await {
                 *watchdog = self.watchdog(held).await;
             }
         }
     }
 
-    /// Until somebody else shall have the role, or its container does not stay up.
+    /// The leader's loop: serves deployments and restarts the container. Returns when the role should be handed over,
+    /// or the container keeps exiting.
     async fn lead(&self, held: &Held, deployments: &mut mpsc::Receiver<Deployment>) -> Ended {
-        // When it was found down, first and last.
+        // The first and the latest time at which the container was found down.
         let mut down: Option<(Instant, Instant)> = None;
         loop {
             tokio::select! {
                 biased;
                 Some(deployment) = deployments.recv() => self.deploy(held, deployment).await,
-                () = sleep(LOOK) => {
+                () = sleep(CHECK_INTERVAL) => {
                     self.refresh_epoch();
-                    if let Err(why) = self.look_after(held).await {
+                    if let Err(why) = self.restart_if_exited(held).await {
                         let first = down.map_or_else(Instant::now, |(first, _)| first);
                         down = Some((first, Instant::now()));
-                        if first.elapsed() > UNSETTLED {
+                        if first.elapsed() > CRASH_LOOP_LIMIT {
                             return Ended::Failed(why);
                         }
-                    } else if down.is_some_and(|(_, last)| last.elapsed() > UNSETTLED) {
+                    } else if down.is_some_and(|(_, last)| last.elapsed() > CRASH_LOOP_LIMIT) {
                         down = None;
                     }
-                    if let Some(to) = self.wanted().await {
+                    if let Some(to) = self.successor().await {
                         return Ended::Wanted(to);
                     }
                 }
@@ -416,28 +430,31 @@ impl Role {
     /// Reports the leader's progress, which a successor is measured against. An unreadable file leaves the last value in place.
     fn refresh_epoch(&self) {
         if let Some(Ok(epoch)) = self.config.epoch_file.as_deref().map(progress::read) {
-            self.shared.stand(&self.config.name, |standing| standing.epoch = epoch);
+            self.shared.update_standing(&self.config.name, |standing| standing.epoch = epoch);
         }
     }
 
-    /// A standby that is newly preferred reports at once, and for a while at each look: the holder waits for a report that is
-    /// younger than its own knowledge of the wish.
-    async fn answer_wish(&self) {
+    /// Triggers a report at every check for a while after this standby becomes the preferred holder. The leader hands
+    /// over only on a report that it knows to be newer than the preference.
+    async fn report_if_preferred(&self) {
         let shared = &self.shared;
-        let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, patience()).await else { return };
+        let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, try_once()).await else {
+            return;
+        };
         let wish = self.wish.since(view.preferred_holder.as_ref());
-        if wish.is_some_and(|(preferred, since)| preferred == shared.id && since.elapsed() < ANSWERING) {
-            shared.news.send_replace(());
+        if wish.is_some_and(|(preferred, since)| preferred == shared.id && since.elapsed() < EAGER_REPORTING) {
+            shared.report_now.send_replace(());
         }
     }
 
-    /// Who is preferred, not this agent, and has reported that it is ready since this agent knows of the wish: one that
-    /// died before leaves the role where it is. So does a frozen role: nobody new would get it. A quorum of clouds must say each.
-    async fn wanted(&self) -> Option<HolderId> {
+    /// Returns the agent to hand the role to, if any. It must be preferred, and must have reported ready after this
+    /// agent learned of the preference, so that a dead agent is not handed the role. A frozen role is never handed
+    /// over, because no successor could get it. A quorum of clouds must confirm each condition.
+    async fn successor(&self) -> Option<HolderId> {
         let preferred = self.agreed(|view| view.preferred_holder.clone()).await?;
         let (preferred, since) = self.wish.since(preferred.as_ref())?;
-        if let Some(is_news) = self.wish.was_in_vain() {
-            if is_news {
+        if let Some(should_log) = self.wish.was_in_vain() {
+            if should_log {
                 self.say(&format!(
                     "{preferred} was handed the role and did not keep it; no further handover to it for {NOT_AGAIN:?}"
                 ));
@@ -453,9 +470,9 @@ impl Role {
         (preferred != self.shared.id && self.agreed(can_take_over).await?).then_some(preferred)
     }
 
-    /// A part of the role's state on which a quorum of clouds agrees.
+    /// Reads the role's state from the clouds, and returns `part` of it if a quorum agrees on that part.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
-        let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(ASK));
+        let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(READ_TIMEOUT));
         let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };
         Some(client.poll_clouds(patience, read, |view| Some(part(view))).await.ok()?.ok()?.0.into_inner())
     }

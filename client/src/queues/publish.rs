@@ -14,10 +14,10 @@ use tercet_core::ids::{CloudId, Hash};
 use tercet_core::queues::{MAX_BATCH_BYTES, QueueSpec};
 use tokio::time::{Instant, sleep};
 
-/// Before a queue that was full is tried again.
+/// The pause before publishing to a full queue is retried.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// A message that was found sound, and has its id.
+/// A validated message with its id, ready to publish.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
     pub id: String,
@@ -27,11 +27,11 @@ pub struct Outgoing {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Publishing {
-    /// It counts as accepted only once a second cloud holds it.
+    /// Whether a message counts as accepted only once a second cloud holds it.
     pub copied: bool,
-    /// How often it may be passed from cloud to cloud.
+    /// How many times a message may be forwarded from cloud to cloud.
     pub hops: Option<u8>,
-    /// How long its quorum may take.
+    /// How long to wait for a message's quorum.
     pub quorum_timeout: Option<Duration>,
 }
 
@@ -39,12 +39,12 @@ pub struct Publishing {
 #[serde(rename_all = "camelCase")]
 pub struct Accepted {
     pub id: String,
-    /// False if it was there already, also from an attempt whose answer was lost.
+    /// False if the queue already had the message, possibly from an attempt whose answer was lost.
     pub new: bool,
-    /// The clouds that it went through; the last one is the queue's home.
+    /// The clouds that the message passed through; the last one is the queue's home.
     pub path: Vec<CloudId>,
     pub held_by: Vec<CloudId>,
-    /// Targets of a broadcast that do not hold it yet.
+    /// The targets of a broadcast that do not hold the message yet.
     pub missing: Vec<CloudId>,
 }
 
@@ -65,12 +65,12 @@ impl Queue {
         self.read(&serde_json::to_string(message).map_err(invalid)?)
     }
 
-    /// The same with these bytes as its payload.
+    /// Like `prepare`, with these bytes as the payload.
     pub fn prepare_bytes(&self, message: NewMessage, bytes: &[u8]) -> Result<Outgoing, Error> {
         self.prepare(&NewMessage { payload_base64: Some(BASE64_STANDARD.encode(bytes)), ..message })
     }
 
-    /// The same from the text of a message: the plain form, or a CloudEvent.
+    /// Like `prepare`, from a message's JSON text: the plain form, or a CloudEvent.
     pub fn read(&self, text: &str) -> Result<Outgoing, Error> {
         let mut json = canonical::parse(text.as_bytes()).map_err(invalid)?;
         if let Json::Object(members) = &mut json
@@ -85,41 +85,42 @@ impl Queue {
         Ok(Outgoing { id: content.key.id().to_owned(), json: text, content: content.hash() })
     }
 
-    /// Any number, in this order; each has its own answer. While the queue is full it tries on, as long as the client's patience lasts.
+    /// Publishes any number of messages in order, and returns one result for each. While the queue is full, it retries
+    /// until the client's timeout.
     pub async fn publish_all(
         &self,
         messages: &[Outgoing],
         how: Publishing,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
-        let mut told = Vec::with_capacity(messages.len());
-        while told.len() < messages.len() {
+        let mut outcomes = Vec::with_capacity(messages.len());
+        while outcomes.len() < messages.len() {
             let mut bytes = 0;
-            let fitting = messages[told.len()..].iter().take(MAX_BATCH).take_while(|message| {
+            let fitting = messages[outcomes.len()..].iter().take(MAX_BATCH).take_while(|message| {
                 let has_room = bytes < MAX_BATCH_BYTES / 4;
                 bytes += message.json.get().len();
                 has_room
             });
-            let batch = &messages[told.len()..][..fitting.count()];
+            let batch = &messages[outcomes.len()..][..fitting.count()];
             match self.publish_batch(batch, how).await {
-                Ok(results) => told.extend(results),
-                Err(error) if told.is_empty() => return Err(error),
-                Err(error) => told.resize(messages.len(), Err(error)),
+                Ok(results) => outcomes.extend(results),
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(error) => outcomes.resize(messages.len(), Err(error)),
             }
         }
-        Ok(told)
+        Ok(outcomes)
     }
 
     async fn publish_batch(&self, batch: &[Outgoing], how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
         let (begun, patience) = (Instant::now(), self.0.client.patience());
         let signer = self.0.signer.as_ref().ok().map(|signer| (signer, signer.public()));
-        let mut told = match self.ask(batch.iter().collect(), how).await {
+        let mut outcomes = match self.ask(batch.iter().collect(), how).await {
             Err(error) if signer.is_some_and(|(signer, key)| signer.reloads_after(error.code(), key)) => {
                 self.ask(batch.iter().collect(), how).await?
             }
-            told => told?,
+            outcomes => outcomes?,
         };
         while patience.again && patience.total.is_none_or(|total| begun.elapsed() + PAUSE < total) {
-            let open = batch.iter().zip(&mut told).filter(|(_, told)| told.as_ref().is_err_and(Error::is_retryable));
+            let open = batch.iter().zip(&mut outcomes).filter(|(_, it)| it.as_ref().is_err_and(Error::is_retryable));
             let (messages, places): (Vec<_>, Vec<_>) = open.unzip();
             if messages.is_empty() {
                 break;
@@ -128,7 +129,7 @@ impl Queue {
             let again = self.ask(messages, how).await.unwrap_or_else(|error| vec![Err(error); places.len()]);
             places.into_iter().zip(again).for_each(|(place, result)| *place = result);
         }
-        Ok(told)
+        Ok(outcomes)
     }
 
     async fn ask(&self, batch: Vec<&Outgoing>, how: Publishing) -> Result<Vec<Result<Accepted, Error>>, Error> {
@@ -151,7 +152,7 @@ impl Queue {
                 why: "the response does not have one result per message".into(),
             });
         }
-        let told = results.into_iter().map(|it| match it.error {
+        let outcomes = results.into_iter().map(|it| match it.error {
             Some(problem) => Err(Error::Refused(problem)),
             None => Ok(Accepted {
                 id: it.id,
@@ -161,7 +162,7 @@ impl Queue {
                 missing: missing.clone(),
             }),
         });
-        Ok(told.collect())
+        Ok(outcomes.collect())
     }
 }
 

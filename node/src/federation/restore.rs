@@ -1,9 +1,9 @@
-//! What a restore from a backup needs between clouds, beyond an ordinary renewal:
+//! The steps between clouds that a restore from a backup needs, beyond an ordinary renewal:
 //!
-//! - The restored cloud first checks with both others that no later renewal discarded votes in its backup. Until then it takes no
-//!   leaves, serves none and signs nothing.
-//! - A cloud's closed epoch is fetched from that cloud itself if the third cloud does not supply it. After a total loss, only the
-//!   restored cloud has its own old log.
+//! - The restored cloud first checks with both others that no later renewal discarded votes in its backup. Until then
+//!   it takes no leaves, serves none and signs nothing.
+//! - A cloud's closed epoch is fetched from that cloud itself if the third cloud does not supply it. After a total
+//!   loss, only the restored cloud has its own old log.
 
 use super::Shared;
 use super::requests::CloudRequest;
@@ -23,9 +23,9 @@ use tokio::time::sleep;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(200);
-/// How long the third cloud has to supply a closed epoch; doubled while nobody does, up to the longest.
-const PATIENCE: Duration = Duration::from_millis(500);
-const MAX_PATIENCE: Duration = Duration::from_secs(8);
+/// How long the third cloud has to supply a closed epoch. The delay doubles without progress, up to `MAX_FETCH_DELAY`.
+const FETCH_DELAY: Duration = Duration::from_millis(500);
+const MAX_FETCH_DELAY: Duration = Duration::from_secs(8);
 
 impl Shared {
     /// Whether the state is a backup that has not been checked against the other clouds.
@@ -60,7 +60,8 @@ async fn check_backup(shared: &Shared, clouds: &[CloudId]) -> Result<(), Broken>
     Ok(())
 }
 
-/// Returns once this cloud has answered and nothing speaks against the backup.
+/// Returns once `cloud` has answered, and knows of no later epoch that discarded votes in the backup. Such votes are
+/// void (PROTOCOL.md, "Leaves"), and using them could convict an honest cloud.
 async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
     loop {
         let Some(Some(theirs)) = shared.request(cloud, Continuations, TIMEOUT).await else {
@@ -85,11 +86,11 @@ async fn check_with(shared: &Shared, cloud: &CloudId) -> Result<(), Broken> {
         if is_usable {
             return Ok(());
         }
-        sleep(MAX_PATIENCE).await;
+        sleep(MAX_FETCH_DELAY).await;
     }
 }
 
-/// Asks where each epoch that a cloud knows continues.
+/// Asks a cloud for the closed head from which each of its known epochs continues.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Continuations;
 
@@ -130,28 +131,28 @@ async fn fetch_closed_epochs(shared: &Shared, cloud: &CloudId) -> Result<(), Bro
             Ok(epoch.map(|epoch| (epoch, view.state.log_size(cloud, &epoch).unwrap_or(0))))
         })
     };
-    let (mut applied, mut patience, mut verifier) = (shared.replica.applied(), PATIENCE, Verifier::new());
+    let (mut applied, mut delay, mut verifier) = (shared.replica.applied(), FETCH_DELAY, Verifier::new());
     loop {
         applied.mark_unchanged();
         let before = missing()?;
-        sleep(patience).await;
+        sleep(delay).await;
         if before.is_none() {
-            patience = PATIENCE;
+            delay = FETCH_DELAY;
             if applied.changed().await.is_err() {
                 return Ok(());
             }
         } else if missing()? == before {
-            patience = MAX_PATIENCE.min(2 * patience);
+            delay = MAX_FETCH_DELAY.min(2 * delay);
             while let Some((epoch, from)) = missing()?
                 && fetch_chunk(shared, cloud, ClosedChunk { epoch, from }, &mut verifier).await?
             {
-                patience = PATIENCE;
+                delay = FETCH_DELAY;
             }
         }
     }
 }
 
-/// Returns whether the mirror grew.
+/// Fetches, verifies and proposes one chunk of a closed epoch. Returns whether the mirror grew.
 async fn fetch_chunk(
     shared: &Shared,
     cloud: &CloudId,

@@ -7,7 +7,7 @@ use crate::agent::{Deployment, grant};
 use crate::leases::Held;
 
 impl Role {
-    /// The container as it should run now.
+    /// The container's configuration, with the currently deployed image.
     pub(super) fn container(&self) -> Option<ContainerConfig> {
         Some(ContainerConfig { image: self.deployed.as_ref()?.image(), ..self.config.container.clone()? })
     }
@@ -28,8 +28,9 @@ impl Role {
         engine.ensure(&self.tenure.of, config, folder).await
     }
 
-    /// Starts again what should run. An error says that it did not.
-    pub(super) async fn look_after(&self, held: &Held) -> Result<(), String> {
+    /// Restarts the role's container if it has exited. Returns an error whenever the container was down, even if the
+    /// restart succeeded.
+    pub(super) async fn restart_if_exited(&self, held: &Held) -> Result<(), String> {
         let (Some(engine), Some(container)) = (&self.shared.engine, &self.container()) else { return Ok(()) };
         let trouble = |why: String| format!("container {}: {why}", container.name);
         if engine.runs(&self.tenure.of, &container.name).await.map_err(trouble)? || held.check().is_err() {
@@ -57,7 +58,7 @@ impl Role {
     }
 
     fn report_container(&self, id: &str) {
-        self.shared.stand(&self.config.name, |standing| {
+        self.shared.update_standing(&self.config.name, |standing| {
             if let Some(owned) = &mut standing.owns {
                 owned.container = Some(id.to_owned());
             }

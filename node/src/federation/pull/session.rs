@@ -28,19 +28,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Wishes that wait for this connection.
+/// Maximum queued requests to this connection's task.
 const MAX_WISHES: usize = 16;
-/// How long a subscription rests whose chunks do not fit: doubled each time, up to the longest.
-const REST: Duration = Duration::from_millis(500);
-const MAX_REST: Duration = Duration::from_secs(30);
+/// How long a subscription pauses after a rejected chunk. The pause doubles each time, up to `MAX_BACKOFF`.
+const BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// A log taken from this connection.
+/// A subscription to one log on this connection.
 struct Subscription {
     serial: u64,
     epoch: Option<EpochId>,
-    /// Set while it rests: when to subscribe again.
-    resting: Option<Instant>,
-    rest: Duration,
+    /// While the subscription is paused, the time at which it resumes.
+    paused_until: Option<Instant>,
+    backoff: Duration,
 }
 
 struct Session<'a> {
@@ -56,9 +56,10 @@ struct Session<'a> {
     wanted_evidence: VecDeque<Hash>,
     verifier: Verifier,
     complained: bool,
-    /// How many signer sets were known when resting subscriptions were last woken for that.
+    /// The number of known signer sets when paused subscriptions were last resumed because of a new set.
     signer_sets: usize,
-    /// The notes of the greeting, while one of this cloud waits for its signer set. Until then the greeting is no answer.
+    /// The greeting's notes, if the one of this cloud's log names an unknown signer set. The greeting does not count as
+    /// an answer until the peer's sets have arrived.
     unverified: Option<Vec<SignedNote>>,
 }
 
@@ -104,7 +105,7 @@ impl Session<'_> {
     async fn begin(&mut self, welcome: Welcome) -> io::Result<()> {
         self.sender.send(Request::Ack { cloud: self.cloud.clone(), serial: ASK_VERSION }).await?;
         self.ask(Question::Bodies(Vec::new()), Waiter::Version).await?;
-        self.news(&welcome.openings, &welcome.evidence).await?;
+        self.handle_news(&welcome.openings, &welcome.evidence).await?;
         for note in welcome.notes.iter().take(CLOUDS) {
             self.examine(note).map_err(io::Error::other)?;
         }
@@ -114,12 +115,12 @@ impl Session<'_> {
     async fn serve(&mut self, mut receiver: Receiver<Reply>, mut wished: mpsc::Receiver<Wish>) -> io::Result<()> {
         let (queue, queued) = mpsc::channel(MAX_QUEUED);
         let (results, mut outcomes) = mpsc::channel(MAX_RESULTS);
-        // Aborted together with the session.
+        // Dropping the set aborts the ingest task when the session ends.
         let mut ingesting = JoinSet::new();
         ingesting.spawn(ingest::run(self.shared.clone(), queued, results));
         let mut room = None;
         loop {
-            let rested = self.subscriptions.values().filter_map(|subscription| subscription.resting).min();
+            let next_resume = self.subscriptions.values().filter_map(|subscription| subscription.paused_until).min();
             tokio::select! {
                 biased;
                 outcome = outcomes.recv() => match outcome {
@@ -132,7 +133,7 @@ impl Session<'_> {
                     Some(wish) => self.grant(wish).await?,
                     None => return Ok(()),
                 },
-                // Read only while there is room for what a message may bring.
+                // Backpressure: read a message only after reserving room for it in the ingest queue.
                 permit = queue.clone().reserve_owned(), if room.is_none() => {
                     room = Some(permit.map_err(|_| io::Error::other("proposing ended"))?);
                 }
@@ -146,8 +147,8 @@ impl Session<'_> {
                         }
                     }
                 },
-                () = tokio::time::sleep_until(rested.unwrap_or_else(Instant::now)), if rested.is_some() => {
-                    self.wake_rested().await?;
+                () = tokio::time::sleep_until(next_resume.unwrap_or_else(Instant::now)), if next_resume.is_some() => {
+                    self.resume_paused().await?;
                 }
             }
         }
@@ -162,7 +163,7 @@ impl Session<'_> {
         match reply {
             Reply::Welcome { .. } => Err(io::Error::other("a second greeting")),
             Reply::Redirect { .. } => Err(io::Error::other("this node no longer leads its cloud")),
-            Reply::News { openings, evidence } => self.news(&openings, &evidence).await.map(|()| None),
+            Reply::News { openings, evidence } => self.handle_news(&openings, &evidence).await.map(|()| None),
             Reply::Chunk { serial, chunk } => self.chunk(serial, *chunk).await,
             Reply::Answer { id, answer } => self.answered(id, answer).await,
         }
@@ -172,7 +173,7 @@ impl Session<'_> {
         match extension {
             Extension::Version { rules } => self.note_version(rules),
             Extension::Response { id, body } => match self.asked.remove(id) {
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 Some(Waiter::Request(_, waiting)) => drop(waiting.send(body)),
                 Some(_) => return Err(io::Error::other("an answer to another question")),
                 None => {}
@@ -182,32 +183,32 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The first version counts for the whole connection.
+    /// Records the server's version. The first one counts for the whole connection.
     fn note_version(&self, rules: u32) {
         self.version.send_modify(|known| *known = known.or(Some(rules)));
     }
 
     // ---- subscriptions ----
 
-    /// Asks for a log from where the mirror ends.
+    /// Subscribes to a log from the end of its mirror.
     async fn subscribe(&mut self, cloud: CloudId) -> io::Result<()> {
         let epoch = self.epoch_to_pull(&cloud)?;
         let size = |epoch| self.shared.replica.read(|view| Ok(view.state.log_size(&cloud, &epoch).unwrap_or(0)));
         let from = epoch.map_or(Ok(0), size).map_err(io::Error::other)?;
         self.serials += 1;
         let serial = self.serials;
-        let rest = self.subscriptions.get(&cloud).map_or(REST, |subscription| subscription.rest);
-        // Without an epoch there is nothing to ask for: openings are asked for, and then again.
-        let resting = epoch.is_none().then(|| Instant::now() + rest);
-        self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, resting, rest });
+        let backoff = self.subscriptions.get(&cloud).map_or(BACKOFF, |subscription| subscription.backoff);
+        // If no epoch is known, ask for the openings, and subscribe again after a pause.
+        let paused_until = epoch.is_none().then(|| Instant::now() + backoff);
+        self.subscriptions.insert(cloud.clone(), Subscription { serial, epoch, paused_until, backoff });
         match epoch {
             Some(epoch) => self.sender.send(Request::Subscribe { cloud, epoch, from, serial }).await,
             None => self.ask(Question::Openings, Waiter::Openings).await,
         }
     }
 
-    /// The current epoch of another cloud, or this cloud's lost one while it recovers. A third cloud is
-    /// asked first for what is missing of a closed epoch: its own cloud may have lost it.
+    /// Returns the epoch to subscribe to: another cloud's current one, or this cloud's lost one while it recovers. For
+    /// a relayed log, an incomplete closed epoch comes first, because the log's own cloud may have lost it.
     fn epoch_to_pull(&self, cloud: &CloudId) -> io::Result<Option<EpochId>> {
         if self.shared.replica.read(|view| Ok(self.shared.is_unchecked_backup(view.state))).map_err(io::Error::other)? {
             return Ok(None);
@@ -223,11 +224,11 @@ impl Session<'_> {
         epoch.map_err(io::Error::other)
     }
 
-    /// Stops a subscription whose chunks do not fit, for a while.
-    async fn rest(&mut self, cloud: &CloudId) -> io::Result<()> {
+    /// Pauses a subscription whose chunk was rejected, with exponential backoff.
+    async fn pause(&mut self, cloud: &CloudId) -> io::Result<()> {
         let Some(subscription) = self.subscriptions.get_mut(cloud) else { return Ok(()) };
-        subscription.resting = Some(Instant::now() + subscription.rest);
-        subscription.rest = (subscription.rest * 2).min(MAX_REST);
+        subscription.paused_until = Some(Instant::now() + subscription.backoff);
+        subscription.backoff = (subscription.backoff * 2).min(MAX_BACKOFF);
         self.serials += 1;
         subscription.serial = self.serials;
         if *cloud == self.cloud {
@@ -236,9 +237,9 @@ impl Session<'_> {
         self.sender.send(Request::Unsubscribe { cloud: cloud.clone() }).await
     }
 
-    async fn wake_rested(&mut self) -> io::Result<()> {
+    async fn resume_paused(&mut self) -> io::Result<()> {
         let now = Instant::now();
-        let due = |s: &Subscription| s.resting.is_some_and(|until| until <= now);
+        let due = |s: &Subscription| s.paused_until.is_some_and(|until| until <= now);
         let clouds: Vec<CloudId> = self.subscriptions.iter().filter(|(_, s)| due(s)).map(|(c, _)| c.clone()).collect();
         for cloud in clouds {
             self.subscribe(cloud).await?;
@@ -248,7 +249,7 @@ impl Session<'_> {
 
     async fn chunk(&mut self, serial: u64, chunk: LogChunk) -> io::Result<Option<Piece>> {
         let cloud = chunk.cloud.clone();
-        let current = |s: &Subscription| s.serial == serial && s.epoch == Some(chunk.epoch) && s.resting.is_none();
+        let current = |s: &Subscription| s.serial == serial && s.epoch == Some(chunk.epoch) && s.paused_until.is_none();
         if !self.subscriptions.get(&cloud).is_some_and(current) {
             return Ok(None);
         }
@@ -263,9 +264,9 @@ impl Session<'_> {
             Checked::UnknownSigners(reason) => {
                 self.ask(Question::Openings, Waiter::Openings).await?;
                 // The first note of a new signer set usually overtakes the set.
-                if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.rest == REST) {
+                if self.subscriptions.get(&cloud).is_some_and(|subscription| subscription.backoff == BACKOFF) {
                     Stats::add(&self.shared.peer_status.stats.chunks_dropped);
-                    self.rest(&cloud).await?;
+                    self.pause(&cloud).await?;
                 } else {
                     self.dropped(&cloud, &reason).await?;
                 }
@@ -287,11 +288,11 @@ impl Session<'_> {
             tracing::warn!(log = %cloud, from = %self.cloud, "a chunk was dropped: {reason}");
         }
         if *cloud == self.cloud {
-            let alerts = self.shared.replica.local_alerts().while_leading().after(MAX_REST);
+            let alerts = self.shared.replica.local_alerts().while_leading().after(MAX_BACKOFF);
             let message = format!("the log of cloud {cloud} keeps being rejected: {reason}; see `tercet status`");
             alerts.raise(cloud.as_str(), LOG_REJECTED, Severity::High, message);
         }
-        self.rest(cloud).await
+        self.pause(cloud).await
     }
 
     async fn settle(&mut self, outcome: Settled) -> io::Result<()> {
@@ -320,10 +321,10 @@ impl Session<'_> {
         }
     }
 
-    /// A chunk is applied, or was nothing new.
+    /// Acknowledges a chunk that was applied or already known, and resets the subscription's backoff.
     async fn fits(&mut self, cloud: &CloudId, serial: u64) -> io::Result<()> {
         if let Some(subscription) = self.subscriptions.get_mut(cloud) {
-            subscription.rest = REST;
+            subscription.backoff = BACKOFF;
         }
         if *cloud == self.cloud {
             let now = Some(Instant::now());
@@ -368,10 +369,10 @@ impl Session<'_> {
     async fn answered(&mut self, id: u64, answer: Answer) -> io::Result<Option<Piece>> {
         match (self.asked.remove(id), answer) {
             (None, _) if !self.asked.was_asked(id) => return Err(io::Error::other("an answer to no question")),
-            // Whoever asked has stopped waiting.
+            // The question was dropped, because its caller stopped waiting.
             (None, _) => {}
             (Some(Waiter::Link(waiting) | Waiter::Older(_, waiting)), answer) => {
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = waiting.send(answer);
             }
             (Some(Waiter::Version), _) => self.note_version(UNANNOUNCED),
@@ -410,7 +411,7 @@ impl Session<'_> {
         Ok(None)
     }
 
-    async fn news(&mut self, openings: &[EpochId], evidence: &[Hash]) -> io::Result<()> {
+    async fn handle_news(&mut self, openings: &[EpochId], evidence: &[Hash]) -> io::Result<()> {
         let known = epochs::known(self.shared);
         if self.unverified.is_some() || openings.iter().any(|epoch| !known.contains(epoch)) {
             self.ask(Question::Openings, Waiter::Openings).await?;
@@ -429,7 +430,7 @@ impl Session<'_> {
         if ids.is_empty() { Ok(()) } else { self.ask(Question::Evidence(ids), Waiter::Evidence).await }
     }
 
-    /// After new epochs: subscriptions of an older one begin again in the current one.
+    /// Resubscribes to each log whose epoch has changed.
     async fn follow_epochs(&mut self) -> io::Result<()> {
         let clouds: Vec<CloudId> = self.subscriptions.keys().cloned().collect();
         for cloud in clouds {
@@ -441,17 +442,17 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// After new signer sets: subscriptions that rest may have waited for one.
+    /// Resumes paused subscriptions after a new signer set has arrived, because they may have been waiting for it.
     async fn follow_signers(&mut self) -> io::Result<()> {
         let known = self.shared.replica.read(|view| Ok(view.state.signer_sets().len())).map_err(io::Error::other)?;
         if std::mem::replace(&mut self.signer_sets, known) != known {
-            let resting = self.subscriptions.values_mut().filter_map(|subscription| subscription.resting.as_mut());
-            resting.for_each(|until| *until = Instant::now());
+            let paused = self.subscriptions.values_mut().filter_map(|subscription| subscription.paused_until.as_mut());
+            paused.for_each(|until| *until = Instant::now());
         }
         Ok(())
     }
 
-    /// A note that the server showed when greeting: if it contradicts a mirror, somebody lied.
+    /// Checks a note of the server's greeting against the mirror. A contradiction starts a fork investigation.
     fn examine(&self, note: &SignedNote) -> Result<(), tercet_core::records::Broken> {
         let origin = &note.body.origin;
         if origin.cloud == self.shared.me {

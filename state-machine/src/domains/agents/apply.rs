@@ -27,7 +27,7 @@ impl Record for AgentRecord {}
 impl Record for SignedMark {}
 
 impl SignedMark {
-    /// `None` if this cloud has no report of the agent under this key.
+    /// The counters of the agent's latest report signed with this key, or `None` if this cloud has no such report.
     pub fn of(
         records: &dyn Records,
         tenant: &TenantId,
@@ -41,8 +41,8 @@ impl SignedMark {
 pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     match command {
         Command::Put(agent) => put(scope, agent),
-        Command::Report(report) => take(scope, report, None),
-        Command::SignedReport { report, key } => take(scope, report, Some(key)),
+        Command::Report(report) => apply_report(scope, report, None),
+        Command::SignedReport { report, key } => apply_report(scope, report, Some(key)),
         Command::Remove { tenant, agent } => {
             let name = named(tenant, agent.as_str());
             AGENTS.remove(scope.records, &name);
@@ -67,18 +67,19 @@ fn put(mut scope: Scope<'_, Fact>, agent: &Agent) -> Answer {
     if known.is_none() && all(scope.records, &agent.tenant)?.len() >= MAX_AGENTS {
         return Err(Rejection::TooManyAgents(agent.tenant.clone()).into());
     }
-    // A new key starts over: its reports cannot be replays of the old one's.
+    // A new secret resets the replay counters, because reports made with the old secret no longer verify.
     let heard = known.filter(|known| known.agent.secret == agent.secret).and_then(|known| known.heard);
     keep(scope.records, &AgentRecord { agent: agent.clone(), heard });
     scope.tell(Fact::AgentPut { tenant: agent.tenant.clone(), agent: agent.agent.clone() });
     Ok(())
 }
 
-fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) -> Answer {
+fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) -> Answer {
     let Report { tenant, agent, boot, sequence, sent_at, standing, .. } = report.clone();
     let Some(mut record) = find(scope.records, &tenant, &agent)? else {
         return Err(Rejection::UnknownAgent { tenant, agent }.into());
     };
+    // An unsigned report needs a valid MAC (PROTOCOL.md section 15), or anyone could change an agent's rank.
     if key.is_none() && !report.verifies(scope.cloud.fed, &record.agent.secret) && !mutant!(ReportMacNotChecked) {
         return Err(Rejection::ForgedReport(agent).into());
     }
@@ -94,18 +95,19 @@ fn take(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&PublicKey>) ->
         Some(key) => SignedMark::of(scope.records, &tenant, &agent, key)?.map(|mark| (mark.boot, mark.sequence)),
         None => record.heard.as_ref().map(|heard| (heard.boot, heard.sequence)),
     };
+    // (boot, sequence) must increase (PROTOCOL.md section 15), or a replayed report could make a dead agent look alive.
     if mark.is_some_and(|mark| (boot, sequence) <= mark) && !mutant!(ReportsReplayed) {
         let (boot, sequence) = mark.unwrap_or_default();
         return Err(Rejection::ReplayedReport { agent, boot, sequence }.into());
     }
-    let news = record.status(scope.now) != Status::Alive
+    let has_changed = record.status(scope.now) != Status::Alive
         || record.heard.as_ref().is_none_or(|heard| heard.standing != standing);
     record.heard = Some(Heard { boot, sequence, sent_at, at: scope.now, standing });
     keep(scope.records, &record);
     if let Some(key) = key {
         MARKS.put(scope.records, &named(&tenant, agent.as_str()), &SignedMark { key: *key, boot, sequence });
     }
-    if news {
+    if has_changed {
         scope.tell(Fact::AgentHeard { tenant, agent });
     }
     Ok(())
@@ -124,7 +126,7 @@ pub(crate) fn find(records: &dyn Records, tenant: &TenantId, agent: &HolderId) -
     AGENTS.get(records, &named(tenant, agent.as_str()))
 }
 
-/// A tenant's agents by id.
+/// A tenant's agents, sorted by name.
 pub(crate) fn all(records: &dyn Records, tenant: &TenantId) -> Result<Vec<AgentRecord>, Broken> {
     AGENTS.of(records, tenant, MAX_AGENTS)
 }
