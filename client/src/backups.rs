@@ -96,7 +96,18 @@ impl Client {
 
     /// Tells a cloud that its backup was stored and verified. For administrators and the accounts of backup policies.
     pub async fn record_backup(&self, cloud: &CloudId, record: &BackupRecord) -> Result<Backups, Error> {
-        let call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
+        self.record_backup_with(cloud, record, &BackupOptions::default()).await
+    }
+
+    /// The same with the options that it was taken with. Only a backup under a policy keeps that policy from being overdue.
+    pub async fn record_backup_with(
+        &self,
+        cloud: &CloudId,
+        record: &BackupRecord,
+        options: &BackupOptions,
+    ) -> Result<Backups, Error> {
+        let mut call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
+        call.query.extend(options.policy.clone().map(|policy| ("policy", policy)));
         self.send(&Route::Only(cloud.clone()), &call).await?.json()
     }
 

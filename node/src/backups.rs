@@ -1,10 +1,11 @@
-//! Reads the backup policies, and raises `backup.overdue` when no cloud has a backup as recent as one of them asks. Each cloud records
+//! Reads the backup policies, and raises `backup.overdue` when no cloud has a backup under one of them as recent as it asks. Each cloud records
 //! only its own backups, so the leader asks the others. Nothing runs while there is no policy.
 
 use crate::federation::Shared;
 use crate::federation::requests::CloudRequest;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::alerts::Severity;
@@ -37,27 +38,37 @@ pub(crate) fn policies(records: &dyn Records) -> Result<Vec<Policy>, Broken> {
     }
 }
 
-/// Asks another cloud when its latest backup was taken.
+/// By the policy's name.
+type Latest = BTreeMap<String, WallMillis>;
+
+/// Asks another cloud when its latest backup under each policy was taken.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AskLatest;
 
 impl CloudRequest for AskLatest {
     const TOPIC: &'static str = "backups/latest";
-    type Answer = Option<WallMillis>;
+    type Answer = Option<Latest>;
 
-    async fn answer(self, shared: &Shared, _: &CloudId) -> Option<WallMillis> {
+    async fn answer(self, shared: &Shared, _: &CloudId) -> Option<Latest> {
         own_latest(shared)
     }
 }
 
-fn own_latest(shared: &Shared) -> Option<WallMillis> {
-    Some(shared.replica.read(|view| backups::latest(view.records)).ok()??.taken_at)
+fn own_latest(shared: &Shared) -> Option<Latest> {
+    let read = shared.replica.read(|view| {
+        let mut latest = Latest::new();
+        for Policy { name, .. } in policies(view.records)? {
+            latest.extend(backups::latest_under(view.records, &name)?.map(|backup| (name, backup.taken_at)));
+        }
+        Ok(latest)
+    });
+    read.ok()
 }
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
     let (mut agreed, alerts) = (shared.replica.agreed(), shared.replica.local_alerts().while_leading());
     // It is remembered, so that the loss of the cloud that was backed up raises no alert.
-    let mut latest = None;
+    let mut latest = Latest::new();
     while let Ok(policies) = shared.replica.read(|view| policies(view.records)) {
         if policies.is_empty() {
             alerts.clear("backup", "overdue");
@@ -69,13 +80,18 @@ pub(crate) async fn lead(shared: Arc<Shared>) {
         let others = shared.other_clouds();
         let answers = join_all(others.iter().map(|cloud| shared.request(cloud, AskLatest, ASK_TIMEOUT))).await;
         let now = shared.env.wall.now();
+        let reports =
+            Vec::from_iter(answers.into_iter().flatten().chain([own_latest(&shared), Some(latest)]).flatten());
         // A time in the future would hide the alert until then.
-        let times = answers.into_iter().flatten().chain([own_latest(&shared)]).flatten().filter(|time| *time <= now);
-        latest = latest.max(times.max());
-        let is_overdue = |it: &&Policy| now.0.saturating_sub(latest.unwrap_or(it.since).0) > it.spec.max_age_ms;
-        let message = policies.iter().find(is_overdue).map(|policy| {
-            let name = &policy.name;
-            format!("no backup is as recent as backup-policy {name} asks; read the log of its timer, and run `tercet backup create`")
+        let newest =
+            |name: &String| reports.iter().filter_map(|it| it.get(name).copied()).filter(|time| *time <= now).max();
+        latest = policies.iter().filter_map(|it| Some((it.name.clone(), newest(&it.name)?))).collect();
+        let is_overdue =
+            |it: &&Policy| now.0.saturating_sub(latest.get(&it.name).unwrap_or(&it.since).0) > it.spec.max_age_ms;
+        let overdue = Vec::from_iter(policies.iter().filter(is_overdue).map(|policy| policy.name.as_str()));
+        let message = overdue.first().map(|first| {
+            let names = overdue.join(" or ");
+            format!("no backup is as recent as backup-policy {names} asks; read the log of its timer, and run `tercet backup create FILE --policy {first}`")
         });
         alerts.set("backup", "overdue", Severity::High, message);
         tokio::time::sleep(CHECK_EVERY).await;

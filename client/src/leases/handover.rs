@@ -128,11 +128,13 @@ impl Handover {
             {
                 return Ok(token);
             }
-            if won && token.is_none() {
+            // Too few answers do not show that the successor has lost the role.
+            let is_known = views.unknown(client.clouds().len()).is_none();
+            if won && token.is_none() && is_known {
                 let why = format!("{to} acquired {name} but released it again; see that agent's output for the reason");
                 return Err(Failed(format!("{why}; the handover is cancelled")));
             }
-            won = token.is_some();
+            won |= token.is_some();
             if begun.elapsed() >= timeout {
                 let from = from.as_ref().map_or("nobody", HolderId::as_str);
                 let why = match won {

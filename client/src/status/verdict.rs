@@ -4,7 +4,7 @@ use super::{CloudStatus, ClusterStatus};
 use crate::client::{Client, Patience, Route};
 use crate::http::Call;
 use tercet_api::alerts::Alert;
-use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth};
+use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth, SystemStatus};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloudState {
@@ -51,7 +51,19 @@ impl ClusterStatus {
             CloudState::CutOff | CloudState::Silent | CloudState::Unknown => CloudHealth::Unreachable,
         };
         let clouds = self.clouds.iter().map(|cloud| (cloud.cloud.to_string(), health(cloud))).collect();
-        tercet_api::verdict::assess(clouds, None, summary.unwrap_or(&Dashboard::default()), &Vec::from_iter(alerts))
+        let mut verdict = tercet_api::verdict::assess(
+            clouds,
+            None,
+            summary.unwrap_or(&Dashboard::default()),
+            &Vec::from_iter(alerts),
+        );
+        // A client sees a missing node some seconds before the alert about it is raised.
+        let degraded = self.clouds.iter().find(|cloud| CloudState::of(cloud, &self.clouds) == CloudState::Degraded);
+        if let Some(cloud) = degraded.filter(|_| verdict.status == SystemStatus::Healthy) {
+            verdict.status = SystemStatus::Degraded;
+            verdict.reasons.push(format!("a node of cloud {} is not ready", cloud.cloud));
+        }
+        verdict
     }
 }
 

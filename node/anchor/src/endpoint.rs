@@ -238,6 +238,8 @@ impl Endpoint {
         let failed = |why: &dyn std::fmt::Display| format!("cannot read the CA file of {}: {why}", self.name);
         let bytes = crate::read_file(file).map_err(|error| failed(&error))?;
         let text = tercet_core::text::decode(&bytes).unwrap_or_default();
+        // Files that were concatenated keep their byte order marks.
+        let text = text.replace('\u{feff}', "");
         let found = Certificate::from_pem_bundle(text.as_bytes()).ok().filter(|found| !found.is_empty());
         found.map(Some).ok_or_else(|| failed(&"it must hold certificates in PEM form"))
     }
@@ -273,6 +275,12 @@ impl Endpoint {
         if cause.contains(&rustls::Error::from(rustls::InvalidMessage::InvalidContentType).to_string()) {
             return format!("cannot reach {}: it does not answer with TLS; check its URL's scheme and port", self.name);
         }
+        if cause.contains("CaUsedAsEndEntity") {
+            return format!(
+                "cannot reach {}: its own certificate is that of an authority; give it one with basicConstraints=CA:FALSE",
+                self.name
+            );
+        }
         format!("cannot reach {}: {}", self.name, self.quoted(&cause))
     }
 }
@@ -281,6 +289,9 @@ impl Endpoint {
 pub fn read_line(file: &Path) -> Result<String, String> {
     let bytes = crate::read_file(file).map_err(|error| format!("{error}; give the path of a file that holds it"))?;
     let text = tercet_core::text::decode(&bytes).unwrap_or_default();
+    if bytes.trim_ascii().is_empty() {
+        return Err("it is empty".into());
+    }
     let line = Some(text.trim()).filter(|line| !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_graphic()));
     line.map(str::to_owned).ok_or_else(|| "it must hold one line without spaces".into())
 }

@@ -87,7 +87,7 @@ impl Verifier {
         let Some(opening) = opening.filter(|opening| opening.cloud == chunk.cloud) else {
             return Ok(Checked::UnknownEpoch);
         };
-        let end = chunk.first_index + chunk.leaves.len() as u64;
+        let end = chunk.first_index.saturating_add(chunk.leaves.len() as u64);
         if known && end <= have && chunk.bodies.is_empty() {
             return Ok(Checked::Known);
         }

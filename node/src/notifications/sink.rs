@@ -1,7 +1,7 @@
 //! Sends a receiver's JSON over HTTP. A webhook gets the headers of Standard Webhooks (standardwebhooks.com).
 
 use super::Key;
-use base64::prelude::{BASE64_STANDARD, Engine};
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use futures::future::BoxFuture;
 use hmac::{Hmac, KeyInit, Mac};
 use serde_json::Value;
@@ -74,7 +74,7 @@ pub(super) fn keys_in(listed: &Value, cluster: &str) -> Option<BTreeSet<Key>> {
 
 pub fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
     let line = tercet_anchor::read_line(file).map_err(|why| format!("cannot read secret_file: {why}"))?;
-    let secret = BASE64_STANDARD.decode(line.strip_prefix("whsec_").unwrap_or(&line)).ok();
+    let secret = BASE64_STANDARD_NO_PAD.decode(line.strip_prefix("whsec_").unwrap_or(&line).trim_end_matches('=')).ok();
     let advice =
         "secret_file must hold whsec_ and 24 to 64 bytes in base64; `echo whsec_$(openssl rand -base64 32)` prints one";
     secret.filter(|secret| SECRET_BYTES.contains(&secret.len())).ok_or_else(|| advice.into())
@@ -96,4 +96,15 @@ fn a_signature_is_the_hmac_of_id_timestamp_and_body() {
         sign(b"0123456789abcdef01234567", "msg_1", "1700000000", "{}"),
         "v1,DjijpYnPcWcWSiPdvC93sCoKwGNWcH97A32JApk39OU="
     );
+}
+
+#[cfg(test)]
+#[test]
+fn a_secret_is_read_with_or_without_its_padding() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |text: &str| std::fs::write(&file, text).map(|()| read_secret(file.path())).unwrap();
+    for encoded in [BASE64_STANDARD.encode([7; 32]), BASE64_STANDARD_NO_PAD.encode([7; 32])] {
+        assert_eq!(read(&format!("whsec_{encoded}\n")), Ok(vec![7; 32]));
+    }
+    assert_eq!(read("\n"), Err("cannot read secret_file: it is empty".into()));
 }

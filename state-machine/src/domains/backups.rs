@@ -59,6 +59,7 @@ pub fn recipient(text: &str) -> Result<[u8; 32], String> {
     })
 }
 
+/// By the policy's name; the empty key has the latest of all.
 const LATEST: Table<Backup> = Table::new(b'*');
 
 impl Record for Backup {}
@@ -82,6 +83,8 @@ impl Backup {
 #[non_exhaustive]
 pub enum Command {
     Record(Backup),
+    /// The same for a backup under the named policy.
+    RecordUnder(String, Backup),
 }
 
 /// Backups emit no facts, so watchers are not notified of them.
@@ -96,11 +99,19 @@ impl Fact {
 
 /// Records the latest backup. It replaces the stored one even if it is dated earlier, because a clock that was ahead
 /// must not hide all later backups.
-pub(crate) fn apply(scope: Scope<'_, Fact>, Command::Record(backup): &Command) -> Answer {
+pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
+    let (Command::Record(backup) | Command::RecordUnder(_, backup)) = command;
+    if let Command::RecordUnder(policy, _) = command {
+        LATEST.put(scope.records, policy.as_bytes(), backup);
+    }
     LATEST.put(scope.records, &[], backup);
     Ok(())
 }
 
 pub fn latest(records: &dyn Records) -> Result<Option<Backup>, Broken> {
     LATEST.get(records, &[])
+}
+
+pub fn latest_under(records: &dyn Records, policy: &str) -> Result<Option<Backup>, Broken> {
+    LATEST.get(records, policy.as_bytes())
 }

@@ -21,7 +21,7 @@ use tercet_core::signature::{Signature, SigningKey};
 use tercet_core::state::State;
 use tercet_core::tenants::{self, Confirm, Tenant, TenantSignature};
 use tercet_core::time::{Millis, WallMillis};
-use tercet_core::transparency::{SignedNote, Verdict};
+use tercet_core::transparency::{Leaf, SignedNote, Verdict};
 
 pub const NAMES: [&str; 3] = ["aws", "azure", "gcp"];
 
@@ -373,10 +373,17 @@ impl Clouds {
     pub fn investigate(&mut self, from: &str, to: &str) -> bool {
         let mut proofs = Vec::new();
         for log in NAMES.map(id) {
-            if let (Some(mut a), Some(mut b)) = (self.leaves(from, &log), self.leaves(to, &log)) {
-                let fork = a.iter().zip(&b).position(|(a, b)| a.leaf != b.leaf);
-                proofs.extend(fork.map(|at| Evidence::fork_at_index(a.swap_remove(at), b.swap_remove(at))));
-            }
+            let [Some(a), Some(b)] = [from, to].map(|label| self.clouds[label].1.note(&log)) else { continue };
+            // Equal roots mean equal leaves.
+            let common = if a.body.root == b.body.root { 0 } else { a.body.size.min(b.body.size) };
+            let leaf = |label: &str, index| self.leaf(label, &log, index);
+            let fork = (0..common).find(|index| leaf(from, *index) != leaf(to, *index));
+            let statement = |label: &str, note: &SignedNote, index| {
+                let (cloud, state) = &self.clouds[label];
+                let proof = state.proof(&cloud.records, &log, index, note.body.size).unwrap().expect("below the note");
+                Statement { note: note.clone(), index, leaf: leaf(label, index), proof }
+            };
+            proofs.extend(fork.map(|at| Evidence::fork_at_index(statement(from, a, at), statement(to, b, at))));
         }
         proofs.retain(|proof| !self.clouds[to].1.has_evidence(&proof.id()));
         for proof in &proofs {
@@ -385,16 +392,9 @@ impl Clouds {
         !proofs.is_empty()
     }
 
-    fn leaves(&self, label: &str, log: &CloudId) -> Option<Vec<Statement>> {
+    fn leaf(&self, label: &str, log: &CloudId, index: u64) -> Leaf {
         let (cloud, state) = &self.clouds[label];
-        let note = state.note(log)?;
-        let statement = |index| Statement {
-            note: note.clone(),
-            index,
-            leaf: state.leaf(&cloud.records, log, index).unwrap().expect("below the note"),
-            proof: state.proof(&cloud.records, log, index, note.body.size).unwrap().expect("below the note"),
-        };
-        Some((0..note.body.size).map(statement).collect())
+        state.leaf(&cloud.records, log, index).unwrap().expect("below the note")
     }
 
     /// Logs of closed epochs, for a cloud that must learn its own past again, or what others adopted.

@@ -2,6 +2,7 @@
 
 mod careless;
 mod install;
+mod renewals;
 mod repairs;
 mod tokens;
 
@@ -58,16 +59,24 @@ struct Machines {
 impl Machines {
     /// `prepare` gets the cluster folder, and each machine's before its node starts.
     fn start(prepare: impl Fn(&Path)) -> Self {
+        Self::with_aws_of(1, prepare)
+    }
+
+    /// The caller installs and starts the nodes after `aws-1`.
+    fn with_aws_of(size: usize, prepare: impl Fn(&Path)) -> Self {
         let _slot = slots::small();
         let root = tempfile::tempdir().unwrap();
         let _reaper = Reaper::of(root.path());
         let (file, dir) = (root.path().join("wanted.toml"), root.path().join("made"));
         let mut config: toml::Table = include_str!("../../../cluster.toml").parse().unwrap();
         for (at, cloud) in CLOUDS.iter().enumerate() {
-            config["clouds"][at]["nodes"].as_array_mut().unwrap().truncate(1);
-            let [peer, client] = free_addresses(IpAddr::from([127, 0, at as u8 + 1, 1]));
-            set(&mut config, &format!("{cloud}-1"), "peer_addr", &peer.to_string());
-            set(&mut config, &format!("{cloud}-1"), "client_addr", &client.to_string());
+            let size = if at == 0 { size } else { 1 };
+            config["clouds"][at]["nodes"].as_array_mut().unwrap().truncate(size);
+            for number in 1..=size {
+                let [peer, client] = free_addresses(IpAddr::from([127, 0, at as u8 + 1, number as u8]));
+                set(&mut config, &format!("{cloud}-{number}"), "peer_addr", &peer.to_string());
+                set(&mut config, &format!("{cloud}-{number}"), "client_addr", &client.to_string());
+            }
         }
         set(&mut config, "gcp-1", "listen", "0.0.0.0");
         std::fs::write(&file, config.to_string()).unwrap();

@@ -16,6 +16,7 @@ pub const KINDS: &[Kind] = &[Kind::of::<PolicySpec>(
     Field::new("recipients", List(&Checked(|text| recipient(text).map(drop))), "Public keys of age; each can decrypt.")
         .required()
         .example("age1zxffaklf8w2jm0z87yxn4vrjzuw4s9x4qcleuyh56dsu7hjuc4jsr5vjhe"),
-    Field::new("max_age", Duration, "An alert is raised when the latest backup is older.").default("2d"),
+    Field::new("max_age", Duration, "An alert is raised when the latest backup under this policy is older.")
+        .default("2d"),
 ])
 .on_create("whoever has a recipient's private key can read all events and whole secrets in these backups")];

@@ -195,3 +195,11 @@ fn a_plan_says_that_unbound_tokens_are_accepted_again() {
     let effects = find(&id.kind).unwrap().effects(&id, before.as_object(), after.as_object());
     assert_eq!(effects, ["the clouds accept unbound tokens again"]);
 }
+
+#[test]
+fn a_private_key_in_place_of_recipients_is_never_quoted() {
+    for recipients in [json!("AGE-SECRET-KEY-1QQ"), json!(["AGE-SECRET-KEY-1QQ"])] {
+        let error = stored("backup-policy", &json!({ "account": "backup", "recipients": recipients })).unwrap_err();
+        assert!(error.starts_with("recipients") && !error.contains("SECRET"), "{error}");
+    }
+}

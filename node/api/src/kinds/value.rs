@@ -76,6 +76,8 @@ fn scalar(ty: Type, value: &Value, notes: &mut Vec<String>) -> Result<Value, Str
         _ => String::new(),
     };
     match ty {
+        // A private key may stand in place of a checked text, so it is not quoted.
+        Type::List(Type::Checked(_)) => Err("expected a list, such as [\"a\", \"b\"]".into()),
         Type::List(_) | Type::Files | Type::Environment => Err(expected("a list, such as [\"a\", \"b\"]")),
         Type::Map(_) | Type::Table(_) => Err(expected("a table, such as { key = \"value\" }")),
         _ if value.is_array() || value.is_object() || value.is_null() => Err(expected("a single value")),

@@ -75,7 +75,16 @@ impl Waiter {
             (Self::Request(one, _), Self::Request(other, _)) => one == other,
             (Self::Older(one, _), Self::Older(other, _)) => one == other,
             (Self::Link(_) | Self::Bodies, Self::Link(_) | Self::Bodies) | (Self::Openings, Self::Openings) => true,
+            (Self::Evidence, Self::Evidence) => true,
             _ => false,
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_peer_that_announces_evidence_and_never_sends_it_fills_no_memory() {
+    let mut waiters = Waiters::default();
+    assert_eq!((0..2 * MAX_ASKED).filter_map(|_| waiters.admit(Waiter::Evidence)).count(), MAX_ASKED);
+    assert!(waiters.admit(Waiter::Bodies).is_some());
 }

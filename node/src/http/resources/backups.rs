@@ -36,7 +36,7 @@ const ADMINISTRATION: &str = "manage backups, which hold the data and secrets of
 pub fn routes() -> Routes {
     routes![
         get(Account, LocalState),
-        record(Account, LocalState): [Forbidden],
+        record(Account, LocalState): [Forbidden, NotFound],
         stream(Account, LocalState): [EpochNotOpen, Forbidden, NotFound, NotLeader],
         not_a_copy(Account, LocalState): [Forbidden]
     ]
@@ -97,6 +97,13 @@ pub struct StreamSearch {
     allow_stale: bool,
 }
 
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RecordSearch {
+    /// The `backup-policy` under which it was taken.
+    policy: Option<String>,
+}
+
 /// The policies under which the caller may take backups.
 fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::backups::Policy>, Problem> {
     let mut policies = context.api.replica.read(|view| crate::backups::policies(view.records))?;
@@ -109,12 +116,20 @@ fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::backups:
     Ok(policies)
 }
 
+fn policy_named(context: &Context, caller: &Caller, name: &str) -> Result<crate::backups::Policy, Problem> {
+    let policies = policies_of(context, caller)?;
+    let names = Vec::from_iter(policies.iter().map(|it| it.name.as_str())).join(", ");
+    policies.into_iter().find(|it| it.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
+        let names = if names.is_empty() { "none" } else { &names };
+        Problem::new(
+            Code::NotFound,
+            format!("no backup-policy {} is declared for this account; it has {names}", shown(name)),
+        )
+    })
+}
+
 fn recipients(context: &Context, caller: &Caller, name: &str) -> Result<Vec<[u8; 32]>, Problem> {
-    let Some(policy) = policies_of(context, caller)?.into_iter().find(|it| it.name.eq_ignore_ascii_case(name)) else {
-        let detail =
-            format!("no backup-policy {} is declared for this account; see `tercet get backup-policy`", shown(name));
-        return Err(Problem::new(Code::NotFound, detail));
-    };
+    let policy = policy_named(context, caller, name)?;
     policy.spec.recipients.iter().map(|text| backups::recipient(text).map_err(Problem::invalid)).collect()
 }
 
@@ -134,22 +149,28 @@ pub async fn get(State(context): State<Arc<Context>>) -> Result<Json<Backups>, P
 
 /// Records that a backup of this cloud was stored and verified. For cluster administrators and the accounts of backup policies.
 #[utoipa::path(
-    put, path = "/v1/backups/latest", tag = "backups", request_body = BackupRecord,
+    put, path = "/v1/backups/latest", tag = "backups", params(RecordSearch), request_body = BackupRecord,
     responses((status = 200, body = Backups)),
 )]
 pub async fn record(
     State(context): State<Arc<Context>>,
     caller: Caller,
+    Search(search): Search<RecordSearch>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Backups>, Problem> {
     policies_of(&context, &caller)?;
+    let policy = search.policy.map(|name| policy_named(&context, &caller, &name)).transpose()?;
     let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
     if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));
     }
     expect_upgraded(&context).await?;
-    let command = Command::Backups(backups::Command::Record(Backup::new(record.taken_at, record.bytes, record.events)));
+    let backup = Backup::new(record.taken_at, record.bytes, record.events);
+    let command = Command::Backups(match policy {
+        Some(policy) => backups::Command::RecordUnder(policy.name, backup),
+        None => backups::Command::Record(backup),
+    });
     let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
     committed.reply?;
     context.applied_up_to(committed.index).await;
@@ -158,7 +179,8 @@ pub async fn record(
 
 /// Streams a new backup of this cloud, with all secrets. Only the leader answers, and without `policy` only to cluster administrators.
 ///
-/// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`.
+/// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`. With
+/// `policy`, the body is an envelope around the encrypted backup, which `tercet backup create --policy` checks and removes.
 #[utoipa::path(
     get, path = "/v1/backups/stream", tag = "backups",
     params(StreamSearch, (
@@ -175,7 +197,9 @@ pub async fn stream(
 ) -> Result<Response, Problem> {
     let recipients = search.policy.map(|name| recipients(&context, &caller, &name)).transpose()?;
     if recipients.is_none() {
-        caller.expect_administrator(ADMINISTRATION)?;
+        caller.expect_administrator(
+            "take a backup without --policy, because it holds the data and secrets of all tenants",
+        )?;
         expect_signed(&context, &headers)?;
     }
     expect_upgraded(&context).await?;

@@ -95,12 +95,16 @@ impl<'c> Candidate<'c> {
     }
 
     async fn release(&mut self, of: &[&str], to: Option<&str>) {
+        self.release_with(of, to, "").await;
+    }
+
+    async fn release_with(&mut self, of: &[&str], to: Option<&str>, query: &str) {
         let release = self.campaign.release(to.map(|to| HolderId::new(to).unwrap())).expect("something was asked for");
         let body = json!({
             "token": release.token, "session": release.session, "to": release.to, "signature": release.signature,
         });
         for cloud in of {
-            self.clouds.post(&format!("{cloud}-1"), &format!("{LEASE}/release"), &body).await.expect(200);
+            self.clouds.post(&format!("{cloud}-1"), &format!("{LEASE}/release{query}"), &body).await.expect(200);
         }
     }
 }
@@ -345,6 +349,9 @@ async fn a_role_whose_holder_died_raises_an_alert_and_no_metric_names_that_holde
     hold("web-2", 2).await.release(&CLOUDS, None).await;
     sleep(Duration::from_secs(45)).await;
     assert_eq!(clouds.alerts("aws-1").await, [""; 0], "a released role needs nobody");
+    hold("web-3", 3).await.release_with(&CLOUDS, None, "?abandoned=true").await;
+    sleep(Duration::from_secs(45)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["default/primary.vacant"], "the proxy released it for a dead program");
 }
 
 #[tokio::test(start_paused = true)]

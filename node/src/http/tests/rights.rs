@@ -264,7 +264,16 @@ async fn a_policy_gives_one_account_only_encrypted_and_current_backups_and_is_to
     tokio::time::sleep(Duration::from_secs(90)).await;
     assert_eq!(clouds.alerts("aws-1").await, ["backup.overdue"]);
     let record = json!({ "takenAt": clouds.now(), "bytes": 6, "events": 7 });
-    call("a-0-0", json_request("PUT", "/v1/backups/latest", &record)).await.expect(200);
+    let recorded =
+        async |token, query| call(token, json_request("PUT", &format!("/v1/backups/latest{query}"), &record)).await;
+    let other = json!({ "account": "a-1-1", "recipients": [recipient], "maxAgeMs": 600_000 });
+    make(&clouds, 4, vec![put("backup-policy", "weekly", &other)], false, &[]).await;
+    recorded("a-1-1", "?policy=nightly").await.expect(404);
+    recorded("a-1-1", "?policy=weekly").await.expect(200);
+    recorded("a-0-0", "").await.expect(200);
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!(clouds.alerts("aws-1").await, ["backup.overdue"], "other backups do not count for this policy");
+    recorded("a-0-0", "?policy=nightly").await.expect(200);
     tokio::time::sleep(Duration::from_secs(25)).await;
     assert_eq!(clouds.alerts("aws-1").await, [""; 0], "a backup of any cloud counts");
 

@@ -66,9 +66,10 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let copied = async {
         let download = client.download_backup_with(&globals.reading(), author.as_ref(), &options).await?;
         let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default() };
-        let outcome = tokio::task::spawn_blocking(move || match options.policy {
-            Some(_) => copy_encrypted(input, file, is_json),
-            None => copy(input, file, passphrase.as_ref(), is_json),
+        let has_policy = options.policy.is_some();
+        let outcome = tokio::task::spawn_blocking(move || match has_policy {
+            true => copy_encrypted(input, file, is_json),
+            false => copy(input, file, passphrase.as_ref(), is_json),
         });
         outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| match error {
             Failed::Write(error) => unwritable(error),
@@ -85,7 +86,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let is_file = draft.is_some();
     draft.map_or(Ok(()), Draft::put_in_place).map_err(unwritable)?;
     let record = BackupRecord::new(receipt.header.taken_at, bytes, receipt.events);
-    if let Err(error) = client.record_backup(&receipt.header.cloud, &record).await {
+    if let Err(error) = client.record_backup_with(&receipt.header.cloud, &record, &options).await {
         let warning = format!("the backup is complete, but `tercet status` will not show it: {error}");
         match is_json {
             true => tercet::tell!("{}", serde_json::json!({ "warning": warning })),

@@ -1,0 +1,65 @@
+//! Renewals in which the operator forgets a machine, or comes back to the cluster folder later.
+
+use crate::{LIMIT, Machines, run, shell};
+use serde_json::json;
+use tercet_tests::wait::check;
+use tercet_tests::{CLOUDS, Cli, eventually};
+
+fn seal(cli: &Cli, id: &str) {
+    eventually(&format!("{id} is SEALED"), 3 * LIMIT, || {
+        let done = cli.run(&["event", "submit", "--id", id, "--payload", "1", "--wait", "sealed", "--timeout", "4s"]);
+        check(done.code == 0, || done.stderr + &cli.run(&["status"]).text())
+    });
+}
+
+#[test]
+fn a_node_that_missed_its_clouds_renewal_is_named_and_does_no_harm() {
+    let mut machines = Machines::with_aws_of(3, |_| {});
+    let root = machines.root.path().to_owned();
+    let tercetd = |words: &str| shell(&root, &format!("tercetd {words} --config made/cluster.toml"));
+    let send = |node: &str, folder: &str| {
+        let accept = format!("tercetd join accept --replace-state --data-dir {folder}");
+        shell(&root, &format!("tercetd join export --config made/cluster.toml --node {node} | {accept}")).unwrap();
+        run(&root.join(folder), node)
+    };
+    let mut others = [send("aws-2", "second"), send("aws-3", "third")];
+    let cli = machines.administer();
+    seal(&cli, "before");
+    for node in others.iter_mut().chain(&mut machines.nodes[..1]) {
+        node.stop();
+    }
+    tercetd("renew --cloud aws").unwrap();
+    (machines.nodes[0], others[0]) = (send("aws-1", "aws"), send("aws-2", "second"));
+    others[1] = run(&root.join("third"), "aws-3");
+
+    eventually("the doctor names the node with the old state", LIMIT, || {
+        let report = cli.run(&["doctor"]).text();
+        check(report.contains("epoch 1 is not installed on aws-3") && report.contains("join export"), || report)
+    });
+    assert!(tercetd("renew --cloud aws --cancel").unwrap_err().contains("is running without state"));
+    others[1].stop();
+    others[1] = send("aws-3", "third");
+    seal(&cli, "after");
+    cli.run(&["event", "get", "before", "--cloud", "aws", "--wait", "sealed"]).ok();
+    for cloud in CLOUDS {
+        assert_eq!(cli.json(&["evidence", "list", "--cloud", cloud])["evidence"], json!([]), "{cloud}");
+    }
+}
+
+#[test]
+fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
+    let mut machines = Machines::start(|_| {});
+    let (cli, root) = (machines.administer(), machines.root.path().to_owned());
+    seal(&cli, "before");
+    shell(&root, "tercet --context made/context.toml backup create aws.backup --cloud aws").unwrap();
+    machines.nodes[0].stop();
+    let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
+    let lost = shell(&root, &format!("rm -r aws/nodes; {send}; rm -r aws/nodes")).unwrap();
+    assert!(lost.contains("run `tercetd renew --cloud aws` first"), "{lost}");
+    shell(&root, "tercetd renew --config made/cluster.toml --cloud aws --from-backup aws.backup").unwrap();
+    shell(&root, send).unwrap();
+    machines.nodes[0] = run(&machines.folder("aws"), "aws-1");
+    seal(&cli, "after");
+    let refusal = shell(&root, send).unwrap_err();
+    assert!(refusal.contains("has state of an epoch that has started"), "{refusal}");
+}
