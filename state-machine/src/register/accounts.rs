@@ -11,26 +11,26 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most keys, and the most tokens, of one account.
+/// The maximum number of keys, and of tokens, in one account.
 pub const MAX_CREDENTIALS: usize = 64;
-/// The most tenants that one account has rights for by name.
+/// The maximum number of tenants that one account's rights may name.
 pub const MAX_RIGHTS: usize = 1_000;
-/// The most administrators.
+/// The maximum number of cluster administrators.
 pub const MAX_ADMINISTRATORS: usize = 64;
-/// Begins the name of the entry in [`Account::tokens`] that holds a token's public key. The token's hash follows.
+/// The name prefix of an entry in [`Account::tokens`] that holds a token's public key. The token's hash follows.
 pub const KEY_OF: &str = "key-of-";
-/// In place of a tenant: all of them.
+/// The wildcard that grants a right in all tenants.
 pub const ALL_TENANTS: &str = "*";
 
-/// The kind of an account, and of the one object that names who administrates.
+/// The object kind of accounts. `ADMINISTRATORS` is the kind of the single object that lists the administrators.
 pub const ACCOUNT: &str = "account";
 pub const ADMINISTRATORS: &str = "administrators";
-/// The name of that object.
+/// The name of an object that exists once per cluster, such as the list of administrators.
 pub const CLUSTER: &str = "cluster";
 
-/// Accounts by name, as they stand.
+/// The current accounts, by name.
 const ACCOUNTS: Table<Account> = Table::new(b'u');
-/// Whose a key or a token is, or was: by its bytes or its hash. The account says whether it still is.
+/// The current or last owner of each public key and token hash. A credential is valid only while that account lists it.
 pub(super) const CREDENTIALS: Table<AccountId> = Table::new(b'y');
 const ADMINISTRATORS_ROW: Table<Administrators> = Table::new(b'm');
 
@@ -39,19 +39,19 @@ impl Record for AccountId {}
 impl Record for Administrators {}
 
 name_id!(
-    /// Somebody who changes things: a person or a program.
+    /// The name of an account, which identifies a person or a program.
     AccountId, "account", 64
 );
 
-/// What somebody may do for a tenant. Each may all that the ones before may.
+/// An account's right in a tenant. Each right includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Right {
-    /// Reads.
+    /// May read the tenant's data.
     Viewer,
-    /// Submits and decides events, and moves roles.
+    /// May also submit, confirm and reject events, and move roles.
     Operator,
-    /// Changes what belongs to the tenant.
+    /// May also change the tenant's objects.
     TenantAdmin,
 }
 
@@ -66,37 +66,41 @@ pub struct Token {
     pub expires: WallMillis,
 }
 
-/// An account as the register has it.
+/// The spec of an account: its keys, rights and tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Account {
     pub keys: BTreeSet<PublicKey>,
-    /// By tenant, or [`ALL_TENANTS`].
+    /// The account's rights, by tenant name or [`ALL_TENANTS`].
     pub rights: BTreeMap<String, Right>,
-    /// By the name that their owner gave them. A token that can be bound has a second entry, named [`KEY_OF`] and its hash, whose `hash`
-    /// is its public key: older programs refuse an account with a new field. That entry counts only while the token's own is there.
+    /// The account's tokens, by name. A token that can be bound has a second entry, named [`KEY_OF`] plus its hash,
+    /// whose `hash` is its public key; a new field would make older programs refuse the account. That entry counts only
+    /// while the token exists.
     pub tokens: BTreeMap<String, Token>,
 }
 
-/// The object that names who may change everything. It is one, so that two administrators cannot remove each other at once.
+/// The spec that lists the cluster administrators. It is a single object, so that two administrators cannot remove each
+/// other concurrently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Named {
     pub accounts: BTreeSet<AccountId>,
 }
 
-/// Who administrates, and since when.
+/// The cluster administrators, with the state needed to delay the rights of new ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrators {
     named: BTreeSet<AccountId>,
-    /// The link that named them. Who is new counts once every cloud has seen it.
+    /// The height of the link that last set the administrators. New ones take effect once that link is sealed.
     pub(super) height: u64,
-    /// Who counted until then.
+    /// The administrators that were in effect before that link.
     before: BTreeSet<AccountId>,
 }
 
 impl Administrators {
-    /// Those who count where every cloud has seen the list up to `sealed`. Who is removed is so at once.
+    /// The effective administrators when the register is sealed up to height `sealed`. Removals apply at once.
+    /// Additions wait for the seal (ordering.md, "Byzantine and renewed clouds"), or an account could act on a grant
+    /// that is later rolled back.
     pub fn at(&self, sealed: u64) -> BTreeSet<AccountId> {
         let is_seen = sealed >= self.height;
         self.named.iter().filter(|account| is_seen || self.before.contains(*account)).cloned().collect()
@@ -104,7 +108,7 @@ impl Administrators {
 }
 
 impl Account {
-    /// What it may do for a tenant, beside what administrators may.
+    /// The account's right in a tenant. It does not reflect whether the account is a cluster administrator.
     pub fn right(&self, tenant: &TenantId) -> Option<Right> {
         self.rights.get(tenant.as_str()).max(self.rights.get(ALL_TENANTS)).copied()
     }
@@ -191,7 +195,7 @@ pub(super) fn remove(records: &mut dyn RecordsMut, id: &AccountId) {
     ACCOUNTS.remove(records, id.as_str().as_bytes());
 }
 
-/// Names the administrators, in a link at `height` by whose place every cloud had seen the list up to `sealed`.
+/// Stores the administrators that the link at `height` names. `sealed` is that link's sealed height.
 pub(super) fn name(records: &mut dyn RecordsMut, named: Named, height: u64, sealed: u64) -> Result<(), Broken> {
     let before = administrators(records)?.at(sealed);
     ADMINISTRATORS_ROW.put(records, &[], &Administrators { named: named.accounts, height, before });
@@ -222,7 +226,8 @@ pub fn by_token_key(records: &dyn Records, key: &[u8; 32]) -> Result<Option<(Has
     Ok(owner(records, key)?.and_then(|(id, account)| Some((account.token_with_key(key)?, id, account))))
 }
 
-/// Whether a key is an account's, or was: what it signed then may still be on its way.
+/// Whether a key belongs or once belonged to an account. Changes that it signed before its removal may still be in
+/// transit.
 pub fn is_known_key(records: &dyn Records, key: &PublicKey) -> Result<bool, Broken> {
     Ok(CREDENTIALS.get(records, &key.to_bytes())?.is_some())
 }

@@ -15,12 +15,12 @@ use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 use std::sync::Arc;
 
-/// The most changes that one command executes. The rest follows with the next ones.
+/// One command starts no further link after it has executed this many changes. Later commands execute the rest.
 const PAGE: usize = 4_096;
-/// So many links are remembered, to compare results with what others had.
+/// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
 const MAX_RECENT: usize = 64;
 
-/// Records whose earlier rows are kept, in the order in which they were written over.
+/// Wraps the records and saves the previous value of each row that is written, so that a link can be rolled back.
 struct Journal<'a> {
     records: &'a mut dyn RecordsMut,
     before: Vec<Row>,
@@ -48,7 +48,8 @@ impl RecordsMut for Journal<'_> {
 }
 
 impl Register {
-    /// Executes what is in force by now. Whether there was something, since more may fit then.
+    /// Executes the links that have come into force (ordering.md, rule 3). Returns whether the head or the sealed
+    /// height moved, which may allow more votes.
     pub(super) fn go_on(
         &mut self,
         tx: &mut Tx<'_>,
@@ -75,7 +76,8 @@ impl Register {
         Ok(before != (self.head(), self.sealed))
     }
 
-    /// Makes a link the last one: what is in force no more is taken back, and the links up to it are executed.
+    /// Makes `best` the head: rolls back the executed links that are not its ancestors, then executes the links up to
+    /// it.
     fn go_to(
         &mut self,
         tx: &mut Tx<'_>,
@@ -84,7 +86,7 @@ impl Register {
         facts: &mut dyn Facts<Fact>,
         changed: &mut Changed,
     ) -> Result<(), Broken> {
-        // Down both lines until they meet.
+        // Walk back from `best` and from the current head to their common ancestor.
         let (mut ahead, mut back, mut at, mut mine) = (Vec::new(), 0, best, self.head().place);
         let height = |place: Place| -> Result<u64, Broken> {
             Ok(LINKS.get(tx.records, &key_of_link(&place))?.map_or(0, |written| written.link.height))
@@ -104,7 +106,8 @@ impl Register {
         }
         if back > 0 {
             let kept = self.head().results.height.saturating_sub(back);
-            // Only where two clouds lost their state: going on would undo what every cloud had seen, so the table stays as it is.
+            // A sealed link is never rolled back (ordering.md, "Byzantine and renewed clouds"), and its undo record is
+            // gone. This case arises only after two clouds lost their state, and execution then stops.
             if kept < self.sealed {
                 self.index.stopped = Some(format!(
                     "the other clouds continue from link {kept}, but every cloud had seen link {}",
@@ -133,7 +136,8 @@ impl Register {
         Ok(())
     }
 
-    /// Whether this program can execute a link. If it would come to something else than the others, it stops here.
+    /// Whether this cloud can execute a link now. It stops at an unknown rules version or a differing result hash
+    /// (ordering.md, "Safety argument"), because its objects would otherwise diverge from the other clouds'.
     fn may_execute(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds, link: &Link) -> Result<bool, Broken> {
         self.index.stopped = match self.agrees(link) {
             _ if link.rules > RULES => {
@@ -208,7 +212,7 @@ impl Register {
         Ok(())
     }
 
-    /// Takes the last link back. Its changes wait again.
+    /// Rolls back the last executed link, and queues its changes again.
     fn take_back(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, changed: &mut Changed) -> Result<(), Broken> {
         let height = self.head().results.height;
         let undo = UNDO.get(tx.records, &height.to_be_bytes())?;
@@ -233,7 +237,8 @@ impl Register {
         Ok(())
     }
 
-    /// Every cloud has seen the list up to here, and none passed this link over: nothing before it is ever taken back.
+    /// Marks the register as sealed up to `seen`. Sealed links are never rolled back, so their undo records are
+    /// deleted.
     fn seal(&mut self, tx: &mut Tx<'_>, seen: Head) -> Result<(), Broken> {
         for height in self.sealed + 1..=seen.results.height {
             UNDO.remove(tx.records, &height.to_be_bytes());
@@ -243,7 +248,7 @@ impl Register {
     }
 }
 
-/// What the domain of an object has to be told.
+/// Builds the notification for the domain that owns a changed object, and emits `Fact::ObjectChanged`.
 pub(super) fn effect(
     tx: &Tx<'_>,
     kinds: &dyn Kinds,
@@ -265,7 +270,7 @@ pub(super) fn effect(
         let secret = found.and_then(|(content, _)| change::read_secret(&content).ok());
         secrets.push(secret.ok_or_else(|| Broken(format!("{id} names a secret that is not here")))?);
     }
-    // Who watches a tenant hears of what is deleted, too.
+    // A deleted object has no spec, so its tenant is taken from its name. The tenant's watchers then see deletions too.
     let tenant = needs.tenant.or_else(|| id.in_tenant().ok().map(|(tenant, _)| tenant));
     facts.tell(Fact::ObjectChanged { tenant, kind: id.kind.clone(), name: id.name.clone() });
     Ok(Effect { id, spec, secrets, by })

@@ -1,4 +1,5 @@
-//! The register's state and commands, and how it records new changes and links and votes on valid links. `round.rs` has their order.
+//! The register's state and commands: records new changes and links, and votes on valid links. `round.rs` orders these
+//! steps.
 
 use super::change::{self, Change};
 use super::link::{self, Link, Place, Results};
@@ -23,35 +24,35 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// How long a vote is held back for a change that its link leaves out, and how old that has to be.
+/// The delay before voting for a link that omits an old change, and the age from which a change counts as old.
 const PATIENCE_MS: u64 = 2_000;
 
-/// So many links in force are still watched, until every cloud has seen them.
+/// The number of executed links whose votes are still tracked, so that they can become sealed.
 const MAX_WATCHED: usize = 16;
 
 const REGISTER_ROW: Table<Register> = Table::new(b'g');
 
 impl Record for Register {}
 
-/// The register as one cloud has executed it. What grows is in records.
+/// One cloud's in-memory state of the register. Objects, links and outcomes are in the records.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Register {
-    /// The latest links in force, the last one behind: it and all before it are executed.
+    /// The most recently executed links, oldest first. The last one is the head.
     pub(super) recent: VecDeque<Head>,
-    /// Up to this height every cloud has seen the list, and none can make it another one.
+    /// The height up to which every cloud has audited the register, so that no link can be rolled back.
     pub(super) sealed: u64,
-    /// Changes that are in no link in force.
+    /// The changes and FINAL motions that have not been executed yet, by id.
     pub(super) waiting: BTreeMap<Hash, Waiting>,
-    /// When a link was last heard of.
+    /// The logged time at which the latest link arrived.
     pub(super) moved: Millis,
-    /// When to look again though nothing comes.
+    /// The logged time at which the register must run again, even if no message arrives.
     pub(super) due: Option<Millis>,
     around: Around,
     #[serde(skip)]
     pub(super) index: Index,
 }
 
-/// A link that is executed, and what had come of the list with it.
+/// An executed link, and the hash of all results up to and including it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub place: Place,
@@ -62,11 +63,12 @@ pub struct Head {
 pub(super) struct Waiting {
     pub since: Millis,
     pub bytes: u32,
-    /// What it names and has to be here as well.
+    /// The ids of the secrets that the change names. This cloud must hold them before it votes for the change's link.
     pub secrets: Vec<Hash>,
 }
 
-/// What else decides what may follow. All of it is stored, since a replica that was restarted has to do the same as the others.
+/// The ledger state that affects voting, as last seen; a difference wakes the register. It is stored, because a
+/// restarted replica must wake at the same entries as the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Around {
     may_vote: bool,
@@ -74,23 +76,24 @@ struct Around {
     floor: u64,
 }
 
-/// What is found again from the records after a start. Empty as long as there is no link.
+/// State that is not stored, and is rebuilt from the records after a start. It is empty until the first link arrives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Index {
-    /// Which numbers the tags mean that could be voted on: votes come before contents.
+    /// Maps the event tags of upcoming link numbers to those numbers. A vote names only a tag, and may arrive before
+    /// its link.
     pub tags: Arc<ByTag<u64>>,
-    /// Numbers of which something is known.
+    /// The link numbers for which a vote or a content has arrived, with their tags.
     pub heard: BTreeMap<u64, Tag>,
     pub parents: BTreeMap<Place, Place>,
-    /// Up to which number tags are there, by the renewals that the numbers begin with.
+    /// For each renewal count (the upper 32 bits of a link number), the highest number whose tag is in `tags`.
     listening: BTreeMap<u64, u64>,
-    /// Whether anything may follow.
+    /// Whether the current command may allow the register to write, vote or execute.
     pub news: bool,
-    /// Whether the current command raised the rules, so that waiting changes may name more secrets.
+    /// Whether the current command raised the rules version, so that waiting changes may name more secrets.
     pub knows_more_kinds: bool,
-    /// Whether there is more to execute than one command should.
+    /// Whether links in force remain to be executed by a later command.
     pub is_behind: bool,
-    /// Why nothing more is executed here.
+    /// The reason why this cloud has stopped executing links, if it has.
     pub stopped: Option<String>,
 }
 
@@ -127,28 +130,28 @@ impl Register {
         self.waiting.is_empty() && self.moved == Millis(0)
     }
 
-    /// The last link in force.
+    /// The last executed link.
     pub fn head(&self) -> Head {
         self.recent.back().copied().unwrap_or_default()
     }
 
-    /// The lowest number that is still looked at: another cloud may be a little behind.
+    /// The lowest link number whose votes are still tracked. It lies below the head, because other clouds may lag.
     pub(super) fn first(&self) -> u64 {
         let at = self.recent.len().saturating_sub(MAX_WATCHED);
         self.recent.get(at).map_or(0, |head| head.place.number)
     }
 
-    /// Up to this height every cloud has seen the list.
+    /// The height up to which every cloud has audited the register, so that no link can be rolled back.
     pub fn sealed(&self) -> u64 {
         self.sealed
     }
 
-    /// How many changes wait.
+    /// The number of changes and motions that wait to be executed.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The ids of the changes and motions that wait.
+    /// The ids of the changes and motions that wait to be executed.
     pub fn waiting_ids(&self) -> impl Iterator<Item = &Hash> {
         self.waiting.keys()
     }
@@ -157,17 +160,17 @@ impl Register {
         self.waiting.contains_key(change)
     }
 
-    /// When [`Command::Go`](super::Command::Go) would do something, by logged time.
+    /// The logged time at which the node should propose the next [`Command::Go`](super::Command::Go).
     pub fn due(&self) -> Option<Millis> {
         self.due
     }
 
-    /// Why this cloud executes no more: it computes something else than the others, or they have newer rules.
+    /// The reason why this cloud has stopped executing links, such as differing results or an unknown rules version.
     pub fn stopped(&self) -> Option<&str> {
         self.index.stopped.as_deref()
     }
 
-    /// A motion that is carried waits for a link.
+    /// Queues a motion for the next link, if it is FINAL and has not been executed.
     pub(super) fn take_motion(&mut self, tx: &Tx<'_>, id: Hash) -> Result<(), Broken> {
         if !motion::is_carried(tx, &id)? || OUTCOMES.get(tx.records, &id.0)?.is_some() {
             return Ok(());
@@ -179,7 +182,7 @@ impl Register {
         Ok(())
     }
 
-    /// Looks for anything else that may let something follow.
+    /// Wakes the register if its timer is due, or if the right to vote, the convictions or the renewal count changed.
     pub(super) fn look_around(&mut self, tx: &Tx<'_>) {
         if self.is_unused() {
             return;
@@ -194,7 +197,8 @@ impl Register {
         self.around = around;
     }
 
-    /// Reads what was accepted, and looks whose votes are new.
+    /// Records the changes, links and motions that the command accepted, and wakes the register if votes on a link
+    /// changed. `read` is the cursor into `tx.facts`.
     pub(super) fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Broken> {
         while let Some(fact) = tx.facts.get(*read) {
             *read += 1;
@@ -207,7 +211,8 @@ impl Register {
                 (LINKS, MOTIONS) => {
                     let Ok(id) = key.id().parse() else { continue };
                     motion::hear(tx, id, content_hash)?;
-                    // Its votes may have come before it, and so may a link that names it.
+                    // The motion may be FINAL already, and a link may be waiting for it: both can arrive before its
+                    // body.
                     self.take_motion(tx, id)?;
                     self.index.news = true;
                 }
@@ -255,8 +260,8 @@ impl Register {
         Ok(())
     }
 
-    /// Learns the tags of the next numbers, and whether something is known of them. Numbers begin anew with each renewal of a
-    /// cloud, and a cloud that lost its state hears of links from before and after the others' renewals at once.
+    /// Computes the tags of the next `MAX_JUMP` link numbers, and records which of them have votes or contents. Each
+    /// renewal starts a new range of numbers, and a recovering cloud receives links of several ranges at once.
     fn listen(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
         let (links, first) = (own(LINKS), self.first());
         if self.index.listening.is_empty() {
@@ -292,7 +297,7 @@ impl Register {
         Ok(())
     }
 
-    /// What is known of each link from the head on, the lowest number first.
+    /// The votes and parents of all tracked links, in ascending order of number. This is the input to `order.rs`.
     pub(super) fn known(&self, tx: &Tx<'_>) -> Result<Vec<Known>, Broken> {
         let Some(tenant) = tx.ledger.tenants.get(&own(LINKS)).cloned() else { return Ok(Vec::new()) };
         let convicted = tx.ledger.genesis.set(&tx.ledger.memory.flagged);
@@ -311,7 +316,8 @@ impl Register {
                 let place = Place { number: *number, link: held.map_or(vote.content, |at| record.contents[at]) };
                 let parent = held.and_then(|_| self.index.parents.get(&place).copied());
                 let link = links.entry(vote.content).or_insert(Known { place, parent, votes: Default::default() });
-                // As with levels: nothing counts by a vote that may yet be void.
+                // A recovering cloud's own old votes may still turn out void (PROTOCOL.md section 7), so they must not
+                // bring a link into force. Their audits are ignored until the recovery ends.
                 let is_sure = Some(vote.cloud) != me || !tx.ledger.is_recovering();
                 let audited_by = if is_sure { vote.audited_by } else { CloudSet::default() };
                 let audits = &mut link.votes[vote.cloud];
@@ -330,7 +336,7 @@ impl Register {
         events::write(tx, &content, at)
     }
 
-    /// Votes for the lowest link that fits, if there is one.
+    /// Votes for the lowest link that is valid and not delayed. Returns whether it voted.
     pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
         for (place, written) in self.votable(tx)? {
             if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
@@ -340,7 +346,7 @@ impl Register {
         Ok(false)
     }
 
-    /// Links that this cloud may still vote for, and that go on from the right one.
+    /// The links that this cloud may vote for under rules 1 and 2 of ordering.md.
     fn votable(&self, tx: &Tx<'_>) -> Result<Vec<(Place, Written)>, Broken> {
         let Some(me) = tx.ledger.genesis.position(&tx.ledger.me).filter(|_| tx.ledger.may_vote()) else {
             return Ok(Vec::new());
@@ -352,7 +358,8 @@ impl Register {
         written.filter_map(Result::transpose).collect()
     }
 
-    /// Whether everything that a link names is here, and it says what is known here. What is missing may come.
+    /// Whether a link is valid (PROTOCOL.md section 18, "A link") and this cloud holds everything that it names.
+    /// `false` means wait, never reject (ordering.md, rule 2): the missing parts may still arrive.
     fn fits(&self, tx: &Tx<'_>, kinds: &dyn Kinds, place: &Place, written: &Written) -> Result<bool, Broken> {
         let link = &written.link;
         let (height, time, before) = match link.parent == Place::default() {
@@ -362,10 +369,13 @@ impl Register {
                 None => return Ok(false),
             },
         };
-        // By older rules a lying cloud could have changes refused. Among the first ones clouds did go back and forth.
+        // The rules version must not decrease (PROTOCOL.md section 18), or a Byzantine cloud could get valid changes
+        // refused under older rules. Versions up to 2 are exempt, because early programs alternated between them.
         let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
         let is_next = has_rules && link.height == height + 1 && link.time >= time;
         let floor = tx.ledger.cloud().renewals_floor();
+        // A larger jump could hide a vote beyond the numbers that other clouds watch (ordering.md, "Byzantine and
+        // renewed clouds").
         let is_near = place.number <= link.parent.number.max(floor) + MAX_JUMP;
         Ok(is_next
             && is_near
@@ -374,7 +384,8 @@ impl Register {
             && self.is_whole(tx, kinds, link, false)?)
     }
 
-    /// Whether the results that a link names are those had here; `None` while this cloud is not so far.
+    /// Whether the result hash in a link matches this cloud's. Returns `None` if this cloud has not executed that
+    /// height yet, and `true` if the height is too old to compare.
     pub(super) fn agrees(&self, link: &Link) -> Option<bool> {
         if link.results.height > self.head().results.height {
             return None;
@@ -383,7 +394,9 @@ impl Register {
         Some(known.is_none_or(|head| head.results == link.results))
     }
 
-    /// Whether all its changes are here, with what they name. In a link that `is_in_force` an honest cloud has seen each motion carried.
+    /// Whether this cloud holds all of a link's changes, and their secrets. A vote without them could commit a link
+    /// that no cloud can execute (ordering.md, rule 2). If the link `is_in_force`, its motions need not be FINAL here,
+    /// because an honest voter has checked that.
     pub(super) fn is_whole(
         &self,
         tx: &Tx<'_>,
@@ -406,7 +419,8 @@ impl Register {
             if !is_in_force && !values::are_held(tx, change, link.rules)? {
                 return Ok(false);
             }
-            // Under the link's older rules the change may name fewer secrets, and older programs do not wait for the others.
+            // The change may name fewer secrets under the link's older rules version. Older programs wait only for
+            // those, so this one must not wait for more.
             if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
             {
@@ -416,7 +430,8 @@ impl Register {
         Ok(true)
     }
 
-    /// A link that leaves out what waits for long is held back for a while: the next one may have it.
+    /// The time until which the vote for a link is delayed, if the link omits a change that has waited long. The delay
+    /// gives another cloud time to write a link that includes the change.
     fn waits_until(&self, tx: &Tx<'_>, written: &Written) -> Result<Option<Millis>, Broken> {
         let (now, until) = (tx.ledger.now(), Millis(written.since.0 + PATIENCE_MS));
         if now >= until || written.link.changes.len() >= MAX_CHANGES {
@@ -429,7 +444,7 @@ impl Register {
         Ok(self.listable(tx)?.into_iter().any(is_left_out).then_some(until))
     }
 
-    /// When a vote that is held back is given after all.
+    /// The earliest time at which a delayed vote is due.
     pub(super) fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         let mut until = None;
         for (_, written) in self.votable(tx)? {
@@ -439,7 +454,7 @@ impl Register {
     }
 }
 
-/// The secrets that a change names under these rules. A motion names none.
+/// The ids of the secrets that a change names under this rules version. A motion names none.
 pub(super) fn named_secrets(tx: &Tx<'_>, kinds: &dyn Kinds, change: &Hash, rules: u32) -> Result<Vec<Hash>, Broken> {
     let found = content(tx, SYSTEM, &change::key(CHANGES, change), None)?;
     let change = found.and_then(|(content, _)| Change::read(&content).ok());
@@ -460,7 +475,8 @@ pub(super) fn own(name: &str) -> TenantId {
     TenantId::new(name).expect("a sound name")
 }
 
-/// A content of one of the register's own events, the first one if no other is asked for, and the cloud that brought it.
+/// Loads the content of one of the register's events, and its origin cloud. `wanted` selects a content by its hash; the
+/// default is the first one received.
 pub(super) fn content(
     tx: &Tx<'_>,
     tenant: &str,

@@ -13,21 +13,21 @@ use serde_json::value::RawValue;
 
 const CONTENT_TYPE: &str = "application/json";
 
-/// What somebody wants changed: all of it or nothing.
+/// An atomic transaction of puts and deletes of objects.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Change {
-    /// How long the list was when this was written: far behind it the change is void.
+    /// The register's height as the author saw it. The change expires `MAX_AGE` links later.
     pub after: u64,
-    /// The key that signs it: whose change it is.
+    /// The key that signs the change. It identifies the author's account.
     pub key: PublicKey,
-    /// Makes it another change than the same one before.
+    /// A random value that gives two otherwise identical changes different ids.
     pub nonce: RequestId,
     pub operations: Vec<Operation>,
-    /// Root keys that stand in for an administrator.
+    /// Signatures by root keys. Those of a quorum of clouds give the change an administrator's rights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roots: Vec<RootSignature>,
-    /// For whoever reads the history.
+    /// The author's reason for the change, shown in the history.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
 }
@@ -38,7 +38,7 @@ pub struct Change {
 pub struct Operation {
     pub kind: String,
     pub name: String,
-    /// The version that this replaces; absent for what never was.
+    /// The hash of the version that this operation replaces. It is absent if the object has never existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Hash>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,33 +64,34 @@ impl Change {
         own(CHANGES, serde_json::to_vec(self).expect("changes are plain JSON"))
     }
 
-    /// What a change event says.
+    /// Parses and validates the event of a change.
     pub fn read(content: &Content) -> Result<Self, String> {
         let payload = payload(content, CHANGES)?;
         let change: Self = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
         if change.operations.is_empty() || change.operations.len() > MAX_OPERATIONS {
             return Err(format!("a change must have 1 to {MAX_OPERATIONS} operations"));
         }
-        // Only one text says it, so two programs cannot read two things.
+        // Only the canonical encoding is accepted (PROTOCOL.md section 1), or two programs could parse one change
+        // differently.
         if change.content() != *content {
             return Err("a field is missing, empty or duplicated; encode the change as Tercet's library does".into());
         }
         Ok(change)
     }
 
-    /// What root keys sign: the change without their signatures.
+    /// The message that root keys sign: the change without its root signatures.
     pub fn root_message(&self, fed: &FedId) -> Vec<u8> {
         let bare = Self { roots: Vec::new(), ..self.clone() };
         Writer::new(domain::ROOT_CHANGE).raw(&fed.0).lp(&bare.content().payload).finish()
     }
 }
 
-/// The event that tells all clouds a secret. No route shows it, and changes name it by the hash that is its id.
+/// The event that distributes a secret to all clouds. No API route returns it, and changes refer to it by its id.
 pub fn secret_content(secret: &[u8; 32]) -> Content {
     own(SECRETS, serde_json::to_vec(&hex::encode(secret)).expect("a text"))
 }
 
-/// The secret that an event tells.
+/// Parses the secret in an event made by `secret_content`.
 pub fn read_secret(content: &Content) -> Result<[u8; 32], String> {
     let text: String = serde_json::from_slice(payload(content, SECRETS)?).map_err(|error| error.to_string())?;
     let mut secret = [0; 32];
@@ -98,7 +99,7 @@ pub fn read_secret(content: &Content) -> Result<[u8; 32], String> {
     Ok(secret)
 }
 
-/// The key of the event that a hash names.
+/// The event key with this source, and the hash `named` as its id.
 pub fn key(source: &str, named: &Hash) -> EventKey {
     EventKey::new(source, named.to_string()).expect("a hash is an id")
 }

@@ -67,7 +67,7 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], author: &A
     Ok(Claims(claims))
 }
 
-/// The rules before 5: an account takes over every credential that it lists.
+/// Makes an account the owner of every credential that it lists, as rules versions before 5 require.
 pub(super) fn claim_all(records: &mut dyn RecordsMut, id: &AccountId, account: &Account) {
     for credential in listed(account) {
         CREDENTIALS.put(records, &credential, id);
@@ -110,12 +110,12 @@ fn listed_since(records: &dyn Records, name: &AccountId, credential: &Bytes) -> 
     Ok(first.map_or((true, u64::MAX), |first| (first.by.as_ref() == Some(name), first.height)))
 }
 
-/// A deleted account lists nothing. Any other spec was parsed when it was staged.
+/// Parses an account's spec. A deleted account gives an empty one; any other spec was validated when it was staged.
 fn parse(spec: Option<&[u8]>) -> Account {
     spec.and_then(|spec| read(spec).ok()).unwrap_or_default()
 }
 
-/// Keys first, then tokens.
+/// All credentials of an account: its keys first, then the hashes of its tokens.
 fn listed(account: &Account) -> impl Iterator<Item = Bytes> {
     let tokens = account.tokens.values().map(|token| token.hash.0);
     account.keys.iter().map(PublicKey::to_bytes).chain(tokens)

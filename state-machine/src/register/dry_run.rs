@@ -12,7 +12,8 @@ use crate::base::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 use crate::base::rejection::{Rejection, reply};
 use crate::base::time::WallMillis;
 
-/// The position behind the register's last link. It borrows nothing from the state, so it can run without the state lock.
+/// Executes changes as if they were in the next link. It borrows nothing from the state, so it can run without the
+/// state lock.
 pub struct DryRun {
     kinds: &'static (dyn Kinds + Sync),
     genesis: Genesis,

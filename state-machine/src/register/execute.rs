@@ -18,19 +18,19 @@ use crate::domains::traffic::grants;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
-/// Where a change stands, and what is fixed for all.
+/// The inputs for executing one change, apart from the records.
 pub(super) struct Context<'a> {
     pub kinds: &'a dyn Kinds,
     pub genesis: &'a Genesis,
     pub fed: &'a FedId,
     pub link: &'a Link,
-    /// The rules to execute it under: those of the link, unless an earlier link had higher ones.
+    /// The rules version to execute under: the link's, unless an earlier link had a higher one.
     pub rules: u32,
     /// The hash of the change.
     pub change: Hash,
 }
 
-/// What a link names.
+/// An entry of a link: an account's change, or a motion of the clouds.
 pub(super) enum Listed {
     Change(Box<Change>),
     Motion(Motion),
@@ -45,7 +45,7 @@ impl Listed {
     }
 }
 
-/// An object as the change leaves it.
+/// An object's new version, with its previous one. It is written only after all checks of the change have passed.
 struct Staged {
     object: Object,
     before: Option<Object>,
@@ -179,6 +179,8 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
     if at.rules >= VALIDATED_SINCE {
         author.authorize(records, &Edit { id: &id, before: earlier.as_deref(), after: spec.as_deref() }, at)?;
     }
+    // An operation must name the version that it replaces (PROTOCOL.md section 18, "A change"). Otherwise the later of
+    // two concurrent changes would silently overwrite the earlier one.
     if before.as_ref().map(|before| before.hash(&id)) != operation.replaces && !mutant!(LastWriterWins) {
         return refuse(Code::ChangeConflict, conflict(&id, before.as_ref()));
     }
@@ -217,7 +219,7 @@ fn stage(records: &dyn Records, operation: &Operation, author: &Author, at: &Con
     Ok(Staged { object, before, needs, needed_before })
 }
 
-/// What an object was, also if it was deleted since.
+/// The object's current spec, or its last spec if it is deleted.
 fn last_spec(records: &dyn Records, id: &ObjectId, known: Option<&Object>) -> Result<Option<Vec<u8>>, Broken> {
     let Some(known) = known.filter(|known| known.spec.is_none()) else {
         return Ok(known.and_then(|known| known.spec.clone()));
@@ -286,7 +288,7 @@ fn check_references(
     if new.object.spec.is_some() {
         return Ok(());
     }
-    // What needs it may be changed along with it.
+    // An object in use cannot be deleted, unless the same change also updates or deletes all its dependents.
     let limit = staged.len() + 1;
     for (_, needer) in NEEDED.starting(records, &key_of_need(id, None), None, limit)? {
         let still = staged.get(&needer).is_none_or(|staged| staged.needs.objects.contains(id));

@@ -1,7 +1,7 @@
-//! Expiry of changes that wait for a secret or a value which never came. No link can name such a change, so nothing else ends its wait.
+//! Expiry of changes whose secrets never arrived. No link can list such a change, so it would otherwise wait forever.
 //!
-//! Each cloud decides by its own logged time, so expiry is no verdict: the cloud only stops offering the change for links. If another
-//! cloud lists it after all, this one reads it from its event, and votes and executes as usual.
+//! Each cloud decides by its own logged time, so expiry is not a refusal: the cloud only stops putting the change into
+//! its links. If another cloud lists the change, this one reads it from its event, and votes and executes as usual.
 
 use super::apply::{Register, content};
 use super::change::{self, Change};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 const SINCE: u32 = 9;
 
 impl Register {
-    /// Drops the incomplete changes that have waited for too long. Returns when the next one expires.
+    /// Drops the changes that have waited too long for a secret. Returns the time at which the next one expires.
     pub(super) fn expire(&mut self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         if self.waiting.is_empty() || rules::learnt(tx.records)? < SINCE {
             return Ok(None);
@@ -30,7 +30,8 @@ impl Register {
             end > now || complete.contains(change)
         });
         if self.waiting.len() < before {
-            // An unused register writes no row, and the stored one would keep the expired changes.
+            // Mark the register as used. An unused one is not flushed, and its stored row would keep the expired
+            // changes.
             self.moved = self.moved.max(Millis(1));
         }
         Ok(next)

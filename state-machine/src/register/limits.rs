@@ -22,7 +22,7 @@ impl Record for Count {}
 pub(crate) struct Limit {
     pub kind: &'static str,
     pub most: usize,
-    /// Otherwise it applies to the whole cluster.
+    /// Whether the limit applies to each tenant rather than to the whole cluster.
     pub is_per_tenant: bool,
 }
 
@@ -36,7 +36,7 @@ impl Limit {
     }
 }
 
-/// New values of counters.
+/// The new values of the object counters that a change affects.
 #[derive(Default)]
 pub(super) struct Counts(BTreeMap<String, u64>);
 
@@ -75,7 +75,7 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], kinds: &dy
     Ok(counts)
 }
 
-/// Runs once, before the first link of rules 5.
+/// Initializes the counters from the stored objects. Runs once, before the first link of rules version 5.
 pub(super) fn count_all(records: &mut dyn RecordsMut, kinds: &dyn Kinds) -> Result<(), Broken> {
     let mut counts = Counts::default();
     for limit in kinds.limits() {

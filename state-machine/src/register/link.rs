@@ -8,7 +8,7 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Which link: its number, and the hash of its content. The default is the beginning of the list, where no link is.
+/// Identifies a link by its number and content hash. The default value is the parent of the first link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Place {
@@ -25,23 +25,23 @@ impl Default for Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
-    /// Hashes of changes, in the order in which they are executed. There are none where a link only goes on from one that some
-    /// cloud had passed over, and so brings it into force.
+    /// The ids of the changes, in execution order. The list is empty if the link serves only to bring into force a
+    /// parent that some cloud passed over.
     pub changes: Vec<Hash>,
-    /// How many links there are up to this one.
+    /// The link's position in the chain, starting at 1. Unlike link numbers, heights have no gaps.
     pub height: u64,
     pub parent: Place,
-    /// What the list had led to at an earlier height: programs that compute something else stop here.
+    /// The hash of the execution results up to an earlier height. A cloud that computed another hash stops executing.
     pub results: Results,
-    /// The version of the rules by which it is executed.
+    /// The rules version under which the link is executed.
     pub rules: u32,
-    /// Up to this height every cloud had seen the list.
+    /// The height up to which the writer knew the register to be sealed, that is, audited by every cloud.
     pub sealed: u64,
-    /// By its writer's clock, and never before its parent's: what expires does so by this.
+    /// The writer's wall clock, but never earlier than the parent's time. Execution uses it as the current time.
     pub time: WallMillis,
 }
 
-/// A hash over everything that executing the list up to a height brought.
+/// A running hash of the outcomes of all changes up to a height (PROTOCOL.md section 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Results {
@@ -55,7 +55,7 @@ impl Default for Results {
     }
 }
 
-/// The key of a link with this number.
+/// The event key of the link with this number.
 pub fn key(number: u64) -> EventKey {
     EventKey::new(REGISTER, number.to_string()).expect("digits are an id")
 }
@@ -73,7 +73,7 @@ impl Link {
         }
     }
 
-    /// The number and what the event says; `None` for what no honest cloud writes.
+    /// Parses an event as a link, and returns its number too. Returns `None` if it is malformed or not canonical.
     pub fn read(content: &Content) -> Option<(u64, Self)> {
         let number = content.key.id().parse().ok()?;
         let link: Self = serde_json::from_slice(&content.payload).ok()?;

@@ -1,16 +1,22 @@
 //! The register: a replicated configuration log. All clouds execute the same changes in the same order.
 //!
-//! A **change** is an event of the tenant `system`, signed by an account. A **link** (block) is an event that a cloud writes; it names
-//! its parent link and an ordered list of changes. Clouds vote on links as on any other event, under these rules:
+//! A **change** is an event of the tenant `system`, signed by an account. A **link** (block) is an event that a cloud
+//! writes; it names its parent link and an ordered list of changes. Clouds vote on links as on any other event, under
+//! the three rules of docs/ordering.md, which `order.rs` implements:
 //!
-//! - A cloud votes once per link number, in ascending order, and only for a child of the highest link for which it knows a quorum of
-//!   matching votes. If those votes or a content are missing, it waits. It never rejects a link.
-//! - A cloud *passes over* a link when it votes for a higher link that does not descend from it. A link is in force (committed), with all
-//!   its ancestors, once a quorum that did not pass it over has voted for it and audited those votes (`order.rs`).
-//! - Only then is the link executed (`execute.rs`) and success reported. Changes that were left out go into the next link.
+//! - Rule 1: a cloud votes at most once per link number, in ascending order.
+//! - Rule 2: a cloud votes only for a child of its *tip*, the highest link for which it knows a quorum of matching
+//!   votes. If the parent or a change is missing, it waits. It never rejects a link.
+//! - Rule 3: a cloud *passes over* a link when it votes for a higher link that does not descend from it. A link is *in
+//!   force* (committed), with all its ancestors, once a quorum has voted for it, audited those votes, and not passed it
+//!   over.
 //!
-//! A **motion** (`motion.rs`) is a proposal by the clouds themselves; it counts as a change once it is FINAL. The choice of the next
-//! writer (`turn.rs`) affects only latency, never safety. docs/PROTOCOL.md has a worked example and the safety argument.
+//! Only a link in force is executed (`execute.rs`). Changes in abandoned links go into a later link. A link is *sealed*
+//! once every unconvicted cloud has audited its votes and none has passed it over; it is then never rolled back.
+//!
+//! A **motion** (`motion.rs`) is a proposal by the clouds themselves; it counts as a change once it is FINAL. The
+//! choice of the next writer (`turn.rs`) affects only latency, never safety. docs/ordering.md has a worked example and
+//! the safety argument, and PROTOCOL.md section 18 has the formats.
 
 pub mod accounts;
 mod advance;
@@ -62,75 +68,80 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The tenant of changes, and the sources of its events.
+/// The reserved tenant that holds changes and secrets. The next two constants are the sources of those events.
 pub const SYSTEM: &str = "system";
 pub const CHANGES: &str = "/changes";
 pub const SECRETS: &str = "/secrets";
-/// The tenant of what clouds write, and the sources of links and motions.
+/// The reserved tenant that holds links and motions. The next two constants are the sources of those events.
 pub const LINKS: &str = "system-links";
 pub const REGISTER: &str = "/register";
 pub const MOTIONS: &str = "/motions";
 
-/// The highest rules that this program knows. Whatever a later program would execute to another result needs a higher number: links keep
-/// theirs, and programs that know only lower ones stop before them.
-/// 2: devices, tiers, services and placements.
-/// 3: motions, and what clouds find out and decide of services and traffic.
-/// 4: queues and their homes.
-/// 5: stricter validation of credentials, delegated rights, limits and DNS names; targets of global-quorum queues.
-/// 6: rollouts, secrets, ports and resource limits of services; constraints of tiers; routing policies.
-/// 7: the audit log, snapshots and anchors; billing and pricing.
-/// 8: signer sets, membership changes, erasure and retention.
-/// 9: refusing unbound tokens, agents that sign, secrets in shares, and bounds on what waits; release commands and further DNS records;
-///    corrections of invoices, tax and fees.
+/// The highest version of the register's rules that this program knows. Any code change that alters the result of
+/// executing a link needs a new version. Each link names its version, and a program stops before a link whose version
+/// it does not know. The versions added:
+///
+/// - 2: devices, tiers, services and placements.
+/// - 3: motions, and the clouds' observations and decisions about services and traffic.
+/// - 4: queues and their homes.
+/// - 5: stricter validation of credentials, delegated rights, limits and DNS names; targets of global-quorum queues.
+/// - 6: rollouts, secrets, ports and resource limits of services; constraints of tiers; routing policies.
+/// - 7: the audit log, snapshots and anchors; billing and pricing.
+/// - 8: signer sets, membership changes, erasure and retention.
+/// - 9: refusing unbound tokens, agents that sign, secrets in shares, and limits on waiting changes; release commands
+///   and further DNS records; corrections of invoices, tax and fees.
 pub const RULES: u32 = 9;
-/// The first rules under which a change is validated (`Declared::validate`).
+/// The first rules version under which changes are checked by `Declared::validate`.
 pub(crate) const VALIDATED_SINCE: u32 = 5;
-/// The most changes of a link, and the most bytes of them unless it is a single one.
+/// The maximum number of changes in one link. `MAX_LINK_BYTES` limits their total size, unless there is only one.
 pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;
-/// The most operations of a change.
+/// The maximum number of operations in one change.
 pub const MAX_OPERATIONS: usize = 1_024;
-/// A change that was not executed within so many links is void.
+/// A change expires if it is not executed within this many links after the height that its author saw.
 pub const MAX_AGE: u64 = 10_000;
-/// How far a link's number may lie beyond its parent's: what others voted for cannot hide behind a higher one.
+/// The maximum gap between a link's number and its parent's. Clouds watch only this many numbers ahead, so a larger gap
+/// could hide a vote from them (ordering.md, "Byzantine and renewed clouds").
 pub const MAX_JUMP: u64 = 256;
-/// The most changes that may wait in one cloud.
+/// The maximum number of changes that may be pending in one cloud.
 pub const MAX_WAITING: u64 = 4_096;
 /// The longest time that a change waits for a secret or a value that it names.
 pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Time has passed: a link may be due, or a vote that was held back. By the leader's wall clock.
+    /// A timer tick: a link or a delayed vote may be due. `at` is the Raft leader's wall clock.
     Go { at: WallMillis },
-    /// From here on this cloud votes on links of these rules, and executes them.
+    /// Adopts a rules version: from this entry on, this cloud votes on links of that version and executes them.
     Learn { rules: u32 },
-    /// This cloud wants these changes.
+    /// Proposes these changes as motions, or votes for other clouds' motions that propose the same.
     Move { at: WallMillis, wishes: Vec<motion::Wish> },
-    /// It wants what others moved under these dates, and cannot tell how long ago that was.
+    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. It writes its
+    /// own motion under each of those timestamps.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
-    /// A change was executed, or refused at its place.
+    /// A change was executed or refused in the link at `height`.
     ChangeDone { change: Hash, height: u64, refused: bool },
-    /// An object has another version, or none any more.
+    /// An object was created, updated, deleted or rolled back.
     ObjectChanged {
         #[serde(skip_serializing_if = "Option::is_none")]
         tenant: Option<TenantId>,
         kind: String,
         name: String,
     },
-    /// This cloud keeps something that was put on it alone, and that the object contradicts.
+    /// A declared object could not take effect in this cloud, because it conflicts with state that was created here
+    /// alone.
     ObjectNotHere { kind: String, name: String, why: String },
-    /// A lying cloud made two links count, and the list went on from another one.
+    /// A Byzantine cloud brought two conflicting links into force, and this cloud rolled the register back to `height`.
     ListTurned { height: u64 },
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that the fact concerns, if any.
     pub fn tenant(&self) -> Option<&TenantId> {
         match self {
             Self::ObjectChanged { tenant, .. } => tenant.as_ref(),
@@ -139,24 +150,25 @@ impl Fact {
     }
 }
 
-/// Kinds of objects that are not the register's own.
+/// Validation of the object kinds that other domains define. The register itself defines only accounts and
+/// administrators.
 pub(crate) trait Kinds {
-    /// Since which version of the rules there are such objects.
+    /// The rules version that introduced this kind.
     fn since(&self, kind: &str) -> Option<u32>;
 
-    /// The first rules whose programs can parse this spec.
+    /// The first rules version whose programs can parse this spec.
     fn parsed_since(&self, id: &ObjectId, spec: &[u8]) -> u32;
 
-    /// What an object rests on; the error says what is wrong with it.
+    /// The dependencies of an object, or the reason why its spec is invalid.
     fn needs(&self, id: &ObjectId, spec: &[u8]) -> Result<Needs, String>;
 
-    /// Whether it takes events that nobody signs but the clouds.
+    /// Whether the object is a tenant that accepts events without a tenant signature.
     fn is_unsigned(&self, id: &ObjectId, spec: &[u8]) -> bool;
 
-    /// Refuses to change what never changes, or to delete what stays.
+    /// Refuses an update of an immutable field, or the deletion of an object that must stay.
     fn may_become(&self, id: &ObjectId, before: &[u8], new: Option<&[u8]>) -> Result<(), String>;
 
-    /// Refuses a decision that does not follow from the other objects.
+    /// Refuses a spec that is inconsistent with the other objects, such as a decision that they do not justify.
     fn follows(&self, id: &ObjectId, spec: &[u8], others: Others<'_>) -> Answer;
 
     /// Checks the objects of one kind that a change puts or deletes.
@@ -169,7 +181,7 @@ pub(crate) trait Kinds {
     fn limits(&self) -> &'static [Limit];
 }
 
-/// An object to be brought into force in its domain.
+/// A created, updated or deleted object, to be handed to the domain that owns its kind.
 pub(crate) struct Effect {
     pub id: ObjectId,
     pub spec: Option<Vec<u8>>,
@@ -177,11 +189,12 @@ pub(crate) struct Effect {
     pub by: Declarer,
 }
 
-/// Objects that changed, each with what the author of its latest change said.
+/// The objects that changed, each with the reason (`why`) given in its latest change.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
 
-/// The register's tenants. They are there from the beginning, so a renewed cloud can read the list. What salts their leaves can be
-/// computed from the federation's id: whoever holds a leaf may test a guess at a change, but not at a secret, which is random.
+/// The register's two reserved tenants. They exist from the start, and their secrets derive from the federation id, so
+/// a renewed cloud can read the register (PROTOCOL.md section 18). Anyone with a leaf can therefore test a guess at a
+/// change, but not at a secret, which is random.
 pub(crate) fn own_tenants(fed: &FedId) -> [Tenant; 2] {
     let tenant = |name: &str, confirm, unsigned, max_pending| Tenant {
         id: TenantId::new(name).expect("a sound name"),
@@ -191,6 +204,6 @@ pub(crate) fn own_tenants(fed: &FedId) -> [Tenant; 2] {
         unsigned,
         max_pending,
     };
-    // A link waits for the register, as other events do for an operator.
+    // Links use manual confirmation, so that the register decides when to vote on them.
     [tenant(SYSTEM, Confirm::Auto, false, MAX_WAITING), tenant(LINKS, Confirm::Manual, true, u64::MAX)]
 }

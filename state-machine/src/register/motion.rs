@@ -21,18 +21,20 @@ use crate::finality::events::{self, Level};
 use crate::finality::ledger::{Ledger, Tx};
 use serde::{Deserialize, Serialize};
 
-/// Who made a version that a motion brought, in histories. It is a label, and gives no account of that name any right.
+/// The author that histories show for a motion. It is only a label: an account of that name gets no rights from it.
 pub const BY: &str = "the-clouds";
-/// The version of the rules that brought motions.
+/// The rules version that introduced motions.
 pub const SINCE: u32 = 3;
-/// For so long a cloud's word holds at most, however late it arrives: what one saw last week and another one sees today is no agreement.
+/// The maximum age of a motion that a cloud votes for (PROTOCOL.md section 18, "A motion"). Without it, one cloud's
+/// observation from last week and another's from today would count as agreement.
 pub const LIFE_MS: u64 = 300_000;
-/// The most wishes of one command.
+/// The maximum number of proposed changes in one command.
 pub const MAX_WISHES: usize = 256;
 const MAX_WHY_CHARS: usize = 256;
-/// So many motions for the same are voted on: each cloud may have written one.
+/// The maximum number of motions with the same operation that a cloud votes for at once. Each cloud may have written
+/// one.
 const MAX_ALIKE: usize = 4;
-/// So many are looked through for one to answer.
+/// The maximum number of motions that `Wish::unanswered` scans.
 const MAX_ANSWERED: usize = 32;
 
 /// The kinds whose objects one cloud proposes and another verifies and adopts, because no two would compute the same bytes.
@@ -40,29 +42,31 @@ pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
 /// How many of one cloud's latest motions [`proposals`] looks at.
 const MAX_PROPOSALS: usize = 8;
 
-/// Motions by what they want, the latest first. Those of [`ADOPTED`] kinds have a second row, by kind and writer.
+/// An index of motions by the hash of their operation, newest first. Those of [`ADOPTED`] kinds have a second row, by
+/// kind and writer.
 const HEARD: Table<Heard> = Table::new(b'M');
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Motion {
-    /// By its writer's clock.
+    /// The time of the motion, by its writer's wall clock.
     pub at: WallMillis,
     pub operation: Operation,
-    /// For whoever reads the history. It is its writer's word alone.
+    /// The writer's reason, shown in the history. Other clouds do not verify it.
     pub why: String,
 }
 
-/// What this cloud wants of an object.
+/// A change to one object that this cloud wants. It becomes a new motion, or a vote for an equal one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
     pub id: ObjectId,
-    /// The version that it was judged by.
+    /// The hash of the object's version on which this cloud based its decision.
     pub replaces: Option<Hash>,
-    /// JSON; `None` to delete it.
+    /// The new spec as JSON, or `None` to delete the object.
     pub spec: Option<Vec<u8>>,
     pub why: String,
-    /// A motion that has been here for longer is not joined: its writer is asked anew, by another one.
+    /// This cloud votes only for motions that arrived within this time. Otherwise it writes a new motion, so that the
+    /// other cloud must confirm that it still wants the change.
     pub fresh_ms: u64,
 }
 
@@ -84,7 +88,7 @@ impl Heard {
 }
 
 impl Motion {
-    /// `None` for what is no canonical JSON.
+    /// The event that carries this motion. Returns `None` if the spec cannot be encoded as canonical JSON.
     pub fn content(&self) -> Option<Content> {
         let payload = canonicalise(&serde_json::to_vec(self).ok()?).ok()?;
         Some(Content {
@@ -97,13 +101,14 @@ impl Motion {
         })
     }
 
-    /// `None` for what no honest cloud writes.
+    /// Parses an event as a motion. Returns `None` if it is malformed or not canonical.
     pub fn read(content: &Content) -> Option<Self> {
         let motion: Self = serde_json::from_slice(&content.payload).ok()?;
         (motion.why == plain(&motion.why) && motion.content()? == *content).then_some(motion)
     }
 
-    /// Where it stands among those that were heard: what it wants, and a number that falls with time.
+    /// The motion's key prefix in `HEARD`: the hash of its operation, and its time inverted so that the newest sorts
+    /// first.
     fn row(&self) -> Option<(Hash, [u8; 8])> {
         let wanted = sha256(&canonicalise(&serde_json::to_vec(&self.operation).ok()?).ok()?);
         Some((wanted, (u64::MAX >> 1).saturating_sub(self.at.0).to_be_bytes()))
@@ -111,7 +116,7 @@ impl Motion {
 }
 
 impl Wish {
-    /// Whether another cloud wants the same, and this one has not voted for that.
+    /// Whether another cloud has a recent motion with the same operation, which this cloud has not voted for yet.
     pub fn is_shared(
         &self,
         ledger: &Ledger,
@@ -127,7 +132,8 @@ impl Wish {
         Ok(false)
     }
 
-    /// The date of a motion for the same that has just come, if this cloud has voted for none of that date.
+    /// The timestamp of a recently arrived motion with the same operation, if this cloud has voted for none with that
+    /// timestamp. `Command::Answer` replies to such a motion.
     pub fn unanswered(
         &self,
         ledger: &Ledger,
@@ -171,7 +177,7 @@ impl Wish {
     }
 }
 
-/// Votes for the motions of others that want the same; writes one where there is none.
+/// For each wanted change, votes for other clouds' recent motions with the same operation, or else writes a new motion.
 pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
@@ -188,13 +194,14 @@ pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(
     Ok(())
 }
 
-/// Writes a motion for each wish under the date beside it, and votes for no other.
+/// Writes a motion for each wanted change, under the timestamp paired with it. It does not vote for other clouds'
+/// motions.
 pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wish)]) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
     }
     for (date, wish) in wishes.iter().take(MAX_WISHES) {
-        // With the same words it would be the very motion that it answers.
+        // The reason must differ, or this motion would have the same id as the one that it answers.
         let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
         write(tx, &Wish { why, ..wish.clone() }, *date, at)?;
     }
@@ -210,7 +217,7 @@ fn write(tx: &mut Tx<'_>, wish: &Wish, date: WallMillis, at: WallMillis) -> Resu
     Ok(())
 }
 
-/// Notes a motion, so that it is found by what it wants.
+/// Adds a motion to the index `HEARD`, so that it can be found by its operation.
 pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broken> {
     let Some(motion) = held(tx, &id)? else { return Ok(()) };
     let heard = Heard { id, content, since: tx.ledger.now(), at: motion.at };
@@ -227,13 +234,14 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
     Ok(())
 }
 
-/// Each cloud's motions are listed apart, so that a liar's many cannot hide another's. `None` if the body came before any vote.
+/// The key prefix of one cloud's motions of a kind. Each cloud has its own, so that a Byzantine cloud's flood cannot
+/// hide another's motions. `writer` is `None` if the body arrived before any vote.
 fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
     sha256(format!("{kind} {}", writer.map_or("", CloudId::as_str)).as_bytes())
 }
 
-/// What other clouds recently proposed for objects of an [`ADOPTED`] kind and this cloud has not voted on, the newest first. To adopt
-/// one, verify it and wish for the same bytes.
+/// Other clouds' recent proposals for objects of an [`ADOPTED`] kind that this cloud has not voted on, newest first. To
+/// adopt one, verify it and propose the same bytes.
 pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
     let mut found = Vec::new();
     for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {
@@ -253,7 +261,8 @@ pub(super) fn held(tx: &Tx<'_>, id: &Hash) -> Result<Option<Motion>, Broken> {
     Ok(content(tx, LINKS, &key(MOTIONS, id), None)?.and_then(|(content, _)| Motion::read(&content)))
 }
 
-/// Whether clouds that reach the quorum voted for it.
+/// Whether a motion is FINAL or SEALED. Only then may a link list it (PROTOCOL.md section 18, "A motion"); otherwise
+/// one cloud could change objects alone.
 pub(super) fn is_carried(tx: &Tx<'_>, id: &Hash) -> Result<bool, Broken> {
     let Some(tag) = tx.ledger.tag(&own(LINKS), &key(MOTIONS, id)) else { return Ok(false) };
     let is_final = |level| matches!(level, Level::Final | Level::Sealed) || mutant!(MotionOfOneCloud);

@@ -12,32 +12,33 @@ use crate::base::time::{Millis, WallMillis};
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 
-/// Objects as they stand, deleted ones too: their numbers go on.
+/// The latest version of each object. A deleted object keeps a tombstone, so that its version numbers continue.
 pub(super) const OBJECTS: Table<Object> = Table::new(b'o');
-/// Versions that were replaced.
+/// The earlier versions of objects, by object and version number.
 pub(super) const VERSIONS: Table<Object> = Table::new(b'p');
-/// What needs an object, behind what it needs.
+/// The reverse index of dependencies. The key is an object followed by one of its dependents.
 pub(super) const NEEDED: Table<ObjectId> = Table::new(b'd');
-/// What became of changes, by their hashes.
+/// The outcome of each executed or refused change, by change id.
 pub(super) const OUTCOMES: Table<Outcome> = Table::new(b'c');
 /// Links, by number and hash.
 pub(super) const LINKS: Table<Written> = Table::new(b'r');
-/// What executing a link wrote over, by its height: a lying cloud can make another one count. Gone once no cloud can.
+/// The undo record of each executed link, by height, for a rollback after a Byzantine fork. Sealing the link deletes
+/// it.
 pub(super) const UNDO: Table<Undo> = Table::new(b'z');
 
 /// A version of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// 1 for the first one.
+    /// The version number, starting at 1.
     pub version: u64,
-    /// As canonical JSON; `None` where it was deleted.
+    /// The spec as canonical JSON, or `None` if this version is a deletion.
     pub spec: Option<Vec<u8>>,
-    /// The change that brought it.
+    /// The id of the change that wrote this version.
     pub change: Hash,
-    /// The link that put the change into force.
+    /// The height of the link that executed the change.
     pub height: u64,
     pub time: WallMillis,
-    /// `None` for root keys.
+    /// The account that made the change, or `None` for root keys.
     pub by: Option<AccountId>,
 }
 
@@ -48,7 +49,7 @@ impl Object {
         outcome.map(|it| it.place.link).ok_or_else(|| Broken(format!("the outcome of change {} is gone", self.change)))
     }
 
-    /// What a change names that replaces this version.
+    /// The hash that an operation must give in `replaces` to replace this version.
     pub fn hash(&self, id: &ObjectId) -> Hash {
         version_hash(id, self.version, self.spec.as_deref())
     }
@@ -64,30 +65,30 @@ pub fn version_hash(id: &ObjectId, version: u64, spec: Option<&[u8]>) -> Hash {
     .hash()
 }
 
-/// What became of a change.
+/// The result of executing a change, and the link that executed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub place: Place,
     pub height: u64,
     pub time: WallMillis,
-    /// The objects that it changed, or why it was refused.
+    /// The objects that the change wrote, or the reason why it was refused.
     pub result: Result<Vec<ObjectId>, Rejection>,
 }
 
-/// A link, and who wrote it.
+/// A stored link, and the cloud that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
     pub link: Link,
     pub by: CloudId,
-    /// Since when it is here.
+    /// The logged time at which this cloud received the link.
     pub since: Millis,
 }
 
-/// How it was before a link.
+/// The data needed to roll back one executed link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Undo {
     pub before: Head,
-    /// Rows that it wrote over, the first one first.
+    /// The previous values of the rows that the link wrote, in the order of the writes.
     pub rows: Vec<Row>,
     pub changes: Vec<Hash>,
 }
@@ -98,7 +99,7 @@ impl Record for Outcome {}
 impl Record for Written {}
 impl Record for Undo {}
 
-/// The key of an object; those of one kind stand together.
+/// The storage key of an object. Objects of one kind are adjacent.
 pub(super) fn key(id: &ObjectId) -> Vec<u8> {
     [id.kind.as_bytes(), &[0], id.name.as_bytes(), &[0]].concat()
 }

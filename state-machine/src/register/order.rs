@@ -1,18 +1,18 @@
-//! Decides which links are in force, as a pure function of the known votes. An exhaustive model checks these rules
-//! (`jepsen model --config register`); simpler rules lose changes that were already acknowledged.
+//! The three rules of docs/ordering.md, as pure functions of the known votes: which links a cloud may vote for, and
+//! which are in force. `jepsen model --config register` model-checks them; simpler rules lose acknowledged changes.
 
 use super::link::Place;
 use crate::base::genesis::{CLOUDS, CloudSet, Genesis};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// What is known of a link, or of one that is known by votes alone.
+/// A link and the votes that this cloud knows for it. Votes may arrive before the link's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
     pub place: Place,
-    /// `None` while its content is not here.
+    /// The parent link, or `None` until the link's content has arrived.
     pub parent: Option<Place>,
-    /// By cloud: who audited its vote for this link, if it voted.
+    /// Indexed by cloud: the clouds that audited its vote for this link, or `None` if it has not voted for it.
     pub votes: [Option<CloudSet>; CLOUDS],
 }
 
@@ -25,24 +25,25 @@ impl Known {
         genesis.is_quorum(self.voters())
     }
 
-    /// Whether the votes of these were all audited by those.
+    /// Whether every cloud in `members` voted for this link, and every cloud in `by` audited those votes.
     fn is_audited(&self, members: CloudSet, by: CloudSet) -> bool {
         members.iter().all(|of| self.votes[of].is_some_and(|audits| audits.with(of).holds_all(by)))
     }
 
-    /// Sets of voters that make it FINAL.
+    /// The quorums that make this link FINAL: their members voted for it and audited each other's votes.
     fn final_by(&self, genesis: &Genesis) -> impl Iterator<Item = CloudSet> {
         let all = self.voters().subsets();
         all.filter(|members| genesis.is_quorum(*members) && self.is_audited(*members, *members))
     }
 
-    /// The higher number goes before, then the smaller hash.
+    /// The sort key among conflicting links: the higher number wins, then the smaller hash.
     fn rank(&self) -> (u64, Reverse<Place>) {
         rank(self.place)
     }
 }
 
-/// Whether the list goes on from this link rather than from the other: only a lying cloud can bring both about.
+/// Whether link `this` wins over link `other`: the higher number wins, then the smaller hash. Honest clouds thus choose
+/// the same branch after a fork (ordering.md, "Byzantine and renewed clouds").
 pub fn goes_before(this: Place, other: Place) -> bool {
     rank(this) > rank(other)
 }
@@ -51,7 +52,8 @@ fn rank(place: Place) -> (u64, Reverse<Place>) {
     (place.number, Reverse(place))
 }
 
-/// What new links go on from: the highest one for which matching votes of a quorum are known, whether or not it is in force.
+/// The tip, which new links must extend (ordering.md, rule 2): the highest link with matching votes of a quorum,
+/// whether or not it is FINAL or in force. Model checking shows that requiring a FINAL parent fails.
 pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
     let wanted = known.iter().filter(|link| {
         link.has_quorum(genesis) && (!mutant!(GoesOnFromFinalAlone) || link.final_by(genesis).next().is_some())
@@ -59,16 +61,19 @@ pub fn tip(genesis: &Genesis, known: &[Known], head: Place) -> Place {
     wanted.map(|link| link.place).chain([head]).max_by_key(|place| rank(*place)).expect("the head is one")
 }
 
-/// What a cloud may still vote for, the lowest number first: once for a number, in ascending order, and only for what goes on from
-/// the tip.
+/// The links that cloud `me` may vote for under rules 1 and 2 of ordering.md, in the order of `known`.
 pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize) -> Vec<&'a Known> {
     let tip = tip(genesis, known, head);
     let own = || known.iter().filter(|link| link.votes[me].is_some()).map(|link| link.place.number);
     let highest = own().max();
+    // Rule 1 of ordering.md: vote only above every number voted for so far. Otherwise two links with one number could
+    // both get a quorum, or a cloud could vote for a link that it has already passed over.
     let is_next = |number: u64| match mutant!(NumbersNotAscending) {
         true => own().all(|voted| voted != number),
         false => Some(number) > highest,
     };
+    // Rule 2 of ordering.md: the parent must be the tip. Otherwise a later link could branch off below a link in force,
+    // and an acknowledged change would be lost.
     let goes_on = |parent: Place| {
         parent == tip
             || mutant!(GoesOnFromAny) && known.iter().any(|link| link.place == parent && link.has_quorum(genesis))
@@ -76,8 +81,8 @@ pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize
     known.iter().filter(|link| is_next(link.place.number) && link.parent.is_some_and(goes_on)).collect()
 }
 
-/// Who voted for a higher link that does not go on from this one. What a link goes on from is unknown while its content is
-/// not here: then it counts as passing over.
+/// The clouds that passed over link `at`: they voted for a higher link that does not descend from it (ordering.md,
+/// rule 3). A vote for a link whose content has not arrived also counts, because its parent is unknown.
 fn passed_over(known: &[Known], at: Place) -> CloudSet {
     let mut higher: Vec<&Known> = known.iter().filter(|other| other.place.number > at.number).collect();
     higher.sort_unstable_by_key(|link| link.place.number);
@@ -97,8 +102,10 @@ fn passed_over(known: &[Known], at: Place) -> CloudSet {
     passed
 }
 
-/// The highest link that is in force, with all before it: a quorum voted for it, audited those votes, and passed it not over.
-/// And the highest one that moreover every cloud not convicted has seen and none passed over.
+/// Returns the highest link in force and the highest sealed link.
+///
+/// A link is in force once a quorum has voted for it, audited those votes, and not passed it over (ordering.md,
+/// rule 3). It is sealed once every unconvicted cloud has audited the votes and none has passed it over.
 pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Option<Place>, Option<Place>) {
     let mut ranked: Vec<&Known> = known.iter().filter(|link| link.parent.is_some()).collect();
     ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
@@ -108,6 +115,8 @@ pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Opt
         if link.final_by(genesis).next().is_none() {
             continue;
         }
+        // Rule 3 of ordering.md: FINAL is not enough. A voter that passed over this link may have helped a conflicting
+        // link to a quorum, and clouds would then execute different changes.
         let passed = if mutant!(PassedOverCounts) { CloudSet::default() } else { passed_over(known, link.place) };
         let stays = |members: CloudSet| members.iter().all(|cloud| !passed.contains(cloud));
         if !link.final_by(genesis).any(&stays) {

@@ -19,17 +19,17 @@ use crate::base::time::{Millis, WallMillis};
 use crate::base::transparency::Verdict;
 use crate::finality::ledger::Ledger;
 
-/// How a change stands.
+/// The status of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
-    /// It is in no link in force yet.
+    /// The change has not been executed yet.
     Waiting,
-    /// It was executed, or refused at its place.
+    /// The change was executed or refused.
     Done(Box<Outcome>),
 }
 
 impl Register {
-    /// `None` for a change that this cloud does not hold.
+    /// The status of a change, or `None` if this cloud does not hold it.
     pub fn progress(&self, records: &dyn Records, change: &Hash) -> Result<Option<Progress>, Broken> {
         if self.is_waiting(change) {
             return Ok(Some(Progress::Waiting));
@@ -37,7 +37,8 @@ impl Register {
         Ok(OUTCOMES.get(records, &change.0)?.map(|outcome| Progress::Done(outcome.into())))
     }
 
-    /// The objects that changed since a link was the last one. `None` if they are more than `most`, or the list does not go on from it.
+    /// The objects that changed after the link `since`. Returns `None` if finding them exceeds the budget `most`, or if
+    /// the head does not descend from that link.
     pub fn changed_since(
         &self,
         records: &dyn Records,
@@ -55,24 +56,24 @@ impl Register {
         Ok((place == since).then_some(changed))
     }
 
-    /// The last link in force.
+    /// The last executed link.
     pub fn last_link(&self, records: &dyn Records) -> Result<Option<Link>, Broken> {
         link_at(records, &self.head().place)
     }
 }
 
-/// `None` if this cloud has no such link.
+/// Loads a link. Returns `None` if this cloud does not hold it.
 pub fn link_at(records: &dyn Records, place: &Place) -> Result<Option<Link>, Broken> {
     Ok(LINKS.get(records, &key_of_link(place))?.map(|written| written.link))
 }
 
-/// What a change said; `None` if it is not here.
+/// Loads a change by its id. Returns `None` if this cloud does not hold it.
 pub fn written(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<Change>, Broken> {
     let event = ledger.event(records, &own(SYSTEM), &change::key(CHANGES, change))?;
     Ok(event.and_then(|event| event.bodies.first().and_then(|body| Change::read(&body.content).ok())))
 }
 
-/// Why a change or a motion was made; `None` if it is not here.
+/// The reason given in a change or a motion. Returns `None` if this cloud does not hold it.
 pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<String>, Broken> {
     if let Some(change) = written(ledger, records, change)? {
         return Ok(Some(change.why));
@@ -81,12 +82,13 @@ pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Opti
     Ok(event.and_then(|event| Motion::read(&event.bodies.first()?.content)).map(|motion| motion.why))
 }
 
-/// The objects that need this one; at most `limit`.
+/// Up to `limit` objects that depend on the object `id`.
 pub fn needing(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec<ObjectId>, Broken> {
     Ok(NEEDED.starting(records, &key_of_need(id, None), None, limit)?.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Whether an event of the tenant `system` is one that may be there, given the key that signed it. The signature is verified elsewhere.
+/// Admission check for an event of the tenant `system`: it must be well formed, and `key` must be or have been an
+/// account's, unless root keys signed the change. The caller verifies the signature by `key`.
 pub fn admits(
     records: &dyn Records,
     genesis: &Genesis,
@@ -119,13 +121,15 @@ pub fn link_time(content: &Content) -> Option<WallMillis> {
     Link::read(content).map(|(_, link)| link.time)
 }
 
-/// Whether a link only carries on the time of its parent, which is here. Its writer may name no earlier one, whatever its clock says.
+/// Whether a link has the same time as its parent. Such a link is exempt from the clock check, because its writer may
+/// not name an earlier time (PROTOCOL.md section 18, "A link").
 pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let Some((_, link)) = Link::read(content) else { return Ok(false) };
     Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
 }
 
-/// Whether a quorum voted for this link. Then its time is right by the clocks of an honest cloud, whatever this one's says.
+/// Whether a quorum voted for this link. An honest cloud has then checked the link's time, so this cloud accepts it
+/// whatever its own clock says (PROTOCOL.md section 18, "A link").
 pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let (Some(tenant), Some(tag)) = (ledger.tenant(&content.tenant), ledger.tag(&content.tenant, &content.key)) else {
         return Ok(false);
@@ -136,23 +140,24 @@ pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> R
     Ok(ledger.genesis.is_quorum(ledger.genesis.set(votes.map(|vote| &vote.cloud))))
 }
 
-/// Whether every cloud has seen the executed link of this height, so that it is never rolled back.
+/// Whether the executed link at this height is sealed: every cloud has audited it, so it is never rolled back.
 pub(crate) fn is_sealed(records: &dyn Records, height: u64) -> Result<bool, Broken> {
     Ok(UNDO.get(records, &height.to_be_bytes())?.is_none())
 }
 
-/// The logged time since which this cloud holds the link that executed a change.
+/// The logged time at which this cloud received the link that executed a change.
 pub(crate) fn held_since(records: &dyn Records, change: &Hash) -> Result<Option<Millis>, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return Ok(None) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map(|written| written.since))
 }
 
-/// An object as it stands, or how it was deleted.
+/// The latest version of an object, which may be its deletion.
 pub fn object(records: &dyn Records, id: &ObjectId) -> Result<Option<Object>, Broken> {
     OBJECTS.get(records, &key(id))
 }
 
-/// Objects by name, those of one kind or all, behind `after`; at most `limit`. Deleted ones are among them.
+/// Lists up to `limit` objects after `after`, sorted by kind and name, optionally of one kind. Includes deleted
+/// objects.
 pub fn objects(
     records: &dyn Records,
     kind: Option<&str>,
@@ -179,7 +184,7 @@ pub fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Opti
     }
 }
 
-/// An object as the link of this height left it, which may be its deletion.
+/// The version of an object that was current at this height, which may be its deletion.
 pub fn object_at(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Option<Object>, Broken> {
     let Some(newest) = object(records, id)? else { return Ok(None) };
     if newest.height <= height {
@@ -217,12 +222,13 @@ pub(crate) fn created_at(records: &dyn Records, id: &ObjectId) -> Result<Option<
     Ok(versions.take_while(|object| object.spec.is_some()).last().map(|object| object.time))
 }
 
-/// The rules of the last executed link, or 0 before rules 5.
+/// The rules version of the last executed link, or 0 before version 5.
 pub(crate) fn latest_rules(records: &dyn Records) -> Result<u32, Broken> {
     super::rules::of_link(records, 0)
 }
 
-/// The rules of the link that executed a change. A change of a dry run has no link, and counts as the latest.
+/// The rules version of the link that executed a change. A change in a dry run has no link, and gets the latest
+/// version.
 pub(crate) fn rules_of(records: &dyn Records, change: &Hash) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return latest_rules(records) };
     let link = link_at(records, &outcome.place)?;

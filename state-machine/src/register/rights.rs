@@ -22,7 +22,8 @@ use crate::domains::traffic::{CHALLENGE, ROUTE, grants};
 use std::collections::BTreeSet;
 
 const ADMINISTRATOR: &str = "a cluster administrator";
-/// Every account may change itself, and changes are kept for ever. From these rules on, the free text of such a change is bounded.
+/// The rules version from which a non-administrator's free text (`why`, token names) is limited in size. Every account
+/// may change itself and changes are kept forever, so any account could otherwise fill the disks.
 const BOUNDED_SINCE: u32 = 9;
 const DEPLOYED_FIELDS: &str = "image, command, env, release and restart";
 const MAX_WHY_BYTES: usize = 4_096;
@@ -33,9 +34,10 @@ const MAX_TOKEN_NAME_BYTES: usize = 255;
 pub(super) struct Author {
     account: Option<(AccountId, Account)>,
     pub administrates: bool,
-    /// It was named an administrator, which takes effect once every cloud has seen it.
+    /// Whether the account was named an administrator in a link that is not sealed yet, so that it has no such rights
+    /// yet.
     is_new: bool,
-    /// A quorum of clouds, not a person.
+    /// Whether the author is a quorum of clouds, as it is for a motion.
     is_clouds: bool,
 }
 
@@ -62,7 +64,7 @@ impl Author {
         Self { is_clouds: true, ..Self::default() }
     }
 
-    /// The name in an object's history; `None` for root keys.
+    /// The author's name in an object's history, or `None` for root keys.
     pub fn name(&self) -> Option<AccountId> {
         match &self.account {
             Some((name, _)) => Some(name.clone()),
@@ -70,12 +72,13 @@ impl Author {
         }
     }
 
-    /// Whether a refusal may name this object.
+    /// Whether the author may read this object, so that an error message may name it.
     pub fn sees(&self, id: &ObjectId) -> bool {
         self.administrates || self.is_clouds || self.covers(id, Right::Viewer)
     }
 
-    /// The checks of rules 5 for an author who is no cluster administrator. `edit.before` is the last spec, even of a deleted object.
+    /// Authorizes an edit by an author who is not a cluster administrator, from rules version 5 on. `edit.before` is
+    /// the object's last spec, even if it is deleted.
     pub fn authorize(&self, records: &dyn Records, edit: &Edit<'_, &[u8]>, at: &Context<'_>) -> Answer {
         if self.administrates || self.is_clouds || mutant!(RightsNotChecked) {
             return Ok(());
@@ -112,7 +115,8 @@ impl Author {
             let detail = format!("{id}: a token's name may have at most {MAX_TOKEN_NAME_BYTES} bytes; shorten it");
             return refuse(Code::TooLarge, detail);
         }
-        // A device runs the services of all tenants, and its agent's secret speaks for it. Only devices need agents.
+        // A device runs the services of all tenants, and its agent's secret authenticates it, so a tenant must not
+        // control that agent. Only devices depend on agents.
         if id.kind == AGENT && !needing(records, id, 1)?.is_empty() {
             return refuse(
                 Code::Forbidden,
@@ -122,7 +126,8 @@ impl Author {
         Ok(())
     }
 
-    /// The checks of all rules. `needs` are those of the new spec, or of the deleted one.
+    /// The authorization checks that apply under every rules version. `needs` describes the new spec, or the deleted
+    /// one.
     pub fn check_rights(&self, records: &dyn Records, id: &ObjectId, spec: Option<&[u8]>, needs: &Needs) -> Answer {
         let right = if needs.writers == Writers::Operators { Right::Operator } else { Right::TenantAdmin };
         let may_write = match (&needs.writers, self.is_clouds) {
@@ -130,11 +135,11 @@ impl Author {
             (Writers::Clouds, false) => {
                 return refuse(Code::Forbidden, format!("{id} is maintained by the clouds; no account may change it"));
             }
-            // The clouds delete a challenge that its client abandoned, and never create one.
+            // The clouds may delete an abandoned DNS challenge, but never create one.
             (_, true) if id.kind == CHALLENGE && spec.is_none() => true,
             _ if self.administrates || mutant!(RightsNotChecked) => true,
             (Writers::Delegate(by), _) if self.is_delegate(records, by)? => true,
-            // `authorize` has checked whose route it is.
+            // A route in a zone that is granted to the author's tenant. `authorize` has checked who owns the route.
             _ if !self.granted(records, id)?.is_empty() => true,
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
@@ -188,7 +193,8 @@ impl Author {
         (id.kind == ACCOUNT && id.name == name.as_str()).then_some(account)
     }
 
-    /// Every account may change its own keys and tokens.
+    /// Whether the edit is of the author's own account and leaves its rights unchanged. Every account may change its
+    /// own keys and tokens.
     fn keeps_own_rights(&self, id: &ObjectId, spec: Option<&[u8]>) -> bool {
         let keeps = |(own, spec): (&Account, &[u8])| read::<Account>(spec).is_ok_and(|new| new.rights == own.rights);
         self.own_account(id).zip(spec).is_some_and(keeps)
@@ -210,7 +216,7 @@ impl Author {
     }
 }
 
-/// Whether an object names this account as its delegate.
+/// Whether the object `by` names the account `to` as its delegate.
 pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result<bool, Broken> {
     let spec = OBJECTS.get(records, &key(by))?.and_then(|object| read::<serde_json::Value>(&object.spec?).ok());
     Ok(spec.is_some_and(|spec| spec["account"] == to.as_str()))
@@ -221,7 +227,7 @@ pub fn has_root_quorum(change: &Change, genesis: &Genesis, fed: &FedId) -> bool 
     !change.roots.is_empty() && reach_quorum(&change.roots, &change.root_message(fed), genesis)
 }
 
-/// The tenant of an object, by its name alone.
+/// The tenant that an object belongs to, derived from the object's name alone.
 fn tenant_of(id: &ObjectId) -> Option<TenantId> {
     match id.kind == TenantSpec::KIND {
         true => TenantId::new(&id.name).ok(),

@@ -9,19 +9,19 @@ use crate::base::signature::{Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
 
-/// How far the time in a pass may be off when it is shown, in either direction.
+/// The maximum difference between the time in a pass and the clock of the node that checks it.
 pub const PASS_WINDOW_MS: u64 = 300_000;
-/// What a pass begins with. No other token has a dot.
+/// The prefix of a pass's text, which distinguishes it from other bearer tokens.
 const BEGINNING: &str = "root.";
 
-/// A bearer token that belongs to no account.
+/// A short-lived bearer token that root keys sign. It belongs to no account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pass {
     pub at: WallMillis,
     pub roots: Vec<RootSignature>,
 }
 
-/// Whether these signatures are of clouds that reach the quorum.
+/// Whether `roots` holds valid signatures of `message` by the root keys of a quorum of clouds.
 pub(super) fn reach_quorum(roots: &[RootSignature], message: &[u8], genesis: &Genesis) -> bool {
     if roots.is_empty() || roots.len() > genesis.voters.len() {
         return false;
@@ -35,7 +35,7 @@ pub(super) fn reach_quorum(roots: &[RootSignature], message: &[u8], genesis: &Ge
 }
 
 impl Pass {
-    /// A pass that opens only this cloud.
+    /// Signs a pass that is valid only at `cloud`.
     pub fn sign_for<'a>(
         fed: &FedId,
         cloud: &CloudId,
@@ -60,24 +60,24 @@ impl Pass {
         Self { at, roots: keys.into_iter().map(sign).collect() }
     }
 
-    /// What root keys sign for one cloud.
+    /// The message that root keys sign for a pass that is bound to one cloud.
     pub fn message_for(fed: &FedId, cloud: &CloudId, at: WallMillis) -> Vec<u8> {
         let name = if mutant!(PassNotBound) { "" } else { cloud.as_str() };
         Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).u64(at.0).finish()
     }
 
-    /// What root keys sign for an unbound pass.
+    /// The message that root keys sign for an unbound pass.
     pub fn message(fed: &FedId, at: WallMillis) -> Vec<u8> {
         Writer::new(domain::ROOT_PASS).raw(&fed.0).u64(at.0).finish()
     }
 
-    /// As it is sent: `root.TIME`, and `.CLOUD.SIGNATURE` for each key.
+    /// The pass as a bearer token: `root.TIME`, then `.CLOUD.SIGNATURE` for each key.
     pub fn to_text(&self) -> String {
         let signed = self.roots.iter().map(|root| format!(".{}.{}", root.cloud, hex::encode(root.signature.0)));
         format!("{BEGINNING}{}{}", self.at.0, signed.collect::<String>())
     }
 
-    /// `None` for any other token.
+    /// Parses a bearer token as a pass, without verifying it. Returns `None` for any other token.
     pub fn read(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix(BEGINNING)?.split('.');
         let at = WallMillis(parts.next()?.parse().ok()?);
@@ -90,12 +90,12 @@ impl Pass {
         Some(Self { at, roots })
     }
 
-    /// Whether it was signed for this cloud, and opens its API now.
+    /// Whether this pass is bound to `cloud`, signed by a quorum of root keys, and valid at `now`.
     pub fn opens_at(&self, cloud: &CloudId, genesis: &Genesis, now: WallMillis) -> bool {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message_for(&genesis.fed_id(), cloud, self.at), genesis)
     }
 
-    /// Whether it is an unbound pass that opens the API now.
+    /// Whether this is an unbound pass that is signed by a quorum of root keys and valid at `now`.
     pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
     }

@@ -12,7 +12,7 @@ use crate::finality::ledger::{self, Tx};
 pub(crate) struct Round<'a> {
     register: &'a mut Register,
     kinds: &'a dyn Kinds,
-    /// How many of the ledger's facts were searched for accepted events.
+    /// The number of entries of `tx.facts` that were already scanned for accepted events.
     noticed: usize,
     changed: Changed,
 }
@@ -32,7 +32,7 @@ impl<'a> Round<'a> {
         Ok(Self { register, kinds, noticed, changed: Changed::new() })
     }
 
-    /// Whether the command did not concern the register.
+    /// Whether the command left the register with nothing to do.
     pub fn is_idle(&self) -> bool {
         !self.register.index.news
     }
@@ -42,7 +42,7 @@ impl<'a> Round<'a> {
         self.register.write(tx, self.kinds, at)
     }
 
-    /// Votes for every link that fits.
+    /// Votes for every link that this cloud may vote for now.
     pub fn vote(&mut self, tx: &mut Tx<'_>) -> Result<(), Broken> {
         self.register.notice(tx, self.kinds, &mut self.noticed)?;
         while self.register.vote(tx, self.kinds)? {}
@@ -64,7 +64,7 @@ impl<'a> Round<'a> {
         Ok(self.register.waiting.len() > waiting)
     }
 
-    /// Executes the links that are in force. Returns whether the register advanced, since more links may fit then.
+    /// Executes the links that are in force. Returns whether the register advanced, which may allow more votes.
     pub fn execute(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<bool, Broken> {
         self.register.go_on(tx, self.kinds, facts, &mut self.changed)
     }

@@ -1,10 +1,13 @@
 //! The rules version under which links are written and executed.
 //!
-//! A newer program replays old Raft entries and must produce the same links and votes, or its cloud would fork its own log. So the
-//! version never depends on the running program: a cloud adopts newer rules only when a `Learn` entry in its Raft log says so.
-//! From rules 5 on, a link names the version that its writer has learnt, because each one adds checks. Before that it names the lowest
-//! version that its changes need. Under older rules, a later kind or field must look as it does to an older program ([`needs_under`]).
-//! A cloud still votes for links of older rules until a newer link precedes them, so clouds that are not upgraded can go on writing.
+//! A newer program replays old Raft entries and must produce the same links and votes, or its cloud would fork its own
+//! log. So the version never depends on the running program: a cloud adopts (*learns*) a newer one only by a `Learn`
+//! entry in its Raft log.
+//!
+//! From version 5 on, a link names the version that its writer has learnt, because each one adds checks. Before that it
+//! names the lowest version that its changes need. Under an older version, a later kind or field must look as it does
+//! to an older program ([`needs_under`]). A cloud still votes for links of an older version unless their parent has a
+//! newer one, so clouds that are not upgraded can go on writing.
 
 use super::apply::{Register, content};
 use super::change::{self, Change};
@@ -20,14 +23,15 @@ use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
 use serde::{Deserialize, Serialize};
 
-/// What every cloud goes by without being told.
+/// The rules version that a cloud uses before any `Learn` entry.
 pub(super) const LEAST: u32 = 2;
-/// A cloud names rules up to these in a link, and learns them then. Later ones it learns before it takes a change that needs them: an
-/// older program may have put such a change into a link of its own rules, to be refused there.
+/// The highest rules version that a cloud may name in a link before it has learnt it. It must learn a later version
+/// before it accepts a change that needs it, because an older program may have listed that change under older rules, to
+/// be refused.
 const UNASKED: u32 = 3;
 
 const LEARNT: Table<Learnt> = Table::new(b'G');
-/// The key of the highest rules of any executed link. The row exists from rules 5 on.
+/// The key of the row that holds the highest rules version of any executed link. The row exists from version 5 on.
 const EXECUTED: &[u8] = b"executed";
 
 #[derive(Serialize, Deserialize)]
@@ -50,8 +54,9 @@ pub(super) fn learn(records: &mut dyn RecordsMut, rules: u32) -> Result<(), Brok
     Ok(())
 }
 
-/// Prepares the execution of a link that names the rules `named`, and returns the rules to execute it under. They never go down
-/// behind a link of rules 5, even if a faulty cloud and one that is not upgraded vote for a link that names older ones.
+/// Runs any migration for a link that names the rules version `named`, and returns the version to execute it under.
+/// From version 5 on it never decreases (PROTOCOL.md section 18). Otherwise a Byzantine cloud and one that is not
+/// upgraded could vote for a link that skips newer checks.
 pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32) -> Result<u32, Broken> {
     let before = LEARNT.get(records, EXECUTED)?.map_or(0, |executed| executed.0);
     if named < VALIDATED_SINCE || named <= before {
@@ -65,23 +70,25 @@ pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32)
     Ok(named)
 }
 
-/// The rules under which a link that names `named` would be executed next.
+/// The rules version under which a link that names version `named` would be executed next.
 pub(super) fn of_link(records: &dyn Records, named: u32) -> Result<u32, Broken> {
     Ok(LEARNT.get(records, EXECUTED)?.map_or(named, |executed| named.max(executed.0)))
 }
 
-/// Whether the programs that execute these rules can parse a spec. Programs up to rules 5 parsed all that they knew under any rules.
+/// Whether the programs of this rules version can parse a spec. Programs up to version 5 parsed every spec that they
+/// knew, whatever version the link named.
 pub(super) fn can_parse(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> bool {
     rules >= RULES || kinds.parsed_since(id, spec) <= rules.max(VALIDATED_SINCE)
 }
 
-/// The dependencies of an object as the programs that execute these rules see them; `None` if they take the spec for invalid.
+/// The dependencies of an object as the programs of this rules version see them. Returns `None` if they consider the
+/// spec invalid.
 pub(super) fn needs_under(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> Option<Needs> {
     let needs = execute::needs(kinds, id, spec).ok()?;
     (needs.since.max(kinds.since(&id.kind).unwrap_or(0)) <= rules.max(VALIDATED_SINCE)).then_some(needs)
 }
 
-/// The secrets that a change names under these rules.
+/// The ids of the secrets that a change names under this rules version.
 pub(super) fn secrets_of(kinds: &dyn Kinds, change: &Change, rules: u32) -> Vec<Hash> {
     let needs = change
         .operations
@@ -90,7 +97,7 @@ pub(super) fn secrets_of(kinds: &dyn Kinds, change: &Change, rules: u32) -> Vec<
     needs.flat_map(|needs| needs.secrets).collect()
 }
 
-/// The rules of a link with these changes, behind one that has `parent`.
+/// The rules version for a new link with these changes, whose parent has the version `parent`.
 pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Hash]) -> Result<u32, Broken> {
     let known = learnt(tx.records)?;
     if known >= VALIDATED_SINCE {
@@ -107,7 +114,7 @@ pub(super) fn needed(tx: &Tx<'_>, kinds: &dyn Kinds, parent: u32, changes: &[Has
     Ok(rules)
 }
 
-/// The rules that each operation of a change needs.
+/// The rules version that each operation of a change needs.
 fn of_change(kinds: &dyn Kinds, content: &Content) -> impl Iterator<Item = u32> {
     let operations = serde_json::from_slice::<Change>(&content.payload).into_iter().flat_map(|it| it.operations);
     operations.filter_map(|operation| of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes()))
@@ -117,7 +124,7 @@ fn of_spec(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Option<u32> {
     Some(kinds.needs(id, spec).ok()?.since.max(kinds.since(&id.kind).unwrap_or(0)))
 }
 
-/// The rules that this cloud must learn before it accepts a change or a motion, if any.
+/// The rules version that this cloud must learn before it accepts a change or a motion, if any.
 pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<Option<u32>, Broken> {
     let known = learnt(records)?.max(UNASKED);
     if known >= RULES {
@@ -126,7 +133,7 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
     let moved = Motion::read(change).and_then(|Motion { operation, .. }| {
         of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes())
     });
-    // An older node would return a secret's value as it does any event.
+    // A secret's value needs the rules version that introduced secrets: an older node would serve it like any event.
     let value = super::values::is_value(&change.key).then_some(crate::domains::secrets::SINCE);
     let operations = serde_json::from_slice::<Change>(&change.payload).into_iter().flat_map(|it| it.operations);
     let zones = operations.filter_map(|it| records_since(&it.kind, it.spec?.get().as_bytes()));
@@ -134,7 +141,7 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
 }
 
 impl Register {
-    /// The highest rules under which this cloud votes on links and executes them.
+    /// The highest rules version under which this cloud votes on links and executes them.
     pub fn learnt_rules(&self, records: &dyn Records) -> Result<u32, Broken> {
         learnt(records)
     }
@@ -144,13 +151,13 @@ impl Register {
         Ok(self.awaited_rules(records)?.is_some())
     }
 
-    /// The lowest rules that a waiting link names and this cloud has not learnt.
+    /// The lowest rules version that a waiting link names and this cloud has not learnt.
     pub fn awaited_rules(&self, records: &dyn Records) -> Result<Option<u32>, Broken> {
         let unlearnt = learnt(records)? + 1..=RULES;
         if unlearnt.is_empty() {
             return Ok(None);
         }
-        // Each of three clouds may have written each of the next numbers.
+        // The scan covers one link per cloud for each of the next `MAX_JUMP` numbers.
         let next =
             LINKS.starting(records, &[], Some(&self.head().place.number.to_be_bytes()), 3 * MAX_JUMP as usize)?;
         Ok(next.iter().map(|(_, written)| written.link.rules).filter(|rules| unlearnt.contains(rules)).min())

@@ -11,7 +11,7 @@ use crate::finality::ledger::Tx;
 pub(crate) trait Stateful: Clone + Default {
     type Command;
     type Fact;
-    /// `Reply` implements `From` for it.
+    /// The result of a command. The state machine's `Reply` must implement `From` for this type.
     type Reply;
 
     /// Rebuilds the state after a restart or a Raft snapshot. Empty records give the default.
@@ -30,8 +30,8 @@ pub(crate) trait Stateful: Clone + Default {
         Ok(())
     }
 
-    /// Runs last for every entry, so it must be cheap. `tx.facts` lists the accepted events and the changed levels. It only reads
-    /// events: one that it wrote would get no level.
+    /// Runs last for every entry, so it must be cheap. `tx.facts` lists the accepted events and the changed levels. It
+    /// must not write events, because levels have already been computed for this entry.
     fn after_finality(&mut self, _: &mut Tx<'_>, _: &mut dyn Facts<Self::Fact>) -> Result<(), Broken> {
         Ok(())
     }

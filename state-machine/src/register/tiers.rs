@@ -1,5 +1,5 @@
-//! Who may know a custom tier. A tier has a price, so one that a customer names is a term of that customer's contract, and other tenants
-//! must not learn it, not even by putting a service on it.
+//! Visibility of custom tiers. A tier has a price, so one that a customer names is a term of that customer's contract.
+//! Other tenants must not learn of it, not even by putting a service on it.
 
 use super::execute::read;
 use super::needing;
@@ -11,7 +11,7 @@ use crate::domains::services::kind::TIER;
 use std::collections::BTreeSet;
 
 const SINCE: u32 = 9;
-/// The kind belongs to billing, which is a layer above the register.
+/// The object kind of customers. It is repeated here because billing, which defines it, is a layer above the register.
 const CUSTOMER: &str = "customer";
 
 /// The users of a custom tier.

@@ -10,13 +10,15 @@ use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::wire::{Writer, domain, sha256};
 use serde::{Deserialize, Serialize};
 
-/// How a token begins. `FED_ID.SEED` follows, both in hexadecimal.
+/// The prefix of a token's text. `FED_ID.SEED` follows, both in hexadecimal.
 pub const PREFIX: &str = "tercet-token.";
-/// How a bound value begins. `CLOUD.KEY.SIGNATURE` follows.
+/// The prefix of a bound value's text. `CLOUD.KEY.SIGNATURE` follows.
 const BOUND_PREFIX: &str = "tercet-bound.";
-/// How often a cloud was replaced by a successor with the same name. No cloud can be replaced yet.
+/// The number of times that a cloud was replaced by a successor with the same name. Always 0: clouds cannot be replaced
+/// yet.
 pub(super) const REPLACEMENTS: u32 = 0;
-/// The rules that brought the kind [`AUTHENTICATION`], and room for the public keys of 64 tokens in an account.
+/// The rules version that introduced the kind [`AUTHENTICATION`], and room for the public keys of 64 tokens in an
+/// account.
 pub(super) const SINCE: u32 = 9;
 
 /// The kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
@@ -29,13 +31,13 @@ pub struct SecretToken {
     key: SigningKey,
 }
 
-/// What the clouds know of a token. It is no secret, and is the content of `admin.pub`.
+/// The public part of a token, which the clouds store. The file `admin.pub` holds one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PublicToken {
     /// SHA-256 of the token's text.
     pub hash: Hash,
-    /// `None` for an unbound token.
+    /// The token's public key, or `None` for an unbound token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PublicKey>,
 }
@@ -44,7 +46,7 @@ pub struct PublicToken {
 #[derive(Clone, PartialEq, Eq)]
 pub struct BoundValue {
     cloud: CloudId,
-    /// Not yet known to be a point of the curve: that check is too costly for every request.
+    /// The token's public key as raw bytes. Checking that it is a curve point is too costly for every request.
     key: [u8; 32],
     signature: Signature,
 }
@@ -54,17 +56,17 @@ pub struct BoundValue {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct AuthenticationSpec {
-    /// Nodes accept only bound values, and passes that name their cloud.
+    /// If set, nodes accept only tokens and root passes that are bound to their cloud.
     pub refuse_unbound_tokens: bool,
 }
 
 impl SecretToken {
-    /// From 32 bytes of a cryptographic random source.
+    /// Creates a token. `seed` must come from a cryptographic random source.
     pub fn new(fed: FedId, seed: &[u8; 32]) -> Self {
         Self { fed, key: SigningKey::from_seed(seed) }
     }
 
-    /// `None` for an unbound token, and for any other text.
+    /// Parses a token. Returns `None` for an unbound token, and for any other text.
     pub fn read(text: &str) -> Option<Self> {
         let (fed, seed) = text.strip_prefix(PREFIX)?.split_once('.')?;
         Some(Self::new(FedId(from_hex(fed)?), &from_hex(seed)?))
@@ -81,7 +83,7 @@ impl SecretToken {
 }
 
 impl PublicToken {
-    /// The public part of a token of either kind.
+    /// The public part of a token, whether it can be bound or not.
     pub fn of(token: &str) -> Self {
         Self { hash: sha256(token.as_bytes()), key: SecretToken::read(token).map(|token| token.key.public()) }
     }
@@ -93,13 +95,13 @@ impl PublicToken {
 }
 
 impl BoundValue {
-    /// What a token's key signs.
+    /// The message that a token's key signs to bind the token to `cloud`.
     pub fn message(fed: &FedId, cloud: &CloudId) -> Vec<u8> {
         let name = if mutant!(TokenNotBound) { "" } else { cloud.as_str() };
         Writer::new(domain::BOUND_TOKEN).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).finish()
     }
 
-    /// `None` for any other text. The signature is not verified.
+    /// Parses a bound value, without verifying its signature. Returns `None` for any other text.
     pub fn read(text: &str) -> Option<Self> {
         let (cloud, rest) = text.strip_prefix(BOUND_PREFIX)?.split_once('.')?;
         let (key, signature) = rest.split_once('.')?;
@@ -115,12 +117,12 @@ impl BoundValue {
         &self.cloud
     }
 
-    /// The public key of its token.
+    /// The public key of the token that this value was made from.
     pub fn key(&self) -> &[u8; 32] {
         &self.key
     }
 
-    /// Whether the token's key signed it for this cloud.
+    /// Whether this value names `cloud` and has a valid signature by the token's key.
     pub fn is_valid_at(&self, fed: &FedId, cloud: &CloudId) -> bool {
         let verify = |key: PublicKey| key.verify(&Self::message(fed, cloud), &self.signature);
         self.cloud == *cloud && PublicKey::from_bytes(&self.key).and_then(verify).is_ok()
@@ -128,7 +130,7 @@ impl BoundValue {
 }
 
 impl AuthenticationSpec {
-    /// The settings in force.
+    /// The cluster's current token settings, or the defaults if none are declared.
     pub fn current(records: &dyn Records) -> Result<Self, Broken> {
         let object = super::object(records, &ObjectId::new(AUTHENTICATION, super::accounts::CLUSTER))?;
         Ok(object.and_then(|object| serde_json::from_slice(&object.spec?).ok()).unwrap_or_default())

@@ -15,16 +15,17 @@ use std::collections::BTreeSet;
 
 /// How long a change waits for the cloud whose turn it is, before the next one writes.
 const TURN_MS: u64 = 500;
-/// So many links in a row that nobody else answered are enough: a cloud that is cut off would write for ever.
+/// The maximum number of consecutive links that a cloud writes without a quorum. A partitioned cloud would otherwise
+/// write forever.
 const MAX_IN_A_ROW: u32 = 4;
-/// The longest pause is 4 s for the first, and 12 s for the last.
+/// Caps the exponential backoff after collisions: at 4 s for the first cloud in turn, and 12 s for the last.
 const MAX_DOUBLINGS: u32 = 3;
-/// The rules from which a renewed cloud leaves writing to the others until it has its history back.
+/// The rules version from which a renewed cloud writes no links until it has recovered its history.
 const RESTORED_SINCE: u32 = 8;
 
 /// The next link that this cloud would write.
 pub(super) struct Turn {
-    /// When.
+    /// The logged time from which this cloud may write the link.
     pub from: Millis,
     pub number: u64,
     tip: Place,
@@ -32,7 +33,7 @@ pub(super) struct Turn {
 }
 
 impl Register {
-    /// `None` if there is nothing to write, or nobody to read it.
+    /// Plans this cloud's next link. Returns `None` if there is nothing to write, or this cloud may not write now.
     pub(super) fn turn(&self, tx: &Tx<'_>, known: &[Known]) -> Result<Option<Turn>, Broken> {
         if self.waiting.is_empty() || !tx.ledger.may_vote() {
             return Ok(None);
@@ -41,7 +42,8 @@ impl Register {
         let tip = tip(genesis, known, self.head().place);
         let Some(listed) = self.listed_up_to(tx, tip)? else { return Ok(None) };
         let (changes, oldest) = self.left_out(tx, &listed)?;
-        // All that waits may be in links that some cloud passed over. One that goes on from them brings them into force.
+        // All waiting changes may already be in links that some cloud passed over. An empty child link brings those
+        // links into force.
         let since = match oldest {
             Some(oldest) => oldest,
             None if tip != self.head().place => Millis(self.moved.0 + TURN_MS),
@@ -62,7 +64,8 @@ impl Register {
         if in_a_row >= MAX_IN_A_ROW {
             return Ok(None);
         }
-        // The other clouds may not know the rules of this cloud's unanswered link. They get the next turn, with rules that they know.
+        // The other clouds may not know the rules version of this cloud's last link, which has no quorum. They get the
+        // next turn, so that they can write a link under a version that they know.
         if in_a_row > 0 && self.raises_rules(tx, tip)? {
             rank = genesis.voters.len() as u64;
         }
@@ -71,24 +74,28 @@ impl Register {
         }
         let from = match above.is_empty() {
             true => since.0 + TURN_MS * rank,
-            // One is under way, or two clouds wrote at once and neither gets a quorum. Twice as far apart each time, they meet
-            // no more once that is longer than their messages take.
+            // A link above the tip is still collecting votes, or two clouds collided and neither has a quorum. The
+            // delay doubles with each attempt, so collisions end once it exceeds the network latency.
             false => since.max(self.moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
         };
-        // A renewed cloud that has not got its history back may have forgotten that a link is in force, and would pass it over.
+        // A renewed cloud that has not recovered its history may have forgotten that a link is in force. Its own link
+        // would pass over that one, and break rule 2 of ordering.md.
         let may_have_forgotten = rules::learnt(tx.records)? >= RESTORED_SINCE
             && tx.ledger.lacks_history(tx.records)?
             && !mutant!(LinkWrittenWithoutHistory);
         let from = if may_have_forgotten { from.max(tx.ledger.now().0 + TURN_MS) } else { from };
         let highest = above.last().map_or(tip.number, |link| link.place.number);
+        // A renewed cloud has forgotten its votes. Numbers restart above all earlier ones after each renewal, so that
+        // it cannot vote twice on one number (ordering.md, rule 1).
         let floor = tx.ledger.cloud().renewals_floor();
         let number = highest.max(floor) + 1;
         let is_allowed = number <= tip.number.max(floor) + MAX_JUMP;
         Ok(is_allowed.then_some(Turn { from: Millis(from), number, tip, changes }))
     }
 
-    /// Whether this cloud was renewed, and does not know yet that every cloud has seen who the administrators are. It learns
-    /// that only once it has executed all links. In a link of its own they would count as new, so the other clouds go first.
+    /// Whether this cloud was renewed, and does not know yet that the link which named the administrators is sealed. A
+    /// link of its own would then treat them as not yet effective and refuse their changes, so the other clouds write
+    /// first.
     fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
         let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
         Ok(is_renewed
@@ -96,15 +103,15 @@ impl Register {
             && self.sealed < accounts::administrators(tx.records)?.height.max(1))
     }
 
-    /// Whether this cloud's next link would name higher rules than its parent, whatever its changes need.
+    /// Whether this cloud's next link would name a higher rules version than its parent, whatever changes it lists.
     fn raises_rules(&self, tx: &Tx<'_>, tip: Place) -> Result<bool, Broken> {
         let before = LINKS.get(tx.records, &key_of_link(&tip))?.map_or(0, |written| written.link.rules);
         let learnt = rules::learnt(tx.records)?;
         Ok(learnt >= VALIDATED_SINCE && before < learnt)
     }
 
-    /// The waiting changes that belong in a link. No cloud votes for a link whose secrets it lacks, so from rules 5 on a change that
-    /// names a missing secret is left out: it would block all others.
+    /// The waiting changes that may go into a link. No cloud votes for a link whose secrets it lacks, so from rules
+    /// version 5 on a change with a missing secret is left out: it would block all others.
     pub(super) fn listable(&self, tx: &Tx<'_>) -> Result<Vec<(&Hash, &Waiting)>, Broken> {
         let learnt = rules::learnt(tx.records)?;
         let lists_all = learnt < VALIDATED_SINCE;
@@ -117,7 +124,7 @@ impl Register {
         Ok(listable)
     }
 
-    /// The changes for the next link, the oldest first, and the time since which the oldest waits.
+    /// The changes for the next link, oldest first, and the arrival time of the oldest. Skips those in `listed`.
     fn left_out(&self, tx: &Tx<'_>, listed: &BTreeSet<Hash>) -> Result<(Vec<Hash>, Option<Millis>), Broken> {
         let mut left = self.listable(tx)?;
         left.retain(|(change, _)| !listed.contains(*change));
@@ -153,7 +160,8 @@ impl Register {
         })
     }
 
-    /// The changes of all links behind the head up to this one; `None` if one of them is not here.
+    /// The changes in the links after the last executed one, up to `place`. Returns `None` if one of those links is
+    /// missing.
     pub(super) fn listed_up_to(&self, tx: &Tx<'_>, mut place: Place) -> Result<Option<BTreeSet<Hash>>, Broken> {
         let mut listed = BTreeSet::new();
         while place.number > self.head().place.number {
@@ -164,7 +172,7 @@ impl Register {
         Ok(Some(listed))
     }
 
-    /// Where the cloud that wrote a link stands among the voters.
+    /// The index in the genesis of the cloud that wrote a link.
     fn writer(&self, tx: &Tx<'_>, place: Place) -> Result<Option<usize>, Broken> {
         let written = LINKS.get(tx.records, &key_of_link(&place))?;
         Ok(written.and_then(|written| tx.ledger.genesis.position(&written.by)))

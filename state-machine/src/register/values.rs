@@ -18,13 +18,13 @@ use crate::domains::secrets::{SECRET, SINCE, SaltedValue, SecretSpec};
 use crate::finality::ledger::{Ledger, Tx};
 use serde::{Deserialize, Serialize};
 
-/// The source of a value is this, followed by `TENANT/NAME`.
+/// The prefix of the source of an event that holds a secret's value. `TENANT/NAME` follows.
 const SOURCE: &str = "/secret-values/";
 
-/// The rules that brought erasure, also of the values of deleted secrets.
+/// The rules version from which deleting a secret erases its values.
 pub(crate) const ERASED_SINCE: u32 = 8;
 
-/// The values that a change names, by its hash. Other changes have no row.
+/// The event keys of the secret values that a change names, by change id. A change that names none has no row.
 const NAMED: Table<Named> = Table::new(b'S');
 
 #[derive(Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub fn event(secret: &str, value: &SaltedValue) -> Result<(Content, SecretSpec),
     Ok((content, spec))
 }
 
-/// Whether an event of the tenant `system` holds something that no route may return.
+/// Whether an event of the tenant `system` holds a secret, which no API route may return.
 pub fn is_confidential(key: &EventKey) -> bool {
     key.source() == SECRETS || is_value(key)
 }
@@ -62,7 +62,7 @@ pub fn named_by(change: &Change) -> Vec<EventKey> {
     secrets.filter_map(|operation| key_of(&operation.name, operation.spec.as_ref()?.get().as_bytes())).collect()
 }
 
-/// Whether this cloud holds a value.
+/// Whether this cloud holds the event of a secret's value.
 pub fn is_held(ledger: &Ledger, records: &dyn Records, value: &EventKey) -> Result<bool, Broken> {
     Ok(held(ledger, records, value)?.is_some())
 }
@@ -83,13 +83,13 @@ pub fn value(
     Ok(held(ledger, records, &value)?.and_then(|content| read(&content).ok()))
 }
 
-/// The 32 bytes that a declared agent or tenant names by this hash.
+/// The 32-byte secret that an agent's or tenant's spec refers to by the id `named`, if this cloud holds it.
 pub fn declared_key(ledger: &Ledger, records: &dyn Records, named: &Hash) -> Result<Option<[u8; 32]>, Broken> {
     Ok(held(ledger, records, &change::key(SECRETS, named))?.and_then(|content| change::read_secret(&content).ok()))
 }
 
-/// Records which values a new change names. Older programs list such a change at once and refuse it, so nothing is recorded until the
-/// Raft log says that this cloud has learnt the rules with secrets.
+/// Records which secret values a new change names. Older programs list such a change at once and refuse it, so nothing
+/// is recorded until this cloud has learnt the rules version that introduced secrets.
 pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), Broken> {
     let named = named_by(change);
     if !named.is_empty() && rules::learnt(tx.records)? >= SINCE {
@@ -98,11 +98,12 @@ pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), 
     Ok(())
 }
 
-/// Whether this cloud holds every value that a change would put into force under these rules.
+/// Whether this cloud holds every secret value that a change names. A vote requires it (PROTOCOL.md section 18), or a
+/// secret could come into force while no quorum holds its value.
 pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, Broken> {
     let named = if rules >= SINCE { NAMED.get(tx.records, &change.0)? } else { None };
     for value in named.iter().flat_map(|named| &named.0) {
-        // A change that names an erased value is refused when it is executed.
+        // An erased value will never arrive, so it must not block the link. Execution refuses the change instead.
         if content(tx, SYSTEM, value, None)?.is_none() && !is_erased(tx.ledger, tx.records, value)? {
             return Ok(false);
         }
@@ -110,13 +111,14 @@ pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, B
     Ok(true)
 }
 
-/// Whether this cloud has erased a value.
+/// Whether this cloud has erased the event of a secret's value.
 pub fn is_erased(ledger: &Ledger, records: &dyn Records, value: &EventKey) -> Result<bool, Broken> {
     let Some(tag) = ledger.tag(&own(SYSTEM), value) else { return Ok(false) };
     Ok(ledger.seen(records, &tag)?.is_some_and(|record| record.is_erased()))
 }
 
-/// The values of a secret that are to be erased, each with the first deletion that covers it. Deletions under older rules cover none.
+/// The values of a secret that must be erased, each with the first deletion of the secret that followed it. Deletions
+/// before `ERASED_SINCE` erase nothing.
 pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(EventKey, Object)>, Broken> {
     let (mut deleted, mut values) = (Vec::new(), Vec::new());
     for version in history(records, secret, usize::MAX)?.into_iter().rev() {
@@ -131,7 +133,8 @@ pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(E
     Ok(deleted)
 }
 
-/// A dry run stores no outcome, and asks only under the newest rules.
+/// The rules version of the link that wrote an object's version. A dry run stores no outcome, and counts as
+/// `ERASED_SINCE`.
 fn rules_of(records: &dyn Records, version: &Object) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &version.change.0)? else { return Ok(ERASED_SINCE) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map_or(0, |written| written.link.rules))
