@@ -10,19 +10,19 @@ use crate::finality::{evidence, mirrors};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How many leaves of all logs, or events of all tenants, one command looks at again: about 2 KiB of memory for each.
+/// The maximum number of leaves or events that one command re-evaluates. Each takes about 2 KiB of memory.
 pub const PAGE: usize = 8_192;
 
-/// Tenants, and after which position in their lists the events begin.
+/// A cursor per tenant: the position in its event list after which the work continues.
 pub(crate) type Places = BTreeMap<TenantId, u64>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backlog {
-    /// Runs of leaves whose events may have another level: a cloud that was away audited them, or their cloud was convicted.
+    /// Ranges of leaves whose events need their level recomputed, after a large audit or a conviction.
     pub leaves: BTreeMap<(CloudId, EpochId), (u64, u64)>,
-    /// After a conviction: events that may not be FINAL.
+    /// Cursors of the scan that re-evaluates events below FINAL after a conviction.
     pub unsettled: Places,
-    /// After a recovery: events that may wait for this cloud's vote.
+    /// Cursors of the scan that casts this cloud's missing votes after a recovery.
     pub held: Places,
 }
 
@@ -33,7 +33,7 @@ impl Ledger {
     }
 }
 
-/// Does the next page of everything.
+/// Processes the next page of each part of the backlog.
 pub(crate) fn go_on(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let left = std::mem::take(&mut tx.ledger.memory.backlog);
     let mut room = PAGE as u64;
@@ -44,7 +44,7 @@ pub(crate) fn go_on(tx: &mut Tx<'_>) -> Result<(), Broken> {
     events::vote_on_held(tx, left.held)
 }
 
-/// The next page of events, and where the rest begins.
+/// Returns the next page of events, and the cursors for the remaining ones.
 pub(crate) fn page(tx: &mut Tx<'_>, places: Places) -> Result<(Vec<EventRecord>, Places), Broken> {
     tx.write_changed();
     let (mut events, mut rest) = (Vec::new(), Places::new());

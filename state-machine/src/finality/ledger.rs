@@ -25,7 +25,7 @@ pub const MAX_NOTES: usize = 4096;
 /// How many events' records are kept decoded, about 1 KiB each. When there are more, all are dropped and read again.
 const MAX_RECENT: usize = 16_384;
 
-/// How many events are asked about at once after a fork.
+/// The maximum number of events for which other clouds are asked at once to show a forked cloud's votes.
 pub const MAX_TESTIMONY: usize = 1024;
 
 #[derive(Clone)]
@@ -36,52 +36,52 @@ pub struct Ledger {
     pub(crate) region: String,
     pub(crate) memory: InMemory,
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The epochs of `memory.openings`, in that order: what records name an epoch by.
+    /// The ids of the epochs in `memory.openings`, in the same order. Stored records name an epoch by its index here.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
     /// The signer sets of all clouds that came after their epochs' openings, as their table holds them.
     pub(crate) signer_sets: Vec<Opening>,
-    /// Records of events that are not SEALED, as the store holds them: each changes several times within a second, and
-    /// need not be decoded every time.
+    /// A cache of the decoded records of events that are not SEALED. Each changes several times within a second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
-    /// Notes by the log index that made them; not stored, since a later note covers all before it.
+    /// This cloud's recent notes, by the Raft index that produced them. Not stored: a later note covers all earlier
+    /// ones.
     notes: VecDeque<(u64, NoteBody)>,
 }
 
-/// What is written whole with each flush. Its size does not depend on the number of events.
+/// The ledger state that each flush writes whole. Its size does not depend on the number of events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InMemory {
     pub now: Millis,
     pub logical_clock: u64,
     pub next_seq: u64,
     pub counts: Counts,
-    /// Events of each tenant that wait for FINAL.
+    /// The number of PENDING events of each tenant.
     pub pending: BTreeMap<TenantId, u64>,
     pub openings: Vec<Opening>,
-    /// The epoch in which each cloud speaks now.
+    /// The current epoch of each cloud.
     pub current: BTreeMap<CloudId, EpochId>,
     pub logs: BTreeMap<(CloudId, EpochId), Log>,
-    /// This cloud's promises about closed epochs of others.
+    /// This cloud's closings: its promises to accept no more of other clouds' old epochs.
     pub closings: Vec<Closing>,
     /// The promises of others about this cloud's lost epoch, while it recovers.
     pub recovery: Option<Recovery>,
     /// Tags with votes and without a body.
     pub missing: BTreeSet<Tag>,
-    /// Logs of which leaves from here on may name more of them, for which there was no room.
+    /// For each log, the leaf from which to rescan for missing bodies, because `missing` was full.
     pub unlisted: BTreeMap<(CloudId, EpochId), u64>,
-    /// What is left to do with events that are many.
+    /// Work on many events that later commands must finish.
     pub backlog: Backlog,
-    /// Clouds proven to have lied, and the epochs that are never audited again.
+    /// The convicted clouds. `frozen` holds the epochs in which they equivocated, which are never audited again.
     pub flagged: BTreeSet<CloudId>,
     pub frozen: BTreeSet<(CloudId, EpochId)>,
     pub evidence: Vec<Hash>,
-    /// Double votes that notes do not cover yet: one for each pair of epochs whose next notes prove it. Whatever else
-    /// waits for the same two is proven no earlier, and one is enough to convict.
+    /// Double votes that cannot be proven until signed notes cover both votes. One tag per cloud and pair of epochs is
+    /// enough to convict.
     pub suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
-    /// Events whose standing may rest on what a forked cloud told only others.
+    /// Events whose level may depend on votes that a forked cloud showed only to other clouds.
     pub testimony: BTreeSet<Tag>,
 }
 
-/// One command being applied: the ledger, the records, and what happened so far.
+/// The context of one command: the ledger, the records, and the facts and changes so far.
 pub(crate) struct Tx<'a> {
     pub ledger: &'a mut Ledger,
     pub records: &'a mut dyn RecordsMut,
@@ -94,7 +94,7 @@ pub(crate) struct Tx<'a> {
     pub erased_copies: Vec<Tag>,
 }
 
-/// What happened to events and logs.
+/// Notifications about events and logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
@@ -149,7 +149,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// Whose it is; what concerns whole clouds is nobody's.
+    /// The tenant that the fact concerns, or `None` if it concerns a whole cloud.
     pub fn tenant(&self) -> Option<&TenantId> {
         match self {
             Self::EventAccepted { tenant, .. } | Self::Voted { tenant, .. } | Self::LevelChanged { tenant, .. } => {
@@ -166,7 +166,7 @@ impl Fact {
 }
 
 impl Ledger {
-    /// Before any entry.
+    /// Creates an empty ledger.
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
@@ -174,14 +174,14 @@ impl Ledger {
         Self { genesis, fed, me, region, memory, tenants, epochs, signer_sets: Vec::new(), recent, notes }
     }
 
-    /// Takes over what was stored.
+    /// Installs the in-memory state that was loaded from the records.
     pub(crate) fn restore(&mut self, memory: InMemory) {
         self.memory = memory;
         let name = |opening: &Opening| (opening.cloud.clone(), opening.id(&self.fed));
         self.epochs = self.memory.openings.iter().map(name).collect();
     }
 
-    /// This cloud among the others, for whoever judges by it.
+    /// A read-only view of this cloud's identity, epochs and keys, for the domains.
     pub fn cloud(&self) -> Cloud<'_> {
         Cloud {
             id: &self.me,
@@ -195,7 +195,7 @@ impl Ledger {
         }
     }
 
-    /// What a note depends on, cheap to compare: sizes only, since logs and audits only grow.
+    /// A cheap fingerprint that changes when a new note is due. Sizes suffice, since logs and audits only grow.
     pub(crate) fn note_signature(&self) -> (u64, u64, usize) {
         let own = self.own_log().map_or(0, Log::size);
         let audits = self.memory.logs.values().filter_map(|log| log.audits.get(&self.me)).map(|(size, _)| size).sum();
@@ -210,7 +210,7 @@ impl Ledger {
         self.notes.push_back((index, body));
     }
 
-    /// Keeps a record that is as stored.
+    /// Caches a record that equals its stored form, unless it is SEALED.
     fn remember(&mut self, record: Box<EventRecord>) {
         if self.recent.len() >= MAX_RECENT {
             self.recent.clear();
@@ -222,7 +222,7 @@ impl Ledger {
         }
     }
 
-    /// What is known about a tag, without a copy where that is possible.
+    /// The record of an event, borrowed from the cache if possible.
     pub(crate) fn seen(&self, records: &dyn Records, tag: &Tag) -> Result<Option<Cow<'_, EventRecord>>, Broken> {
         if let Some(record) = self.recent.get(tag) {
             return Ok(Some(Cow::Borrowed(record)));
@@ -250,12 +250,12 @@ impl Ledger {
         self.own_log().map_or(0, Log::size)
     }
 
-    /// Whether this cloud may answer keys: its epoch is open and it is not waiting for closings.
+    /// Whether this cloud may vote: its epoch is open and it is not recovering.
     pub fn may_vote(&self) -> bool {
         self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
     }
 
-    /// What this cloud's nodes would sign now; `None` before its epoch is open.
+    /// The note that this cloud's nodes would sign now, or `None` if it has no epoch yet.
     pub fn note_body(&self) -> Option<NoteBody> {
         let epoch = *self.memory.current.get(&self.me)?;
         let log = self.own_log()?;
@@ -345,8 +345,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// While a cloud takes back what it lost, its own votes raise no level: those that only one other cloud holds are void if that
-    /// one loses its state as well. Whatever waits for them is looked at again once the new epoch is open.
+    /// Computes an event's level. During a recovery this cloud's own old votes raise no level, because they may still
+    /// turn out void (PROTOCOL.md section 7). The events are re-evaluated once the new epoch is open.
     fn judge(&self, record: &EventRecord, flagged: CloudSet) -> events::Judgement {
         let genesis = &self.ledger.genesis;
         let mut votes = self.vote_facts(record);
@@ -366,8 +366,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Notes by the votes in branches who said that it audited them. It is kept there, since the
-    /// register of claims holds only the latest head. Returns whether that was news.
+    /// Records, in each vote from a forked branch, which clouds audited that branch: `Log::claims` keeps only their
+    /// latest heads. Returns whether anything was added.
     fn hear_branches(&self, record: &mut EventRecord) -> bool {
         let mut news = false;
         for vote in &mut record.votes {
@@ -380,9 +380,8 @@ impl<'a> Tx<'a> {
         news
     }
 
-    /// What a forked cloud answered to others is asked for where it may change the level: another
-    /// cloud audited a branch that is not mirrored here, no vote is known under the head that it
-    /// audited, and the event is not SEALED, or the honest clouds' own votes differ.
+    /// Marks an event for asking other clouds how a forked cloud voted on it. That matters if an honest cloud audited a
+    /// branch whose vote is unknown here, and the event is not SEALED or the honest clouds' votes differ.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
         let memory = &mut self.ledger.memory;
         if memory.frozen.is_empty() {
@@ -417,7 +416,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// The same without a copy, and whether this command changed it. It must be given back, or put.
+    /// Takes an event's record without a copy, and says whether this command changed it. The caller must return it with
+    /// `give_back` or `put_record`.
     pub fn take_record(&mut self, tag: &Tag) -> Result<Option<(Box<EventRecord>, bool)>, Broken> {
         if let Some(record) = self.changed.remove(tag) {
             return Ok(Some((record, true)));
@@ -438,7 +438,7 @@ impl<'a> Tx<'a> {
         self.changed.insert(record.tag, record);
     }
 
-    /// Writes what changed: at the end, and before somebody reads whole lists of events.
+    /// Writes the changed event records. Runs at the end of a command, and before lists of events are read.
     pub fn write_changed(&mut self) {
         std::mem::take(&mut self.changed).into_values().for_each(|record| self.write(record));
     }

@@ -18,10 +18,10 @@ pub(crate) struct Log {
     pub note: Option<SignedNote>,
     /// How far each other cloud audited this log, confirmed against the leaves held here: (size, root).
     pub audits: BTreeMap<CloudId, (u64, Hash)>,
-    /// Audits said by others that are ahead of the leaves held here, or contradict them.
+    /// Audits that other clouds reported, but that are ahead of the leaves held here or contradict them.
     pub claims: BTreeMap<CloudId, (u64, Hash)>,
-    /// Notes of its cloud that do not fit the leaves held here. They prove nothing alone, but once
-    /// the cloud is convicted of a fork, what they say of other logs counts everywhere.
+    /// Notes by the log's cloud that do not match this mirror. Their audits count once that cloud is convicted of a
+    /// fork.
     pub strays: Vec<SignedNote>,
     /// Set once the epoch is closed: no leaf is taken any more.
     pub closed: bool,
@@ -38,9 +38,9 @@ impl Log {
         Ok(size <= self.size() && nodes.root(&self.frontier, size)? == root)
     }
 
-    /// Keeps a note beside the one that was audited, unless another one kept says as much: of every other log, and of this one.
-    /// In a fork only notes of one history prove the same votes, so one that fits the leaves held here says nothing for one that
-    /// does not. `alike` tells of each note kept whether it does as this one.
+    /// Keeps a note in `strays`, unless a kept one covers as much of every log. Notes of different branches cannot
+    /// replace each other, so `alike` says for each kept note whether it matches the mirror just as this one does or
+    /// does not.
     pub fn keep_stray(&mut self, note: &SignedNote, alike: &[bool]) {
         let says_all_of = |more: &SignedNote, less: &SignedNote| {
             let audits = less.body.audits.iter().all(|audit| {
@@ -72,8 +72,7 @@ impl Log {
 const TILE_HEIGHT: u8 = 4;
 const TILE: u64 = 1 << TILE_HEIGHT;
 
-/// Adds to the tile `key`, at a position. The first of a tile begins it: what came later than everything else cannot be in the
-/// store, and is not looked for there.
+/// Appends to the tile `key` at position `at`. A tile's first item is a plain put, which saves a lookup in the store.
 fn extend(records: &mut dyn RecordsMut, key: Vec<u8>, at: u64, more: &[u8]) -> Result<(), Broken> {
     if at.is_multiple_of(TILE) {
         records.put(key, more.to_vec());
@@ -166,7 +165,7 @@ impl StoredNodes<'_> {
 /// Leaves that go to the end of a log: hashed once, for the check of their root and for being stored.
 pub(crate) struct Run {
     first: u64,
-    /// The log with them.
+    /// The log's Merkle frontier after these leaves.
     frontier: Frontier,
     leaves: Vec<Vec<u8>>,
     /// The nodes to be stored that they complete: level, index, hash.
@@ -247,8 +246,8 @@ pub(crate) fn listed(
 ) -> Result<Vec<(u64, Tag)>, Broken> {
     let (mut found, mut next) = (Vec::new(), keys::listed(tenant, from));
     while found.len() < limit {
-        // As many as hold the rest if this tenant has all places in them, and one of which some are before `from`. Where others
-        // have places too, it takes more.
+        // Scan enough tiles for the remaining events if all are full, plus one for a partial first tile. Sparse tiles
+        // take more rounds.
         let wanted = (limit - found.len()).div_ceil(TILE as usize) + 1;
         let tiles = records.scan(&next, &keys::listed(tenant, u64::MAX), wanted)?;
         let at_end = tiles.len() < wanted;
@@ -273,7 +272,7 @@ pub(crate) fn listed(
     Ok(found)
 }
 
-/// The keys of what is no table of records with one format. The first byte tells them apart, as it does tables.
+/// The storage keys of rows that are not in a `Table`. As with tables, the first byte identifies the kind of row.
 pub(crate) mod keys {
     use super::*;
 

@@ -13,8 +13,8 @@ use crate::finality::evidence::{EVIDENCE, Evidence};
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{self, keys};
 
-/// How far behind a position all events of a tenant are SEALED in these records, which may be old: what is SEALED stays so.
-/// Looks at `limit` events at most.
+/// The position up to which a tenant's events after `after` are all SEALED. Scans at most `limit` events. The records
+/// may be stale, because SEALED is permanent.
 pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: usize) -> Result<u64, Broken> {
     let mut upto = after;
     for (seq, tag) in logs::listed(records, tenant, after.saturating_add(1), limit)? {
@@ -123,12 +123,12 @@ impl Ledger {
         self.tenants.get(tenant).map(|tenant| &**tenant)
     }
 
-    /// Those that people created.
+    /// The tenants that users created, without the reserved ones.
     pub fn tenants(&self) -> Vec<&Tenant> {
         self.tenants.values().map(|tenant| &**tenant).filter(|tenant| !tenant.id.is_reserved()).collect()
     }
 
-    /// Events by level. What the clouds write for themselves may be passed over, and then it stays PENDING and nobody waits for it.
+    /// Event counts by level. PENDING links and motions are excluded, because abandoned ones stay PENDING forever.
     pub fn counts(&self) -> Counts {
         let is_own = |tenant: &TenantId| self.tenants.get(tenant).is_some_and(|tenant| tenant.is_written_by_clouds());
         let own: u64 =
@@ -189,7 +189,8 @@ impl Ledger {
         self.tag(tenant, key).map_or(Ok(None), |tag| self.level_of(records, &tag, None))
     }
 
-    /// The same by the event's tag, or the level of one content under it: QUARANTINED once the clouds settled on another.
+    /// An event's level by its tag. With `content`, the level of that content: QUARANTINED if the clouds settled on
+    /// another.
     pub fn level_of(&self, records: &dyn Records, tag: &Tag, content: Option<&Hash>) -> Result<Option<Level>, Broken> {
         let Some(record) = self.seen(records, tag)? else { return Ok(None) };
         let Some((tenant, _)) = &record.key else { return Ok(None) };
@@ -215,8 +216,8 @@ impl Ledger {
         logs::listed(records, tenant, after.saturating_add(1), limit)?.into_iter().map(record).collect()
     }
 
-    /// The same of those at one level, if all events at that level are among the ones held in memory, as they mostly are: what is
-    /// not SEALED is few. The counts tell.
+    /// Lists a tenant's events at one level from the cache. Returns `None` unless the cache holds all events at that
+    /// level.
     pub fn events_at(
         &self,
         tenant: &TenantId,
@@ -243,7 +244,7 @@ impl Ledger {
         (held == all).then(|| found.collect())
     }
 
-    /// Who audited a checkpoint that holds this vote, as confirmed here.
+    /// The clouds that audited a checkpoint containing this vote, as verified here.
     pub fn audited_by(&self, vote: &RecordedVote) -> CloudSet {
         if let Some(branch) = &vote.branch {
             return self.genesis.set(&branch.audited_by);
@@ -253,7 +254,7 @@ impl Ledger {
         self.genesis.set(audits.filter(|(_, (size, _))| *size > vote.index).map(|(by, _)| by))
     }
 
-    /// One vote as the rule of finality sees it. `None` for a cloud that is no voter: there is none.
+    /// Converts a vote to the input of the finality rule. Returns `None` if its cloud is not in the genesis.
     pub(crate) fn vote_fact(&self, vote: &RecordedVote) -> Option<VoteFact> {
         let cloud = self.genesis.position(&vote.cloud)?;
         Some(VoteFact { cloud, verdict: vote.verdict(), content: vote.vote.content, audited_by: self.audited_by(vote) })

@@ -26,8 +26,8 @@ impl Ledger {
         self.certify(records, own, tenant, &view.record, &view.bodies, &[])
     }
 
-    /// The same with what other clouds hold of the event: each keeps the envelope that it saw first, and that of this
-    /// cloud may be one that no counted vote names.
+    /// Like `certificate`, but also tries other clouds' bodies: this cloud's envelope may be one that no counted vote
+    /// names.
     pub fn certificate_with(
         &self,
         records: &dyn Records,
@@ -60,7 +60,7 @@ impl Ledger {
         Ok(None)
     }
 
-    /// With the first of these bodies whose content is the settled one.
+    /// Builds the certificate from the first of these bodies that has the settled content.
     fn certify(
         &self,
         records: &dyn Records,

@@ -16,7 +16,7 @@ use crate::base::transparency::{NoteError, SignedNote, Vote};
 use crate::finality::events::Level;
 use serde::{Deserialize, Serialize};
 
-/// What HTTP calls a certificate.
+/// The HTTP media type of a certificate.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.certificate";
 
 /// A confirming vote of a cloud: its leaf and the proofs that put it into checkpoints.
@@ -26,8 +26,7 @@ pub struct ProvenVote {
     pub epoch: EpochId,
     pub index: u64,
     pub vote: Vote,
-    /// The salt of the envelope hash is disclosed only for the certificate's own envelope; other
-    /// clouds may have seen another envelope of the same content first.
+    /// Inclusion proofs of the vote's leaf, one for each log size that the certificate's notes name.
     pub proofs: Vec<InclusionProof>,
 }
 

@@ -30,8 +30,7 @@ impl Level {
 }
 
 impl Certificate {
-    /// The level that follows, if every part is sound and needed. Who signs for a cloud is the
-    /// business of its note: here a cloud counts once, however many nodes it has.
+    /// Checks the certificate by PROTOCOL.md section 11, except for signatures, and returns the level that it proves.
     pub(super) fn prove(&self, genesis: &Genesis) -> Result<Proven, Refused> {
         check_order("note", self.notes.iter().map(|note| &note.body.origin.cloud), genesis)?;
         check_order("vote", self.votes.iter().map(|vote| &vote.cloud), genesis)?;
@@ -53,7 +52,7 @@ impl Certificate {
         Ok(Proven { level, voters, auditors })
     }
 
-    /// What a note says of other logs is about voters alone.
+    /// Checks that the notes name only clouds of the genesis (PROTOCOL.md section 11, step 2).
     fn check_names(&self, genesis: &Genesis) -> Result<(), Refused> {
         for note in &self.notes {
             let audited = note.body.audits.iter().map(|audit| &audit.cloud);
@@ -65,7 +64,8 @@ impl Certificate {
         Ok(())
     }
 
-    /// Each vote confirms this content of this event, and one cloud saw this envelope.
+    /// Checks that each vote confirms this content, and one names this envelope (PROTOCOL.md section 11, steps 3
+    /// and 4). Otherwise votes for one event could certify another.
     fn check_votes(&self, genesis: &Genesis) -> Result<(), Refused> {
         self.content.check().map_err(|error| Refused(format!("the content: {error}")))?;
         let content_hash = self.content.hash();
@@ -92,7 +92,8 @@ impl Certificate {
         Ok(())
     }
 
-    /// The votes reach the quorum, and would not without any one of them.
+    /// Checks that the votes reach the quorum and none is superfluous (PROTOCOL.md section 11, step 5). Each cloud
+    /// counts once, or one cloud's nodes could certify an event alone.
     fn check_quorum(&self, genesis: &Genesis) -> Result<(), Refused> {
         let weight = |vote: &ProvenVote| {
             let note = self.notes.iter().find(|note| note.body.origin.cloud == vote.cloud);
@@ -110,8 +111,8 @@ impl Certificate {
         }
     }
 
-    /// The vote is in its cloud's own checkpoint and in the one that each other note audited; there
-    /// is one proof for each of these sizes, and no other.
+    /// Checks that every note covers the vote, with exactly one proof per size (PROTOCOL.md section 11, step 7).
+    /// Otherwise an unaudited vote would count.
     fn check_proofs(&self, vote: &ProvenVote) -> Result<(), Refused> {
         let cloud = &vote.cloud;
         let mut sizes = BTreeSet::new();

@@ -37,7 +37,8 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if current == Some(id) {
         return Ok(());
     }
-    // Also of one that others say it had: who lost that together with the list of epochs cannot take back what it said there.
+    // An epoch number must not be reused, even one known only from other clouds: the votes cast in that epoch still
+    // stand.
     if let Some(latest) = latest_beside(tx.ledger, opening).filter(|latest| opening.number <= *latest) {
         let why = format!("epoch number {} was already used; the next is {}", opening.number, latest + 1);
         return Err(Rejection::BadEpoch(why).into());
@@ -47,7 +48,7 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         open(tx, opening, id, None)?;
     } else {
         tx.ledger.memory.recovery = Some(Recovery { opening: opening.clone(), closings: BTreeMap::new() });
-        // The others may have closed the old epoch before this cloud knew that it needs their word.
+        // The other clouds' closings of the old epoch may have arrived before the recovery began.
         let heard =
             tx.ledger.memory.logs.iter().filter_map(|((cloud, _), log)| Some((cloud.clone(), log.note.clone()?)));
         for (cloud, note) in heard.collect::<Vec<_>>() {
@@ -109,7 +110,8 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
         return Err(Rejection::BadEpoch("only this cloud can open its own epochs".into()).into());
     }
-    // One that its list of epochs lacks keeps a renewed cloud silent, so it is learned also beside another of that number.
+    // A renewed cloud learns an epoch of its own that it had forgotten, even under a duplicate number. That keeps it
+    // from voting.
     let is_lacking = is_own && current.is_none_or(|current| opening.number >= current);
     let same_number = |known: &Opening| known.cloud == cloud && known.number == opening.number;
     if !is_lacking && tx.ledger.memory.openings.iter().any(same_number) {
@@ -120,11 +122,11 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         return Err(Rejection::BadEpoch(why).into());
     }
     if is_own {
-        // While it recovers it mirrors its own past.
+        // A recovering cloud mirrors its own earlier epochs.
         learn(tx, opening, id);
         return Ok(());
     }
-    // One after the other: who promises what it holds of an epoch knew all before it.
+    // Epochs are learned in order, so a cloud that closes one has closed all earlier ones.
     let next = current.map_or(0, |current| current + 1);
     if opening.number != next {
         let why = format!("it is epoch number {} of cloud {cloud}, but number {next} must come first", opening.number);
@@ -145,8 +147,8 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     Ok(())
 }
 
-/// Whether leaf 0 of an epoch says what its opening and the genesis say, and admits everything that
-/// this cloud holds of the epochs before.
+/// Whether leaf 0 of an epoch matches its opening and the genesis, and keeps all earlier leaves that this cloud closed
+/// (PROTOCOL.md section 7). Otherwise a renewal could void votes of FINAL events.
 pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, open: &Open) -> bool {
     if mutant!(RejoinsWithoutClosings) {
         return true;
@@ -159,8 +161,8 @@ pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, 
         && goes_on(ledger, opening, open.predecessor)
 }
 
-/// Whether the predecessor takes in what this cloud closed: as much of its own epoch, and nothing of
-/// the epochs between.
+/// Whether the head that a new epoch continues from covers this cloud's closings, and skips only epochs closed as
+/// empty.
 fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>) -> bool {
     let Some(head) = predecessor else { return opening.number == 0 };
     let earlier = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud);
@@ -175,9 +177,8 @@ fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>)
     })
 }
 
-/// Whether a note of a closed epoch is within what the cloud itself adopted of it: the leaf that opens
-/// a later epoch names the longest head that any voter closed, and who closed a shorter one may
-/// still learn the rest. Beyond it everything is void.
+/// Whether a note of a closed epoch is within the head that a later epoch continues from. Leaves beyond that head are
+/// void (PROTOCOL.md section 7); accepting them could convict an honest cloud.
 pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
     let head = adopted(tx.ledger, tx.records, &note.origin.cloud, &note.origin.epoch)?;
     Ok(head.is_some_and(|head| note.size < head.size || (note.size, note.root) == (head.size, head.root)))
@@ -225,7 +226,7 @@ pub(crate) fn stands(
     Ok(None)
 }
 
-/// What leaf 0 of an epoch names, if that leaf is here.
+/// The head that an epoch continues from, according to its leaf 0, if that leaf is here.
 pub(super) fn predecessor(
     records: &dyn Records,
     cloud: &CloudId,

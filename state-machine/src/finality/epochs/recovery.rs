@@ -12,8 +12,8 @@ use crate::finality::{events, mirrors};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A new epoch that waits until every other voter has closed the one before, and until the cloud
-/// knows again what it said in all before.
+/// A new epoch that waits until every other cloud has closed the previous one, and this cloud has its old logs back.
+/// Voting earlier could contradict a forgotten vote (PROTOCOL.md section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     pub opening: Opening,
@@ -21,9 +21,9 @@ pub struct Recovery {
     pub closings: BTreeMap<(CloudId, EpochId), Closing>,
 }
 
-/// How much of the own past is here again.
+/// The progress of fetching this cloud's earlier logs.
 enum Past {
-    /// More is here once this epoch's log is longer.
+    /// This epoch still lacks leaves or closings.
     Lacks(EpochId),
     /// An epoch is not known yet, also one that others say they audited, or its voters hold two logs of it: this cloud
     /// forked before it was lost. It stays silent; an operator must decide.
@@ -39,7 +39,7 @@ pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing])
     let Some(recovery) = &mut tx.ledger.memory.recovery else { return };
     for closing in closings.iter().filter(|closing| closing.cloud == me) {
         let of = (by.clone(), closing.epoch);
-        // A liar may name epochs that never were.
+        // The number of closings is bounded, because a Byzantine cloud may invent epochs.
         let of_voter = recovery.closings.keys().filter(|(voter, _)| voter == by).count();
         if of_voter >= MAX_EPOCHS as usize && !recovery.closings.contains_key(&of) {
             continue;
@@ -87,7 +87,7 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     if audited.any(|audit| !ledger.epochs.iter().any(|(_, known)| *known == audit.epoch)) {
         return Ok(Past::Unclear);
     }
-    // It was renewed from a list that lacks this one.
+    // The renewal used an outdated list of epochs: another epoch has the same or a higher number.
     if latest_beside(ledger, &recovery.opening) >= Some(recovery.opening.number) {
         return Ok(Past::Unclear);
     }
@@ -109,7 +109,7 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
         let none = Predecessor { epoch, size: 0, root: empty_root() };
         let head = match named {
             Some(named) if named.epoch == epoch => named,
-            // A newer epoch goes on from an older one: of this one nobody held anything.
+            // A newer epoch skipped this one, because no cloud held any of its leaves.
             Some(_) => none,
             None => longest.map_or(none, |it| Predecessor { epoch, size: it.size, root: it.root }),
         };
@@ -129,7 +129,8 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     Ok(Past::Whole(heads))
 }
 
-/// Whether nobody holds more of an own epoch than is here: who promised more lost its state since, and says less now.
+/// Whether every other cloud's latest closing of this epoch is at most `held`. Any longer closing was lost with its
+/// cloud's state.
 fn is_lost_beyond(ledger: &Ledger, epoch: &EpochId, held: u64) -> bool {
     let mut others = ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me);
     others.all(|cloud| {

@@ -35,7 +35,8 @@ pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
             set.serial, set.epoch, current.epoch
         ));
     }
-    // Otherwise disks that were discarded at different times could form a threshold.
+    // All keys must be new (PROTOCOL.md section 3), or disks discarded at different times could together reach the
+    // threshold.
     let earlier = || tx.ledger.memory.openings.iter().chain(&tx.ledger.signer_sets).flat_map(|known| &known.keys);
     let reused = set.keys.iter().find(|(_, key)| earlier().any(|(_, known)| known == key));
     if let Some((node, _)) = reused.filter(|_| !mutant!(SignerKeyReused)) {
@@ -56,7 +57,7 @@ pub(super) fn learn(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     store(tx, set)
 }
 
-/// Refuses a set that is invalid in itself.
+/// Whether a signer set is already stored. Refuses an invalid one.
 fn is_known(ledger: &Ledger, set: &SignerSet) -> Answer<bool> {
     if set.serial == 0 {
         return refuse("the serials of signer sets begin at 1".into());
@@ -86,7 +87,7 @@ impl Ledger {
         self.signing_keys().map(SignerSet::from)
     }
 
-    /// The same in the form that verifies signatures.
+    /// This cloud's current signer set, in the form that verifies signatures.
     pub fn signing_keys(&self) -> Option<&Opening> {
         self.opening(&self.me)?.with_signer_sets(&self.signer_sets).next()
     }

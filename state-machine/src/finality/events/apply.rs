@@ -19,10 +19,11 @@ use std::sync::Arc;
 
 /// The most different contents of one key whose bodies are kept: one a cloud, and one to spare.
 pub const MAX_CONTENTS: usize = 4;
-/// The most tags with votes and without a body that are listed. Beyond them it is remembered from which leaf on to look again.
+/// The maximum number of events listed as having votes but no body. Beyond it, only the leaf to rescan from is
+/// recorded.
 pub const MAX_MISSING: usize = 65_536;
 
-/// The receipts, if the command submitted something.
+/// Applies an event command. Returns the receipts if it was a submission.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Result<Receipt, Rejection>>>> {
     match command {
         Command::Submit { items, .. } if items.len() > MAX_SUBMIT => {
@@ -94,8 +95,7 @@ fn known_receipt(tx: &Tx<'_>, tenant: &Tenant, record: &EventRecord, at: usize) 
     })
 }
 
-/// Takes a body that another cloud sent. What this cloud cannot judge yet (an unknown tenant) it
-/// does not keep; it stays missing, and is asked for again.
+/// Stores a body that another cloud sent. A body of an unknown tenant is dropped, and requested again later.
 pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken> {
     // The proposing leader has unpacked it before.
     let Ok(remote) = packed.unpack() else { return Ok(()) };
@@ -119,7 +119,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
         }
         known => known.map(|(record, _)| record),
     };
-    // No tenant signs it: who wrote it voted for it, and so did everybody who agreed.
+    // Links and motions have no tenant signature, so they are accepted only with a cloud's vote (PROTOCOL.md
+    // section 18). Otherwise a cloud could inject ones that nobody answers for.
     if tenant.is_written_by_clouds() {
         let salted = tenant.secret.salted_content(&content_hash);
         let stands_for = |vote: &RecordedVote| vote.vote.content == salted;
@@ -147,8 +148,8 @@ pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) 
     Ok(())
 }
 
-/// Writes what every cloud that notices the same thing writes alike. If another one was faster, this cloud votes for what that one
-/// wrote, unless it has. A tenant whose quota is used up gets no more.
+/// Writes an event that several clouds may produce identically. If another cloud wrote it first, this one only votes
+/// for it. Nothing is written for a tenant over its quota.
 pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -> Result<(), Broken> {
     let takes = |tenant: &&Arc<Tenant>| tenant.unsigned && !tenant.is_written_by_clouds();
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).filter(takes).cloned() else { return Ok(()) };
@@ -170,7 +171,8 @@ pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -
     }
 }
 
-/// Votes for a content that is held, and waited for its turn. Not if this cloud voted on that key before.
+/// Votes for a stored content, and returns whether it did. A cloud votes once per key (PROTOCOL.md section 7); a second
+/// vote could convict it.
 pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Hash) -> Result<bool, Broken> {
     let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else { return Ok(false) };
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, key);
@@ -186,7 +188,7 @@ pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, conten
 }
 
 fn new_envelope(tx: &mut Tx<'_>, created_at: WallMillis) -> Envelope {
-    // A lying cloud can push it to its end, where it stays: it informs, and decides nothing.
+    // A Byzantine cloud can push the logical clock to its maximum. That is harmless: no decision depends on the clock.
     tx.ledger.memory.logical_clock = (tx.ledger.memory.logical_clock + 1).min(MAX_LOGICAL_CLOCK);
     Envelope {
         origin_cloud: tx.ledger.me.clone(),
@@ -229,7 +231,8 @@ fn accept(
         origin_cloud: envelope.origin_cloud.clone(),
     });
     if is_first && record.level != Level::Pending {
-        // Votes came before the body. Nobody was told, since nobody could know which event it was.
+        // The votes arrived before the body. The level is reported only now, because the event's key was unknown until
+        // now.
         tx.facts.push(Fact::LevelChanged {
             tenant: tenant.id.clone(),
             key: content.key.clone(),
@@ -242,7 +245,7 @@ fn accept(
     if unanswered && at_once {
         vote(tx, tenant, &mut record, content, envelope, content_hash, Verdict::Confirm)?;
     } else if unanswered && record.contents.len() == 1 {
-        // Whoever mirrors this log learns that there is a body to fetch, also when its origin is gone.
+        // A `held` leaf tells the other clouds that there is a body to fetch, even if its origin cloud is gone.
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
     if !tx.lacks_body(&mut record) {
@@ -295,8 +298,8 @@ fn append_own(tx: &mut Tx<'_>, leaf: &Leaf) -> Result<(EpochId, u64), Broken> {
 }
 
 impl Ledger {
-    /// The refusal of a new event whose tenant has as many that wait for FINAL as it may have. One that is known here is
-    /// answered all the same.
+    /// The rejection for a new event whose tenant has reached its quota of PENDING events. Retries of known events are
+    /// exempt.
     pub fn exceeds_quota(
         &self,
         records: &dyn Records,
@@ -380,9 +383,8 @@ impl EventRecord {
     }
 }
 
-/// After a renewal: leaves beyond the heads that the others closed are void, and are written again in
-/// the new epoch. The same answers, since a late message may still show the first ones; but a key
-/// that was answered again before keeps that answer, which the others hold.
+/// After a renewal, writes this cloud's void leaves (PROTOCOL.md section 7) again in the new epoch. The votes stay the
+/// same, since a late message may still show the originals. A key that already has a valid newer vote keeps that one.
 pub(crate) fn answer_again(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(), Broken> {
     let me = tx.ledger.me.clone();
     let ends: BTreeMap<EpochId, u64> = heads.iter().map(|head| (head.epoch, head.size)).collect();
@@ -409,8 +411,8 @@ pub(crate) fn answer_again(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(),
     Ok(())
 }
 
-/// After a recovery: votes on everything that is held, wanted and not yet answered. The own votes count again, so the rest may have
-/// another level.
+/// After a recovery, votes on the stored events that are confirmed automatically and lack this cloud's vote. Also
+/// re-evaluates events below SEALED, because this cloud's old votes count again.
 pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());

@@ -18,7 +18,7 @@ pub enum Level {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// The level would be lower without a flagged cloud's facts.
+    /// The level would be lower without the votes and audits of a convicted cloud.
     pub review: bool,
     /// Two contents are FINAL; an operator decides.
     pub conflict: bool,
@@ -41,7 +41,7 @@ pub struct VoteFact {
 /// One item for each vote of an event. It allocates only if a cloud has voted twice.
 pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
 
-/// What follows from the facts.
+/// An event's level, marks and winning content, as computed from its votes and audits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Judgement {
     pub level: Level,
@@ -50,11 +50,11 @@ pub struct Judgement {
     pub settled: Option<Hash>,
 }
 
-/// The level, marks and settled content that follow from the votes known, by the rules of DESIGN:
-/// FINAL when voters of a quorum audited each other's votes, SEALED when every other cloud audited
-/// them too, QUARANTINED when no content can reach a quorum any more.
+/// Computes an event's level and marks from its votes (docs/guarantees.md, "Levels of an event"): FINAL when a quorum
+/// voted for one content and audited each other's votes, SEALED when every other cloud audited them too, and
+/// QUARANTINED when no content can reach a quorum any more.
 pub fn judge(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> Judgement {
-    // No honest cloud audits a convicted one any more: what it says from then on is no fact.
+    // A convicted cloud's vote counts only if it was audited. Honest clouds stop auditing a cloud once it is convicted.
     let counts = |vote: &&VoteFact| !flagged.contains(vote.cloud) || !vote.audited_by.is_empty();
     let counted = if mutant!(LevelDependsOnOrder) { 2 } else { usize::MAX };
     let votes: PerVote<VoteFact> = votes.iter().filter(counts).take(counted).copied().collect();
@@ -126,6 +126,8 @@ fn content_level(genesis: &Genesis, votes: &[VoteFact], content: Hash, waived: C
     let mut best = Level::Pending;
     for members in voters.subsets() {
         let audited_by = |all: CloudSet| members.iter().all(|of| audits[of].holds_all(all));
+        // FINAL needs a quorum whose members audited each other (PROTOCOL.md section 11). Without the audits, a vote
+        // could be lost with its cloud's state, and the event would have no certificate.
         if genesis.weight_of(members) < quorum || !(mutant!(FinalWithoutAudits) || audited_by(members)) {
             continue;
         }

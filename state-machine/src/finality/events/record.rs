@@ -26,7 +26,7 @@ pub struct RecordedVote {
 pub struct Branch {
     pub size: u64,
     pub root: Hash,
-    /// Who said that it audited exactly this head. It stays said when that cloud audits more.
+    /// The clouds that audited exactly this head. They stay listed when they audit a later one.
     pub audited_by: BTreeSet<CloudId>,
 }
 
@@ -40,15 +40,15 @@ impl RecordedVote {
         self.vote.verdict
     }
 
-    /// Whether it is known under the same head, at the same place.
+    /// Whether both votes are at the same index of the same log and branch.
     fn stands_with(&self, other: &Self) -> bool {
         let head = |vote: &Self| vote.branch.as_ref().map(|branch| (branch.size, branch.root));
         (&self.cloud, self.epoch, self.index, head(self)) == (&other.cloud, other.epoch, other.index, head(other))
     }
 }
 
-/// A lying cloud can vote as often as it likes. Two different votes in one epoch mirrored here convict
-/// it; of other branches, as many are kept, those that somebody audited before others.
+/// Limits on the votes kept per event, since a Byzantine cloud can vote any number of times. Two in one mirrored epoch
+/// suffice to convict it. Among votes from other branches, audited ones are preferred.
 const MAX_MIRRORED: usize = 2;
 const MAX_BRANCHED: usize = 2;
 
@@ -63,7 +63,7 @@ pub struct EventRecord {
     pub votes: Vec<RecordedVote>,
     /// Plain content hashes of the bodies held, in order of arrival; each is stored apart.
     pub contents: Vec<Hash>,
-    /// The same as votes name them, as far as somebody asked; not stored.
+    /// A cache of the salted hashes of `contents`, as votes name them. It is filled on demand and not stored.
     pub salted: Vec<Hash>,
     pub level: Level,
     pub marks: Marks,
@@ -104,8 +104,7 @@ impl EventRecord {
         }
     }
 
-    /// Adds a vote that stands in another branch. One that nobody audited counts for nothing and
-    /// makes room: the same may be shown again under a head that somebody did audit.
+    /// Adds a vote from a forked branch that is not mirrored here. At the limit, it replaces one that no cloud audited.
     pub(crate) fn add_branch_vote(&mut self, found: RecordedVote) {
         if self.votes.iter().any(|vote| vote.stands_with(&found)) {
             return;
@@ -147,7 +146,7 @@ impl PackedBody {
         &self.0
     }
 
-    /// In bytes.
+    /// The encoded size in bytes.
     pub fn size(&self) -> usize {
         self.0.len()
     }

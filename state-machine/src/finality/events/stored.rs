@@ -55,7 +55,7 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     if let Some(settled) = &record.settled {
         out.extend(settled.0);
     }
-    // Mostly one: three clouds that saw the same content in the same envelope.
+    // Votes share their distinct (config, content, envelope) triples. Usually all three clouds have the same one.
     let mut answers = PerVote::new();
     for vote in record.votes.iter().map(answer) {
         if !answers.contains(&vote) {
@@ -98,7 +98,7 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     out
 }
 
-/// What a vote says beside its verdict.
+/// The fields of a vote that several votes can share in storage.
 fn answer(vote: &RecordedVote) -> (u32, Hash, Hash) {
     (vote.vote.config, vote.vote.content, vote.vote.envelope)
 }
@@ -224,7 +224,7 @@ impl<'a> Source<'a> {
         std::str::from_utf8(self.take(length)?).map_err(bad)
     }
 
-    /// A count, and so many items. The count reserves nothing: a damaged one must not.
+    /// Reads a count and that many items. It preallocates nothing, because a damaged count could be huge.
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T, CodecError>) -> Result<Vec<T>, CodecError> {
         let count = self.number()?;
         (0..count).map(|_| item(self)).collect()

@@ -14,7 +14,7 @@ use crate::finality::logs::StoredNodes;
 use crate::finality::mirrors::{keep_misfit, take_strays, touch};
 use std::collections::BTreeSet;
 
-/// The most proofs kept, but for the first of each epoch. One already convicts; more only widen what is shown about single events.
+/// The maximum number of proofs kept. The first proof against each epoch is kept even beyond it.
 pub const MAX_EVIDENCE: usize = 256;
 
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
@@ -35,8 +35,8 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     Ok(())
 }
 
-/// A cloud that lost its state may answer again what no other cloud had heard: its next epoch leaves the first answer out.
-/// Only who holds its logs can see that.
+/// The reason why a double vote across epochs does not convict, if any. A cloud that lost its state may honestly vote
+/// again when its first vote is void (PROTOCOL.md section 12).
 fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken> {
     let Lie::DoubleVote(first, second) = &evidence.lie else { return Ok(None) };
     let epoch = |vote: &Statement| vote.note.body.origin.epoch;
@@ -59,8 +59,8 @@ fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken
     Ok(None)
 }
 
-/// Takes what a flagged cloud told another one. If it contradicts what it told this one, that is
-/// one more proof; if not, the vote counts for whoever audited that branch.
+/// Records a convicted cloud's vote that another cloud received. It counts for the clouds that audited its branch, and
+/// is further evidence if it contradicts the mirror here.
 fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     let origin = &statement.note.body.origin;
     if !tx.ledger.memory.frozen.contains(&(origin.cloud.clone(), origin.epoch)) {
@@ -86,7 +86,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     Ok(())
 }
 
-/// Takes a proof that is known to hold.
+/// Stores verified evidence, convicts its cloud and freezes the epochs involved.
 pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken> {
     let id = evidence.id();
     let frozen = |epoch| tx.ledger.memory.frozen.contains(&(evidence.cloud.clone(), epoch));
@@ -105,7 +105,7 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
             take_strays(tx, &at)?;
         }
     }
-    // Whoever holds the proof holds its notes, and with them the same facts about the other logs.
+    // The audits in the evidence's notes count too, so all clouds that hold the evidence compute the same levels.
     for note in evidence.notes() {
         keep_misfit(tx, note)?;
     }
@@ -119,7 +119,7 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
     Ok(())
 }
 
-/// Convicts whoever voted on a lease for both of two grants.
+/// Convicts each cloud whose votes in two lease grants contradict each other.
 pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote]) -> Result<(), Broken> {
     let votes = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
     votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)).try_for_each(|evidence| convict(tx, evidence))
@@ -177,7 +177,7 @@ fn keep_proof(tx: &mut Tx<'_>, record: &EventRecord, latest: &Statement) -> Resu
 }
 
 impl Ledger {
-    /// What lying clouds answered for a tag in branches that are not mirrored here.
+    /// Convicted clouds' votes on a tag, from branches that are not mirrored here.
     pub(crate) fn shown(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {
         Ok(SHOWN.get(records, &tag.0)?.unwrap_or_default().0)
     }

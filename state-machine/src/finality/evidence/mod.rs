@@ -22,13 +22,13 @@ impl Record for Evidence {}
 /// By the tag of an event.
 const SHOWN: Table<Shown> = Table::new(b'w');
 
-/// What lying clouds answered in branches of their logs that are not mirrored here: no log that is leads to it.
+/// Proofs of convicted clouds' votes from branches that are not mirrored here, and so cannot be rebuilt from a mirror.
 #[derive(Default, Serialize, Deserialize)]
 struct Shown(Vec<Statement>);
 
 impl Record for Shown {}
 
-/// What HTTP calls evidence.
+/// The HTTP media type of evidence.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.evidence";
 
 /// "This leaf stands at this index of the log that this note signs."
@@ -96,13 +96,13 @@ impl Evidence {
         Self { cloud, lie: Lie::DoubleLeaseVote(Box::new(a), Box::new(b)) }
     }
 
-    /// What two votes on a lease prove, if no honest cloud gives both.
+    /// The evidence from two lease votes, if they contradict each other.
     pub(crate) fn of_lease_votes(a: &SignedVote, b: &SignedVote) -> Option<Self> {
         let lies = a.vote.cloud == b.vote.cloud && contradict(a, b).is_ok();
         lies.then(|| Self::double_lease_vote(a.clone(), b.clone()))
     }
 
-    /// What two notes of one epoch prove, if no honest cloud signs both.
+    /// The evidence from two notes of one epoch, if they contradict each other.
     pub(crate) fn of_notes(a: &SignedNote, b: &SignedNote) -> Option<Self> {
         let forks = a.body.origin == b.body.origin && a.body.size == b.body.size && a.body.root != b.body.root;
         let (first, second) = (a.clone(), b.clone());
@@ -226,7 +226,7 @@ fn verify_double_vote(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     if first.tag != second.tag {
         return refuse("the votes are for different tags".into());
     }
-    // The envelope is what a cloud happened to see first: it is no part of its answer.
+    // Honest clouds may see different envelopes, so only verdict and content count (PROTOCOL.md section 12, kind 1).
     if first.verdict == second.verdict && first.content == second.content {
         return refuse("the votes do not contradict each other".into());
     }
@@ -276,7 +276,7 @@ fn verify_fork_at_index(a: &Statement, b: &Statement) -> Result<(), NotEvidence>
     verify_proofs(a, b)
 }
 
-/// A cloud's votes on one lease have growing keys, so each key is of one claim. Only the time of day may differ.
+/// Checks that two lease votes have one key and different claims or scopes (PROTOCOL.md section 12, kind 5).
 fn contradict(a: &SignedVote, b: &SignedVote) -> Result<(), NotEvidence> {
     let key = |signed: &SignedVote| {
         let claim = &signed.vote.claim;

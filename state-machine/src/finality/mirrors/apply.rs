@@ -13,7 +13,7 @@ use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, Run, StoredNodes};
 
-/// What became of the chunks, if the command brought some.
+/// Applies a mirror command. Returns the outcome of each chunk if it was an `Ingest`.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<ChunkOutcome>>> {
     let (chunks, bodies) = match command {
         Command::Introduce(opening) => return crate::finality::epochs::introduce(tx, opening).map(|()| None),
@@ -74,6 +74,8 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
         return Ok(if fresh.is_empty() { ChunkOutcome::Known } else { ChunkOutcome::Mismatch });
     }
     let run = Run::new(log.frontier.clone(), fresh);
+    // An audit states that this cloud recomputed the root from the leaves (PROTOCOL.md section 9). Otherwise a cloud
+    // could send votes that its signed log does not contain.
     let fits = leads_to_note(run.frontier(), chunk) || mutant!(AuditSkipped);
     if !fits || !openings_fit(tx, &at, have, fresh) || is_retired(tx.ledger, log, &chunk.note) {
         return Ok(ChunkOutcome::Mismatch);
@@ -102,7 +104,8 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
 }
 
-/// Whether a note says something new under an older signer set than the mirror's note: its keys should no longer exist.
+/// Whether a note adds something under an older signer set than the mirror's note. It is refused (PROTOCOL.md
+/// section 3), or retired keys could extend the log.
 ///
 /// A head that another cloud has audited is accepted all the same, or a Byzantine cloud could keep two honest ones apart by showing its
 /// new set to one of them. So is the rest of a closed epoch, and this cloud's own past, which the closings bound.
@@ -155,12 +158,13 @@ fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Ru
     Ok(())
 }
 
-/// Notes a vote under its tag. A second one that says something else is a lie, to be proven as soon
-/// as notes cover both.
+/// Records a mirrored vote. A contradicting second vote (PROTOCOL.md section 12) is marked as suspected, and becomes
+/// evidence once signed notes cover both.
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let tag: Tag = found.vote.tag;
     let (mut record, changed) = tx.take_record(&tag)?.unwrap_or_else(|| (Box::new(EventRecord::new(tag)), false));
-    // What a closed epoch said last may stay without a note for ever: then it proves nothing, and stands for nothing said later.
+    // No note may ever cover the last votes of a closed epoch. Such a vote is unprovable, so a repeat in a later epoch
+    // is kept.
     let covered = |vote: &RecordedVote| {
         tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
     };
@@ -184,8 +188,8 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The mirror reached this note: audit it unless the cloud lied, and take over what it says of
-/// others.
+/// Handles a note that the mirror has reached: audits it unless its epoch is frozen, and records its audits of other
+/// logs.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
@@ -200,8 +204,8 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
     take_audits(tx, &at.0, note)
 }
 
-/// A note that does not fit the mirror may be of a fork. It still says what its cloud audited of the
-/// others, and once the fork is proven that counts, at every honest cloud alike.
+/// Keeps a note that does not match the mirror and may belong to a fork. Once the fork is proven, the note's audits
+/// count, so that all honest clouds compute the same levels.
 pub(crate) fn keep_misfit(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
     let at = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
@@ -216,13 +220,13 @@ pub(crate) fn keep_misfit(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Brok
     if frozen { take_audits(tx, &at.0, note) } else { Ok(()) }
 }
 
-/// After a conviction: what the kept notes of that epoch say of other logs counts now.
+/// After a conviction, records the audits in the kept notes of that epoch.
 pub(crate) fn take_strays(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let strays = tx.ledger.memory.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
     strays.iter().try_for_each(|note| take_audits(tx, &at.0, note))
 }
 
-/// What a note says of other logs. It is a fact also when the note's own log is a fork.
+/// Records a note's audits and closings of other logs. They count even if the note's own log is forked.
 fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), Broken> {
     for audit in &note.body.audits {
         let about = (audit.cloud.clone(), audit.epoch);
@@ -241,15 +245,15 @@ fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), B
     Ok(())
 }
 
-/// Two clouds that lost their state leave out what only they knew of each other. That one had audited it says nothing any
-/// more, and must not hide what it audits now.
+/// Whether an audit of this size covers void leaves (PROTOCOL.md section 7), as it can after two clouds lost their
+/// state. Such an audit is ignored, or it would mask the auditor's later, shorter audit.
 fn is_void(tx: &Tx<'_>, at: &(CloudId, EpochId), size: u64) -> Result<bool, Broken> {
     let may_be = tx.ledger.memory.logs.get(at).is_some_and(|log| log.closed && size > log.size());
     Ok(may_be
         && crate::finality::epochs::adopted(tx.ledger, tx.records, &at.0, &at.1)?.is_some_and(|head| size > head.size))
 }
 
-/// Once it is known what the next epoch of a cloud goes on from.
+/// Drops reported audits of a cloud's void leaves. Runs once leaf 0 of its next epoch shows which leaves are void.
 pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), Broken> {
     let logs = tx.ledger.memory.logs.iter().filter(|(at, _)| at.0 == *cloud);
     let claims = logs.flat_map(|(at, log)| log.claims.iter().map(|(by, (size, _))| (at.clone(), by.clone(), *size)));
@@ -264,8 +268,8 @@ pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), B
     Ok(())
 }
 
-/// Another cloud audited a branch of a convicted cloud's log that is not mirrored here, or more of
-/// one. What was told to it there may count for every event that is not settled without.
+/// Re-evaluates unsettled events after another cloud audited a branch of a convicted cloud's log that is not mirrored
+/// here. Votes in that branch may change their levels.
 fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first: bool) -> Result<(), Broken> {
     if !tx.ledger.memory.frozen.contains(at) {
         return Ok(());
@@ -278,7 +282,7 @@ fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first:
 }
 
 impl Tx<'_> {
-    /// Lists a tag without a body, or else the leaf that named it.
+    /// Records that an event's body is missing. If the list is full, records the leaf to rescan from instead.
     fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
         let memory = &mut self.ledger.memory;
         if memory.missing.len() < MAX_MISSING {
@@ -296,7 +300,7 @@ impl Ledger {
     }
 }
 
-/// Looks again at leaves whose events found no room among the missing ones: a chunk of them each time, once there is room.
+/// Rescans one chunk of leaves for missing bodies that did not fit into the list earlier, once it has room.
 fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let next = tx.ledger.memory.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
     let Some((at, from)) = next.filter(|_| tx.ledger.lists_more_missing()) else { return Ok(()) };
@@ -324,8 +328,8 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Confirms what others said they audited of a log, as far as the leaves here reach. A claim that
-/// contradicts the leaves stays: it is a dispute, and somebody lied.
+/// Verifies other clouds' reported audits of a log against the leaves held here. One that contradicts them stays as a
+/// dispute.
 fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let log = &tx.ledger.memory.logs[at];
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
@@ -342,7 +346,7 @@ fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> 
     Ok(())
 }
 
-/// Moves an audit register forward. Every event whose leaf it now covers is looked at again.
+/// Advances the audit of a log by cloud `by`, and marks the newly covered events for re-evaluation.
 fn advance(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, Hash)) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let before = log.audited(by);
@@ -374,7 +378,7 @@ pub(crate) fn touch(
     Ok(())
 }
 
-/// Turns suspicions into evidence where the mirror now stands exactly at a note that covers what was lacking.
+/// Turns suspected double votes into evidence, once signed notes cover both votes.
 fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> Result<(), Broken> {
     let waited =
         tx.ledger.memory.suspected.iter().filter(|(of, _)| of.0 == *cloud && (of.1 == *epoch || of.2 == *epoch));

@@ -52,9 +52,9 @@ pub enum Command {
 pub enum ChunkOutcome {
     /// The mirror now has this many leaves.
     Extended { size: u64 },
-    /// Nothing in it was news.
+    /// The chunk contained nothing new.
     Known,
-    /// It begins behind the mirror's end; fetch from there.
+    /// The chunk starts beyond the mirror's end; fetch from `have` instead.
     Gap { have: u64 },
     /// The leaves do not lead to the note's root: drop it and ask another cloud.
     Mismatch,

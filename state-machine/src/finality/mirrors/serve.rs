@@ -109,7 +109,7 @@ impl Ledger {
         self.memory.testimony.iter().take(limit).copied().collect()
     }
 
-    /// What lying clouds answered for these tags in the epochs that they lied in, as mirrored here, with proofs.
+    /// Convicted clouds' votes on these tags in their frozen epochs, as mirrored here, with inclusion proofs.
     pub fn testimony(&self, records: &dyn Records, tags: &[Tag]) -> Result<Vec<Statement>, Broken> {
         let mut statements = Vec::new();
         for tag in tags {
@@ -122,8 +122,8 @@ impl Ledger {
         Ok(statements)
     }
 
-    /// All that is held here of what lying clouds answered for one tag: each answer under every note that covers it, since
-    /// a certificate needs those under which its notes name the log.
+    /// All known votes of convicted clouds on one tag, each proven under every note that covers it. A certificate needs
+    /// a proof for each head that its notes name.
     pub fn full_testimony(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {
         let mut statements = self.testimony(records, std::slice::from_ref(tag))?;
         let record = self.record(records, tag)?;
