@@ -6,7 +6,7 @@ use crate::domains::agents::{AgentRecord, Status};
 use crate::domains::leases::{Candidate, Election, Lease};
 use std::cmp::Reverse;
 
-/// Ranks the agents that are alive, stand for the lease and are no witnesses.
+/// Ranks the agents that are alive, are candidates for the lease, and are not witnesses.
 pub fn elect(agents: &[AgentRecord], lease: &Lease, now: Millis) -> Election {
     let candidate = |record: &AgentRecord| {
         let stands = record.heard.iter().flat_map(|heard| &heard.standing).find(|s| s.lease == lease.spec.lease)?;

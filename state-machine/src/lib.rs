@@ -52,13 +52,13 @@ pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read
 pub use parts::{KINDS, may_become, needs_of};
 pub use register::accounts;
 
-/// What happened.
+/// Facts: the change notifications that the state machine emits.
 pub mod fact {
     pub use crate::finality::ledger::Fact as LedgerFact;
     pub use crate::parts::Fact;
 }
 
-/// Agents, and who of them should hold a lease.
+/// Agents, and the election of a lease's holder among them.
 pub mod agents {
     pub use crate::domains::agents::*;
     pub use crate::domains::leases::{Candidate, Election};

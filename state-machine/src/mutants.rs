@@ -6,10 +6,10 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The variable that names the bug of this process.
+/// The environment variable that selects the planted bug for this process.
 pub const VARIABLE: &str = "TERCET_MUTANT";
 
-/// What is expected to catch a bug first.
+/// The test layer that is expected to catch a bug first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layer {
     /// The tests of this crate.
@@ -36,14 +36,14 @@ macro_rules! planted {
                 }
             }
 
-            /// What is wrong while it is on.
+            /// A description of the bug.
             pub fn bug(self) -> &'static str {
                 match self {
                     $(Self::$name => $bug,)*
                 }
             }
 
-            /// The file that it is planted in, from the workspace's root.
+            /// The file that contains the bug, relative to the workspace's root.
             pub fn place(self) -> &'static str {
                 match self {
                     $(Self::$name => $place,)*
@@ -247,10 +247,10 @@ planted! {
     VotersNotReconciled, Simulation, "node/src/members/change.rs", "the Raft voters do not follow a committed signer set";
     ListsStayInCloud, Simulation, "node/src/members/gossip.rs", "member lists are not sent to the other clouds";
 }
-/// The variable was not looked at yet.
+/// The value of `ON` until the environment variable has been read.
 const UNREAD: u8 = 0;
 const NONE: u8 = 1;
-/// The first bug; the others follow.
+/// The value of `ON` for the first bug. The other bugs follow in order.
 const FIRST: u8 = 2;
 
 static ON: AtomicU8 = AtomicU8::new(UNREAD);
@@ -285,7 +285,7 @@ fn read_variable() -> u8 {
         let mutant = find(&name).unwrap_or_else(|| panic!("{VARIABLE}={name} names no planted bug"));
         FIRST + mutant as u8
     });
-    // `switch_on` may have been first.
+    // A concurrent `switch_on` takes precedence over the environment variable.
     match ON.compare_exchange(UNREAD, on, Ordering::SeqCst, Ordering::SeqCst) {
         Ok(_) => on,
         Err(set) => set,

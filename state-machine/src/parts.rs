@@ -19,14 +19,14 @@ use crate::register::{self, Effect, Kinds, Limit, Stateful};
 use crate::state::State;
 use serde::{Deserialize, Serialize};
 
-/// Queues of commands that wait for Raft. Each has room of its own, so that none holds up another.
+/// The queues in which commands wait for Raft. Each has its own capacity, so that a full one does not block the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// What clients want. They can be told to come again.
+    /// Client requests, which can be refused and retried under overload.
     Clients,
-    /// What the other clouds sent: no flood of clients may keep this cloud from auditing and voting.
+    /// Work between the clouds. It is separate so that a flood of client requests cannot stop audits and votes.
     Clouds,
-    /// Small and urgent: who comes late loses a tenure.
+    /// Lease commands and agents' reports. They are small and urgent: a late renewal loses the lease.
     Leases,
 }
 
@@ -35,7 +35,8 @@ macro_rules! domains {
         $first:ident: $first_module:ident, $first_command:ty, $first_lane:ident;
         $($domain:ident: $module:ident, $command:ty, $lane:ident $(, $state:ty)?;)*
     ) => {
-        /// One variant a part. Raft's log knows them by their number: new ones come last.
+        /// A command, with one variant per part of the state machine. The Raft log stores the variant's index, so new
+        /// ones go last.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Command {
             $first($first_command),
@@ -47,7 +48,7 @@ macro_rules! domains {
         }
 
         impl Command {
-            /// Where it waits for Raft.
+            /// The queue in which this command waits for Raft.
             pub fn lane(&self) -> Lane {
                 match self {
                     Self::Events(_) => Lane::Clients,
@@ -69,7 +70,7 @@ macro_rules! domains {
             }
         }
 
-        /// What happened, in commit order. Watchers, metrics and reconcilers live from facts.
+        /// A change notification, emitted in commit order. Facts drive watchers, metrics and reconcilers.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(untagged)]
         pub enum Fact {
@@ -79,7 +80,7 @@ macro_rules! domains {
         }
 
         impl Fact {
-            /// Whose it is: who watches a tenant is told these alone.
+            /// The tenant that the fact concerns, if any. A tenant's watchers receive only its facts.
             pub fn tenant(&self) -> Option<&TenantId> {
                 match self {
                     Self::Ledger(fact) => fact.tenant(),
@@ -166,7 +167,7 @@ domains! {
 
 macro_rules! kinds {
     ({ $($domain:ident: $materialized:ty;)* } { $($other:ty;)* }) => {
-        /// What people declare, beside what the register has of its own.
+        /// All object kinds that domains define, as opposed to the register's own accounts and administrators.
         pub(crate) struct Declarable;
 
         impl Kinds for Declarable {
@@ -213,7 +214,7 @@ macro_rules! kinds {
                 match id.kind.as_str() {
                     $(<$other>::KIND => match read::<$other>(spec) {
                         Ok(spec) => spec.follows(id, others),
-                        // It was read before.
+                        // This cannot happen: the spec was parsed when the change was staged.
                         Err(_) => Ok(()),
                     },)*
                     _ => Ok(()),
@@ -252,7 +253,7 @@ macro_rules! kinds {
         impl Declarable {
             const ORDER: &[&str] = &[$(<$materialized>::KIND),*];
 
-            /// The command that brings an object into force, if its domain has to know of it.
+            /// The command that copies a changed object into its domain's tables, if its kind is materialized.
             pub fn command(effect: &Effect) -> Option<Command> {
                 match (effect.id.kind.as_str(), &effect.spec) {
                     $(
@@ -276,7 +277,7 @@ kinds! {
         Leases: leases::RoleSpec;
         Agents: agents::AgentDefinition;
     }
-    // Those that are read from the register alone.
+    // Kinds that are read directly from the register.
     {
         agents::SigningSpec;
         services::DeviceDefinition;
@@ -350,7 +351,7 @@ const LIMITS: &[Limit] = &[
 ];
 
 impl Declarable {
-    /// Puts effects into the order in which their domains take them: what is removed first, and what others rest on before them.
+    /// Sorts changed objects for their domains: first deletions, dependents first, then puts, dependencies first.
     pub fn sort(effects: &mut [Effect]) {
         effects.sort_by_key(|effect| {
             let at = Self::ORDER.iter().position(|kind| *kind == effect.id.kind).unwrap_or(Self::ORDER.len());
@@ -359,12 +360,12 @@ impl Declarable {
     }
 }
 
-/// What an object of a domain would rest on, or why it can never be. `None` for any other kind.
+/// The dependencies of an object, or the reason why its spec is invalid. Returns `None` if no domain defines its kind.
 pub fn needs_of(id: &ObjectId, spec: &[u8]) -> Option<Result<Needs, String>> {
     Declarable.since(&id.kind).map(|_| Declarable.needs(id, spec))
 }
 
-/// Refuses to change what never changes in an object of a domain.
+/// Refuses an update that changes an immutable field of a domain's object.
 pub fn may_become(id: &ObjectId, before: &[u8], new: &[u8]) -> Result<(), String> {
     Declarable.may_become(id, before, Some(new))
 }
@@ -393,7 +394,7 @@ fn read<T: Declared>(spec: &[u8]) -> Result<T, String> {
     serde_json::from_slice(spec).map_err(|error| error.to_string())
 }
 
-/// As much of the state as a domain has to do with.
+/// Builds the restricted view of the state that a domain's `apply` receives.
 fn scope<'s, F>(tx: &'s mut Tx<'_>, facts: &'s mut Vec<Fact>) -> Scope<'s, F>
 where
     Vec<Fact>: Facts<F>,

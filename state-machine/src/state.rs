@@ -25,27 +25,27 @@ use std::time::Duration;
 
 pub use crate::finality::ledger::{MAX_NOTES, MAX_TESTIMONY};
 
-/// How many answers to requests with an id are remembered.
+/// The number of replies that are cached to deduplicate retries by request id.
 pub const MAX_REPLIES: usize = 1024;
-/// The most events of a submission whose answer is remembered.
+/// The maximum number of events in a submission whose reply is cached.
 pub const MAX_REMEMBERED_EVENTS: usize = 8;
 
 type Replies = VecDeque<(RequestId, Result<Reply, Rejection>)>;
 
-/// What is written whole with each flush.
+/// The row that holds the ledger's in-memory state and the reply cache. Each flush rewrites it.
 const IN_MEMORY: Table<(InMemory, Replies)> = Table::new(b'h');
 
 impl Record for (InMemory, Replies) {}
 
-/// What applying one entry brought.
+/// The result of applying one Raft entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     pub reply: Result<Reply, Rejection>,
     pub facts: Vec<Fact>,
 }
 
-/// The replicated state of one cloud: its ledger, which it can be asked for all that it knows, and its latest answers. A copy
-/// of it goes its own way: model checking forks histories.
+/// The replicated state of one cloud: its ledger, reply cache and domains. It dereferences to the ledger for queries.
+/// Clones are independent, so model checking can fork histories.
 #[derive(Clone)]
 pub struct State {
     pub(crate) ledger: Ledger,
@@ -123,7 +123,7 @@ impl State {
         Ok(Applied { reply, facts })
     }
 
-    /// Prepares to judge changes as a link of these rules and this time would.
+    /// Prepares a dry run of changes, as if they were in a link with this rules version and time.
     pub fn dry_run(&self, rules: u32, time: WallMillis) -> register::DryRun {
         register::DryRun::new(self.register(), &Declarable, Genesis::clone(self.genesis()), rules, time)
     }
@@ -138,7 +138,7 @@ impl State {
         register::unlearnt(records, &Declarable, change)
     }
 
-    /// The latest requests that were done, the oldest first.
+    /// The ids of the requests in the reply cache, oldest first.
     pub fn request_ids(&self) -> impl Iterator<Item = &RequestId> {
         self.replies.iter().map(|(id, _)| id)
     }
@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    /// A remembered receipt has the plain hashes of its event.
+    /// Drops cached replies about erased events, because their receipts contain unsalted hashes.
     fn forget_erased(&mut self, facts: &[Fact]) {
         let erased = facts.iter().filter_map(|fact| match fact {
             Fact::Erasure(erasure::Fact::EventErased { tag, .. }) => Some(*tag),
@@ -206,7 +206,8 @@ impl Phases<'_> {
         }
     }
 
-    /// Tells the domains of each changed object. If data that was put on this cloud alone contradicts one, that data stays.
+    /// Passes each changed object to the domains. If an object conflicts with state that was created in this cloud
+    /// alone, that state is kept.
     fn objects_changed(&mut self, mut changed: Vec<Effect>) -> Result<(), Broken> {
         Declarable::sort(&mut changed);
         for effect in changed {
@@ -239,7 +240,7 @@ fn settle_levels(tx: &mut Tx<'_>, register: &mut Round<'_>) -> Result<bool, Brok
     register.take_motions(tx, &tx.facts[from..])
 }
 
-/// By the wall clock of the node that proposed it.
+/// The proposing node's wall clock, if the command carries it. A new link can be written only by such a command.
 fn wall_time(command: &Command) -> Option<WallMillis> {
     match command {
         Command::Register(register::Command::Go { at }) => Some(*at),
@@ -248,7 +249,7 @@ fn wall_time(command: &Command) -> Option<WallMillis> {
     }
 }
 
-/// What a domain's fact means for the rest.
+/// Applies the effects of a domain's fact on the ledger.
 fn follow(tx: &mut Tx<'_>, fact: &Fact) -> Result<(), Broken> {
     match fact {
         Fact::Tenants(tenants::Fact::TenantPut { tenant }) => {
@@ -266,8 +267,8 @@ fn follow(tx: &mut Tx<'_>, fact: &Fact) -> Result<(), Broken> {
     Ok(())
 }
 
-/// What was refused changed nothing, and may go well the next time. A large batch that comes again finds its events here, each
-/// with its key; its answer would be written with every flush, so only that it was done is remembered.
+/// The reply to cache for a retry, if any. A refusal is not cached, because a retry may succeed. A large batch is
+/// cached as an empty placeholder, since each flush writes the cache; its retry is deduplicated by the events' keys.
 fn to_remember(reply: &Result<Reply, Rejection>) -> Option<Reply> {
     match reply {
         Ok(Reply::Submitted(receipts)) if receipts.iter().any(Result::is_err) => None,
@@ -290,7 +291,7 @@ impl Rights for Ledger {
     }
 }
 
-/// What the domains keep.
+/// Read-only queries of agents and leases.
 impl State {
     pub fn agent(
         &self,

@@ -20,7 +20,7 @@ pub(super) struct Eraser<'a, 't> {
     tx: &'a mut Tx<'t>,
     facts: &'a mut dyn Facts<Fact>,
     meters: AllMeters,
-    /// The serial of this command, if it erases anything.
+    /// The erasure serial that this command gets if it erases anything.
     serial: u64,
     erased: usize,
     bytes: usize,
@@ -48,7 +48,8 @@ impl<'a, 't> Eraser<'a, 't> {
         Ok(())
     }
 
-    /// Erases the tenant's events on the next page. Those that cannot be erased yet join the waiting ones, so they hold up no others.
+    /// Erases a tenant's events on the next expired page of the audit log. Those that cannot be erased yet go into
+    /// `WAITING`, so that they do not block the others.
     pub fn expire(&mut self, tenant: &TenantId) -> Result<(), Broken> {
         let mut position = Counts::of(self.tx.records, tenant)?.position;
         let expiry = expiry_at(self.tx.records, tenant, position)?;
@@ -99,7 +100,7 @@ impl<'a, 't> Eraser<'a, 't> {
     fn mark(&mut self, record: EventRecord, marker: Marker) -> Result<(), Broken> {
         let tag = record.tag;
         events::erase(self.tx, record);
-        // The next event of this command is judged from the records.
+        // Write the record now, because the checks for the next event read from the records.
         self.tx.write_changed();
         redact(self.tx.records, &tag, &marker)?;
         let before = Counts::of(self.tx.records, &marker.tenant)?;

@@ -40,12 +40,12 @@ use crate::register::{self, Stateful, values};
 use apply::Eraser;
 use serde::{Deserialize, Serialize};
 
-/// The register rules that brought erasure.
+/// The rules version that introduced erasure.
 pub const SINCE: u32 = values::ERASED_SINCE;
-/// The most events that one command looks at.
+/// The maximum number of events that one erasure command processes.
 pub const MAX_PAGE: usize = 256;
 
-/// By tenant. The row with the empty key has the cloud's serial, and exists once the register has ordered anything.
+/// Erasure counters, by tenant. The row with the empty key holds the cloud's serial, and exists once erasure is in use.
 const COUNTS: Table<Counts> = Table::new(b'@');
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ impl Counts {
 /// This cloud's state of erasure.
 #[derive(Debug, Clone, Default)]
 pub struct Erasure {
-    /// `None` while the feature is unused.
+    /// The latest erasure serial, or `None` until the register first orders an erasure or declares a retention.
     serial: Option<u64>,
 }
 
@@ -77,11 +77,11 @@ pub struct Erasure {
 pub enum Command {
     /// Erases those of these waiting events that are due.
     Erase { events: Vec<(TenantId, Tag)> },
-    /// Goes through the next page of the audit log that has expired for a tenant.
+    /// Erases a tenant's events on the next expired page of the audit log.
     Expire { tenant: TenantId },
     /// Stores the markers that the other clouds agree on, for events whose bodies this cloud lacks.
     Adopt { markers: Vec<(Tag, Marker)> },
-    /// Goes through the next page of a queue's remembered ids.
+    /// Applies a queue's retention to the next page of the message ids that it remembers.
     ForgetIds { queue: QueueName, after: Option<Key> },
 }
 
@@ -94,7 +94,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// Whose it is.
+    /// The tenant that the fact concerns.
     pub fn tenant(&self) -> Option<&TenantId> {
         let Self::EventErased { tenant, .. } = self;
         Some(tenant)
@@ -160,7 +160,8 @@ impl Stateful for Erasure {
         Ok(())
     }
 
-    /// A copy of an erased payload was refused, but the entry that carried it is in the Raft log.
+    /// Advances the serial if this entry carried a copy of an erased payload. The copy was refused, but it is now in
+    /// the Raft log, so nodes must scrub again.
     fn after_finality(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>) -> Result<(), Broken> {
         if !tx.erased_copies.is_empty() {
             let serial = self.serial() + 1;

@@ -13,7 +13,7 @@ use crate::finality::events::{EventRecord, Level};
 use crate::finality::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
-/// What a cloud has of an event.
+/// A cloud's answer to whether it holds an event's body, an erasure marker, or neither.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Holding {
@@ -48,7 +48,8 @@ pub fn agreed_marker<'a>(answers: impl IntoIterator<Item = &'a Holding>) -> Opti
     agreed
 }
 
-/// A quorum must have confirmed the event, or all clouds have decided against it. Otherwise a lying cloud could block an id before its owner uses it.
+/// Whether this cloud may adopt other clouds' erasure marker for an event whose body it lacks. The event must be FINAL
+/// or unable to become so; otherwise a Byzantine cloud could block an id before its owner uses it.
 pub(super) fn may_adopt(ledger: &Ledger, records: &dyn Records, record: &EventRecord) -> Result<bool, Broken> {
     let lacks_body = match record.level >= Level::Final {
         true => confirmed_place(ledger, records, record)?.is_none(),
@@ -57,7 +58,8 @@ pub(super) fn may_adopt(ledger: &Ledger, records: &dyn Records, record: &EventRe
     Ok(lacks_body && !record.is_erased())
 }
 
-/// The decided events in the page of missing bodies behind `cursor`. The cursor is `None` before the first page and after the last.
+/// The events on the next page of missing bodies for which an erasure marker may be adopted. `cursor` is `None` before
+/// the first page and after the last.
 pub fn unexplained(ledger: &Ledger, records: &dyn Records, cursor: &mut Option<Tag>) -> Result<Vec<Tag>, Broken> {
     use std::ops::Bound::{Excluded, Unbounded};
     let missing = ledger.memory.missing.range((cursor.map_or(Unbounded, Excluded), Unbounded));

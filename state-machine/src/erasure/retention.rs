@@ -37,7 +37,7 @@ pub fn due_expiry(
     Ok(is_due.then_some(ExpirySpec { position: last_old.cut.size, keep_ms }))
 }
 
-/// A command for each tenant that has expired entries which this cloud has not gone through.
+/// An `Expire` command for each tenant with expired entries of the audit log that this cloud has not processed.
 pub fn expiring(records: &dyn Records) -> Result<Vec<Command>, Broken> {
     let (mut commands, listed) = (Vec::new(), audit::listed(records)?.size);
     for (id, _) in register::objects(records, Some(EXPIRY), None, MAX_TENANTS)? {

@@ -1,4 +1,4 @@
-//! Read-only queries: how far this cloud is with erasing one event, or all that is ordered in a tenant.
+//! Read-only queries of this cloud's progress in erasing one event, or all of a tenant's events that are to be erased.
 
 use super::waiting::{self, Obstacle, Verdict, WAITING, Waiting};
 use super::{Counts, Erasure};
@@ -16,11 +16,11 @@ const MAX_COUNTED: usize = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Progress {
-    /// This cloud knows of no order to erase it.
+    /// This cloud knows of no order to erase the event.
     NotOrdered,
-    /// Without an obstacle, it is about to be erased.
+    /// Erasure is ordered. It is imminent unless there is an obstacle.
     Ordered(Order, Option<Obstacle>),
-    /// It is gone from the state, and from the files of each node that has scrubbed up to this serial.
+    /// The payload is gone from the state, and from the files of each node that has scrubbed up to this serial.
     Erased { marker: Marker, serial: u64 },
 }
 
@@ -38,7 +38,7 @@ pub fn progress_of(
     Ok(Progress::Ordered(order, waits_for(state, records, &waiting)?))
 }
 
-/// What would keep this cloud from erasing an event that is ordered now, once all clouds have voted on it.
+/// The obstacle, if any, that would delay erasing this event if it were ordered now, apart from missing votes.
 pub fn obstacle(
     (ledger, queues): (&Ledger, &Queues),
     records: &dyn Records,
@@ -57,17 +57,18 @@ fn waits_for(state: (&Ledger, &Queues), records: &dyn Records, waiting: &Waiting
     })
 }
 
-/// All orders of one tenant: requests, retention and deleted secrets.
+/// The progress of all erasures in one tenant: by request, by retention, and of deleted secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     pub erased: u64,
-    /// The serial of the latest of them.
+    /// The serial of the tenant's latest erasure.
     pub serial: u64,
-    /// Events that are ordered and not erased, up to a limit, and why the first one is not.
+    /// The number of events that wait to be erased, up to `MAX_COUNTED`. `obstacle` is the reason why the first one
+    /// waits.
     pub waiting: u64,
     pub obstacle: Option<Obstacle>,
-    /// The position of the audit log below which events have expired, and how far this cloud has gone through them.
+    /// The position in the audit log below which events have expired. This cloud has handled those below `processed`.
     pub expired_below: u64,
     pub processed: u64,
 }
@@ -96,7 +97,7 @@ pub fn is_erased(
     Ok(ledger.seen(records, &tag)?.is_some_and(|record| record.is_erased()))
 }
 
-/// The refusal of a resubmission, so that a node can give it before the payload reaches the Raft log.
+/// The rejection for resubmitting an erased event, so that a node can refuse before the payload reaches the Raft log.
 pub fn refusal(
     state: (&Ledger, &Erasure),
     records: &dyn Records,

@@ -18,13 +18,13 @@ use crate::queues::{QueueName, Queues};
 use crate::register::{self, SYSTEM, values};
 use serde::{Deserialize, Serialize};
 
-/// The register rules from which on a QUARANTINED event can be erased.
+/// The rules version from which a QUARANTINED event can be erased.
 const QUARANTINED_SINCE: u32 = 9;
 
 /// The waiting events that the leader looks at under one lock. Each of them may have its body read.
 const PAGE: usize = 64;
 
-/// By tenant and tag.
+/// The events that wait to be erased, by tenant and tag.
 pub(super) const WAITING: Table<Waiting> = Table::new(b'4');
 
 #[derive(Serialize, Deserialize)]
@@ -66,14 +66,14 @@ pub enum Obstacle {
 }
 
 pub(super) enum Verdict {
-    /// With the body that a quorum confirmed, or any body of a QUARANTINED event.
+    /// The event can be erased now. The body is the one that a quorum confirmed, or any body of a QUARANTINED event.
     Erase(Order, Box<EventRecord>, Box<Body>),
     Wait(Obstacle),
-    /// It is erased already, belongs to another tenant, or its order was rolled back.
+    /// There is nothing to do: the event is already erased or belongs to another tenant, or its order was rolled back.
     Nothing,
 }
 
-/// Returns whether the object names an event.
+/// Queues the event that an `erasure` object names. Returns false if the object's name is not a tag.
 pub(super) fn add_request(records: &mut dyn RecordsMut, id: &ObjectId) -> bool {
     let Some((tenant, Ok(tag))) = id.in_tenant().ok().map(|(tenant, name)| (tenant, name.parse())) else {
         return false;
@@ -82,7 +82,7 @@ pub(super) fn add_request(records: &mut dyn RecordsMut, id: &ObjectId) -> bool {
     true
 }
 
-/// Adds the values that a secret had before it was deleted. Returns whether there are any.
+/// Queues the values of a deleted secret for erasure. Returns whether there are any.
 pub(super) fn add_values(tx: &mut Tx<'_>, id: &ObjectId) -> Result<bool, Broken> {
     let (Ok((tenant, _)), deleted) = (id.in_tenant(), values::deleted(tx.records, id)?) else { return Ok(false) };
     for tag in deleted.iter().filter_map(|(value, _)| tag_of_value(tx.ledger, value)).collect::<Vec<_>>() {
@@ -97,7 +97,8 @@ fn tag_of_value(ledger: &Ledger, value: &EventKey) -> Option<Tag> {
     ledger.tag(&TenantId::new(SYSTEM).ok()?, value)
 }
 
-/// Whether no cloud can roll an order back any more.
+/// Whether the link of an erasure order is sealed (ordering.md, "Byzantine and renewed clouds"). Until then the order
+/// can be rolled back, but an erasure cannot.
 pub(super) fn is_seen(records: &dyn Records, order: &Order) -> Result<bool, Broken> {
     Ok(register::is_sealed(records, order.height)? || mutant!(ErasesBeforeSealed))
 }
@@ -119,7 +120,7 @@ pub(super) fn judge(ledger: &Ledger, records: &dyn Records, waiting: &Waiting) -
     judge_under(ledger, records, &TenantId::new(SYSTEM).expect("a valid name"), record, order)
 }
 
-/// `owner` is the only tenant whose event the order may erase.
+/// Decides whether an event can be erased under `order` now. The order applies only to events of the tenant `owner`.
 pub(super) fn judge_under(
     ledger: &Ledger,
     records: &dyn Records,
@@ -153,7 +154,8 @@ pub(super) fn judge_under(
     })
 }
 
-/// Nothing becomes SEALED without the third cloud, so FINAL suffices once one is convicted.
+/// Whether an event's level allows erasure: SEALED, or FINAL once a cloud is convicted, since SEALED may then be out of
+/// reach.
 fn is_settled(ledger: &Ledger, record: &EventRecord) -> bool {
     record.level == Level::Sealed || (record.level == Level::Final && !ledger.memory.flagged.is_empty())
 }
@@ -170,21 +172,23 @@ pub(super) fn is_never_final(ledger: &Ledger, records: &dyn Records, record: &Ev
         && register::rules::learnt(records)? >= QUARANTINED_SINCE)
 }
 
-/// The place of the body that the audit log lists, or else that a quorum confirmed; `None` if it is not here.
+/// The index in `record.contents` of the content that the audit log lists, or else that a quorum confirmed. Returns
+/// `None` if its body is not here.
 pub(super) fn confirmed_place(
     ledger: &Ledger,
     records: &dyn Records,
     record: &EventRecord,
 ) -> Result<Option<usize>, Broken> {
     let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| ledger.tenant(tenant)) else { return Ok(None) };
-    // The two differ only where a lying cloud made two contents FINAL.
+    // The listed and the settled content differ only if a Byzantine cloud made two contents FINAL.
     let position = if record.marks.conflict { audit::position(records, &record.tag)? } else { None };
     let listed = position.map(|at| audit::entries(records, at, 1)).transpose()?.and_then(|mut found| found.pop());
     let wanted = listed.map(|entry| entry.content).or(record.settled);
     Ok(record.contents.iter().position(|content| Some(tenant.secret.salted_content(content)) == wanted))
 }
 
-/// What still needs a payload that could be erased. Only the leader checks this: it is a courtesy, and no cloud relies on it.
+/// Whether a queue or a rollout still uses the event's payload. Only the Raft leader checks this; safety does not
+/// depend on it.
 pub(super) fn user_of(
     queues: &Queues,
     records: &dyn Records,
@@ -227,7 +231,8 @@ pub(super) fn judge_fully(
     Ok(user_of(queues, records, waiting, &body.content.key)?.map_or(verdict, Verdict::Wait))
 }
 
-/// This cloud's votes against the events on the page behind `cursor` that are to be erased and still wait for a manual decision.
+/// The commands that reject events on the page after `cursor` which are to be erased but still await manual
+/// confirmation.
 pub fn rejections(
     ledger: &Ledger,
     records: &dyn Records,

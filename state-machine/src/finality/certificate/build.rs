@@ -50,7 +50,7 @@ impl Certificate {
     }
 }
 
-/// The parts that this level needs for these votes, as far as they are there.
+/// Assembles a candidate certificate for this level from these votes and the notes that cover them.
 fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[&ProvenVote]) -> Certificate {
     let needed =
         |note: &&SignedNote| level == Level::Sealed || votes.iter().any(|vote| vote.cloud == note.body.origin.cloud);
@@ -68,7 +68,7 @@ fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[
     Certificate { level, content, envelope, key_salt, content_salt, envelope_salt, notes, votes }
 }
 
-/// One note of each cloud, the first ones that agree; whether there are such.
+/// Picks one note per cloud, by backtracking, such that all agree. Returns whether it succeeded.
 fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &mut Vec<&'n SignedNote>) -> bool {
     let Some((notes, others)) = by_cloud.split_first() else { return true };
     for note in notes {
@@ -83,7 +83,8 @@ fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &
     false
 }
 
-/// A vote has one proof for each size. Two heads of one size are of two branches of a liar's log, and would need two.
+/// Whether two notes can be in one certificate. A vote has one proof per size, so they must not name different roots at
+/// one size.
 fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     match (head_in(one, vote), head_in(other, vote)) {
         (Some((size, root)), Some((same, theirs))) => size != same || root == theirs,

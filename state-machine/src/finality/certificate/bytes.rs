@@ -23,7 +23,7 @@ impl Certificate {
         let level = match self.level {
             Level::Final => FINAL,
             Level::Sealed => SEALED,
-            // No certificate has these; a reader refuses the byte.
+            // No certificate has these levels; the decoder refuses this byte.
             Level::Pending | Level::Quarantined => 0,
         };
         let mut out = Writer::new(domain::CERTIFICATE).u8(level);
@@ -37,7 +37,7 @@ impl Certificate {
         self.votes.iter().fold(out, write_vote).finish()
     }
 
-    /// Reads the form alone; what it proves is `verify`'s business.
+    /// Decodes a certificate without verifying it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > MAX_CERTIFICATE_BYTES {
             return invalid(format!("{} bytes, at most {MAX_CERTIFICATE_BYTES} are read", bytes.len()));
@@ -66,7 +66,7 @@ impl Certificate {
     }
 }
 
-/// The fields in the order in which the content hash covers them.
+/// Writes a content's fields in the order in which the content hash covers them.
 fn write_content(out: Writer, content: &Content) -> Writer {
     let mut out = write_key(out.lp(content.tenant.as_str().as_bytes()), &content.key);
     out = out.u32(content.attributes.len() as u32);
