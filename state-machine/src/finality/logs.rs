@@ -91,7 +91,8 @@ pub(crate) struct StoredNodes<'a> {
 impl Nodes for StoredNodes<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
         let missing = || Broken(format!("log {}/{} lacks node {index} of level {level}", self.cloud, self.epoch));
-        // It is the root over 1, 2, 4 or 8 neighbours in a tile of a stored level.
+        // Only every fourth level is stored. A node is computed from 1, 2, 4 or 8 adjacent hashes of the nearest stored
+        // level.
         let above = level % TILE_HEIGHT;
         let (base, first, count) = (level - above, index << above, 1 << above);
         let (tile, from) = (first / TILE, (first % TILE) as usize);

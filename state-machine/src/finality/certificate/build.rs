@@ -9,7 +9,7 @@ use crate::base::transparency::SignedNote;
 use crate::finality::events::Level;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a certificate discloses of an event: its body, and the salts that tie it to the leaves.
+/// The parts of an event that a certificate discloses: its body, and the salts that tie it to the leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disclosed {
     pub content: Content,

@@ -39,8 +39,8 @@ impl Ledger {
         self.certificate_from(records, own, tenant, key, bodies, &[])
     }
 
-    /// The same with what lying clouds answered elsewhere as well, see [`Ledger::full_testimony`]: a note of theirs may
-    /// end behind the leaves held here. The statements are verified.
+    /// Like `certificate_with`, but also uses convicted clouds' votes from [`Ledger::full_testimony`], whose notes may
+    /// extend beyond the leaves held here. The caller must have verified those statements.
     pub fn certificate_from(
         &self,
         records: &dyn Records,

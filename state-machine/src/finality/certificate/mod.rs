@@ -51,7 +51,7 @@ pub struct Certificate {
     pub votes: Vec<ProvenVote>,
 }
 
-/// What a verified certificate says.
+/// The facts that a verified certificate proves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verified {
     pub level: Level,

@@ -155,7 +155,7 @@ impl ProvenVote {
     }
 }
 
-/// What a note says of the log that holds the vote: its own checkpoint, or the one it audited.
+/// The size and root that a note states for the log with this vote: its own checkpoint, or the one that it audited.
 pub(super) fn head_in(note: &SignedNote, vote: &ProvenVote) -> Option<(u64, Hash)> {
     let body = &note.body;
     if body.origin.cloud == vote.cloud {

@@ -185,7 +185,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// What is left to read.
+/// A reader over the remaining bytes of a stored record.
 struct Source<'a>(&'a [u8]);
 
 impl<'a> Source<'a> {

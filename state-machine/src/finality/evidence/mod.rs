@@ -150,7 +150,7 @@ impl Evidence {
         }
     }
 
-    /// What the lie is called in listings.
+    /// The name of this kind of evidence, as listings show it.
     pub fn kind(&self) -> &'static str {
         match self.lie {
             Lie::DoubleVote(..) => "double-vote",

@@ -47,7 +47,7 @@ pub enum Command {
     Introduce(Opening),
 }
 
-/// What became of one chunk.
+/// The result of applying one chunk to a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChunkOutcome {
     /// The mirror now has this many leaves.

@@ -9,7 +9,7 @@ use crate::finality::evidence::Statement;
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{Log, StoredNodes};
 
-/// What a vote's leaf costs on the wire, about.
+/// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
 
 /// Another cloud said that it audited a head which the leaves held here contradict.
