@@ -34,7 +34,7 @@ impl Ledger {
 }
 
 /// Processes the next page of each part of the backlog.
-pub(crate) fn go_on(tx: &mut Tx<'_>) -> Result<(), Broken> {
+pub(crate) fn process_page(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let left = std::mem::take(&mut tx.ledger.memory.backlog);
     let mut room = PAGE as u64;
     for (at, run) in left.leaves {

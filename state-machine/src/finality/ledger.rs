@@ -301,7 +301,7 @@ impl<'a> Tx<'a> {
         let flagged = self.ledger.genesis.set(&self.ledger.memory.flagged);
         for tag in touched {
             let Some((mut record, changed)) = self.take_record(&tag)? else { continue };
-            let heard = self.hear_branches(&mut record);
+            let heard = self.record_branch_audits(&mut record);
             let judged = self.judge(&record, flagged);
             self.want_testimony(&record, judged.level);
             if (judged.level, judged.marks, judged.settled) == (record.level, record.marks, record.settled) {
@@ -368,7 +368,7 @@ impl<'a> Tx<'a> {
 
     /// Records, in each vote from a forked branch, which clouds audited that branch: `Log::claims` keeps only their
     /// latest heads. Returns whether anything was added.
-    fn hear_branches(&self, record: &mut EventRecord) -> bool {
+    fn record_branch_audits(&self, record: &mut EventRecord) -> bool {
         let mut news = false;
         for vote in &mut record.votes {
             let Some(branch) = &mut vote.branch else { continue };

@@ -50,7 +50,7 @@ impl RecordsMut for Journal<'_> {
 impl Register {
     /// Executes the links that have come into force (ordering.md, rule 3). Returns whether the head or the sealed
     /// height moved, which may allow more votes.
-    pub(super) fn go_on(
+    pub(super) fn execute_in_force(
         &mut self,
         tx: &mut Tx<'_>,
         kinds: &dyn Kinds,
@@ -116,7 +116,7 @@ impl Register {
                 return Ok(());
             }
             for _ in 0..back {
-                self.take_back(tx, kinds, changed)?;
+                self.roll_back(tx, kinds, changed)?;
             }
             facts.tell(Fact::ListTurned { height: self.head().results.height });
         }
@@ -213,7 +213,7 @@ impl Register {
     }
 
     /// Rolls back the last executed link, and queues its changes again.
-    fn take_back(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, changed: &mut Changed) -> Result<(), Broken> {
+    fn roll_back(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, changed: &mut Changed) -> Result<(), Broken> {
         let height = self.head().results.height;
         let undo = UNDO.get(tx.records, &height.to_be_bytes())?;
         let undo = undo.ok_or_else(|| Broken(format!("link {height} contradicts one that every cloud had seen")))?;

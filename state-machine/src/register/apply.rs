@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The delay before voting for a link that omits an old change, and the age from which a change counts as old.
-const PATIENCE_MS: u64 = 2_000;
+const VOTE_DELAY_MS: u64 = 2_000;
 
 /// The number of executed links whose votes are still tracked, so that they can become sealed.
 const MAX_WATCHED: usize = 16;
@@ -88,7 +88,7 @@ pub(super) struct Index {
     /// For each renewal count (the upper 32 bits of a link number), the highest number whose tag is in `tags`.
     listening: BTreeMap<u64, u64>,
     /// Whether the current command may allow the register to write, vote or execute.
-    pub news: bool,
+    pub has_work: bool,
     /// Whether the current command raised the rules version, so that waiting changes may name more secrets.
     pub knows_more_kinds: bool,
     /// Whether links in force remain to be executed by a later command.
@@ -110,7 +110,7 @@ impl Stateful for Register {
         match command {
             Command::Go { .. } => {}
             Command::Learn { rules } => {
-                self.index.news = true;
+                self.index.has_work = true;
                 self.index.knows_more_kinds = *rules > rules::learnt(tx.records)?.max(VALIDATED_SINCE);
                 rules::learn(tx.records, *rules)?;
             }
@@ -183,7 +183,7 @@ impl Register {
     }
 
     /// Wakes the register if its timer is due, or if the right to vote, the convictions or the renewal count changed.
-    pub(super) fn look_around(&mut self, tx: &Tx<'_>) {
+    pub(super) fn wake_if_due(&mut self, tx: &Tx<'_>) {
         if self.is_unused() {
             return;
         }
@@ -193,7 +193,7 @@ impl Register {
             floor: tx.ledger.cloud().renewals_floor(),
         };
         let is_due = self.due.is_some_and(|due| due <= tx.ledger.now());
-        self.index.news |= is_due || around != self.around;
+        self.index.has_work |= is_due || around != self.around;
         self.around = around;
     }
 
@@ -214,11 +214,11 @@ impl Register {
                     // The motion may be FINAL already, and a link may be waiting for it: both can arrive before its
                     // body.
                     self.take_motion(tx, id)?;
-                    self.index.news = true;
+                    self.index.has_work = true;
                 }
                 (LINKS, _) => self.take_link(tx, &key, content_hash)?,
                 (SYSTEM, CHANGES) => self.take_change(tx, kinds, &key)?,
-                (SYSTEM, _) => self.index.news = true,
+                (SYSTEM, _) => self.index.has_work = true,
                 _ => {}
             }
         }
@@ -227,7 +227,7 @@ impl Register {
             for tag in &tx.touched {
                 if let Some(number) = self.index.tags.get(tag) {
                     self.index.heard.insert(*number, *tag);
-                    self.index.news = true;
+                    self.index.has_work = true;
                 }
             }
             self.listen(tx)?;
@@ -244,7 +244,7 @@ impl Register {
         let place = Place { number, link: content_hash };
         self.index.parents.insert(place, link.parent);
         self.moved = self.moved.max(tx.ledger.now());
-        self.index.news = true;
+        self.index.has_work = true;
         WRITTEN.put(tx.records, &key_of_link(&place), &Written { link, by, since: tx.ledger.now() });
         Ok(())
     }
@@ -256,7 +256,7 @@ impl Register {
         let waiting = Waiting { since: tx.ledger.now(), bytes: content.payload.len() as u32, secrets };
         self.waiting.insert(hash, waiting);
         values::note(tx, &hash, &change)?;
-        self.index.news = true;
+        self.index.has_work = true;
         Ok(())
     }
 
@@ -433,13 +433,15 @@ impl Register {
     /// The time until which the vote for a link is delayed, if the link omits a change that has waited long. The delay
     /// gives another cloud time to write a link that includes the change.
     fn waits_until(&self, tx: &Tx<'_>, written: &Written) -> Result<Option<Millis>, Broken> {
-        let (now, until) = (tx.ledger.now(), Millis(written.since.0 + PATIENCE_MS));
+        let (now, until) = (tx.ledger.now(), Millis(written.since.0 + VOTE_DELAY_MS));
         if now >= until || written.link.changes.len() >= MAX_CHANGES {
             return Ok(None);
         }
         let listed = self.listed_up_to(tx, written.link.parent)?.unwrap_or_default();
         let is_left_out = |(change, waiting): (&Hash, &Waiting)| {
-            waiting.since.0 + PATIENCE_MS < now.0 && !written.link.changes.contains(change) && !listed.contains(change)
+            waiting.since.0 + VOTE_DELAY_MS < now.0
+                && !written.link.changes.contains(change)
+                && !listed.contains(change)
         };
         Ok(self.listable(tx)?.into_iter().any(is_left_out).then_some(until))
     }

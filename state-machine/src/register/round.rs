@@ -28,13 +28,13 @@ impl<'a> Round<'a> {
         }
         let mut noticed = 0;
         register.notice(tx, kinds, &mut noticed)?;
-        register.look_around(tx);
+        register.wake_if_due(tx);
         Ok(Self { register, kinds, noticed, changed: Changed::new() })
     }
 
     /// Whether the command left the register with nothing to do.
     pub fn is_idle(&self) -> bool {
-        !self.register.index.news
+        !self.register.index.has_work
     }
 
     /// Writes the next link if it is this cloud's turn.
@@ -66,13 +66,13 @@ impl<'a> Round<'a> {
 
     /// Executes the links that are in force. Returns whether the register advanced, which may allow more votes.
     pub fn execute(&mut self, tx: &mut Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<bool, Broken> {
-        self.register.go_on(tx, self.kinds, facts, &mut self.changed)
+        self.register.execute_in_force(tx, self.kinds, facts, &mut self.changed)
     }
 
     /// Schedules the next `Go` command, and returns the objects that changed.
     pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
         let Self { register, kinds, changed, .. } = self;
-        register.index.news = false;
+        register.index.has_work = false;
         let expiry = register.expire(tx)?;
         let known = register.known(tx)?;
         let turn = register.turn(tx, &known)?.map(|turn| turn.from);

@@ -64,7 +64,7 @@ pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let last = heads.iter().find(|head| head.size > 0).or(heads.first()).copied();
     open(tx, opening, opening.id(&tx.ledger.fed), last)?;
     mirrors::drop_void_claims(tx, &opening.cloud)?;
-    events::answer_again(tx, &heads)?;
+    events::rewrite_void_leaves(tx, &heads)?;
     let tenants = tx.ledger.tenants.keys().map(|tenant| (tenant.clone(), 0)).collect();
     events::vote_on_held(tx, tenants)
 }

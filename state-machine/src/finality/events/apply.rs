@@ -385,7 +385,7 @@ impl EventRecord {
 
 /// After a renewal, writes this cloud's void leaves (PROTOCOL.md section 7) again in the new epoch. The votes stay the
 /// same, since a late message may still show the originals. A key that already has a valid newer vote keeps that one.
-pub(crate) fn answer_again(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(), Broken> {
+pub(crate) fn rewrite_void_leaves(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(), Broken> {
     let me = tx.ledger.me.clone();
     let ends: BTreeMap<EpochId, u64> = heads.iter().map(|head| (head.epoch, head.size)).collect();
     let is_void = |vote: &RecordedVote| vote.cloud == me && ends.get(&vote.epoch).is_some_and(|end| vote.index >= *end);

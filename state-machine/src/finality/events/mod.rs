@@ -7,7 +7,7 @@ mod record;
 mod stored;
 
 pub use apply::{MAX_CONTENTS, MAX_MISSING};
-pub(crate) use apply::{answer_again, apply, confirm, note, receive, submit, vote_on_held, write};
+pub(crate) use apply::{apply, confirm, note, receive, rewrite_void_leaves, submit, vote_on_held, write};
 pub(crate) use erased::{erase, resubmitted};
 pub(crate) use level::PerVote;
 pub use level::{Judgement, Level, Marks, VoteFact, judge};

@@ -11,7 +11,7 @@ use crate::finality::backlog::{self, PAGE, Places};
 use crate::finality::events::{Branch, EventRecord, Level, RecordedVote};
 use crate::finality::ledger::{Fact, Ledger, Tx};
 use crate::finality::logs::StoredNodes;
-use crate::finality::mirrors::{keep_misfit, take_strays, touch};
+use crate::finality::mirrors::{keep_forked_note, take_forked_notes, touch};
 use std::collections::BTreeSet;
 
 /// The maximum number of proofs kept. The first proof against each epoch is kept even beyond it.
@@ -81,7 +81,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     if let Some(own) = own {
         convict(tx, Evidence::double_vote(own, statement.clone()))?;
     }
-    keep_misfit(tx, &statement.note)?;
+    keep_forked_note(tx, &statement.note)?;
     take_branch_vote(tx, statement)?;
     Ok(())
 }
@@ -102,12 +102,12 @@ pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken>
         let at = (evidence.cloud.clone(), epoch);
         if tx.ledger.memory.frozen.insert(at.clone()) {
             news = true;
-            take_strays(tx, &at)?;
+            take_forked_notes(tx, &at)?;
         }
     }
     // The audits in the evidence's notes count too, so all clouds that hold the evidence compute the same levels.
     for note in evidence.notes() {
-        keep_misfit(tx, note)?;
+        keep_forked_note(tx, note)?;
     }
     if let Lie::DoubleVote(first, second) | Lie::ForkAtIndex(first, second) = &evidence.lie {
         take_branch_vote(tx, first)?;

@@ -28,7 +28,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Chu
     for chunk in chunks {
         let outcome = extend(tx, chunk)?;
         if !matches!(outcome, ChunkOutcome::WrongEpoch | ChunkOutcome::Extended { .. }) {
-            keep_misfit(tx, &chunk.note)?;
+            keep_forked_note(tx, &chunk.note)?;
         }
         outcomes.push(outcome);
     }
@@ -37,7 +37,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<Chu
     }
     list_missing(tx)?;
     if chunks.is_empty() && bodies.is_empty() {
-        backlog::go_on(tx)?;
+        backlog::process_page(tx)?;
     }
     Ok(Some(outcomes))
 }
@@ -197,7 +197,7 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
     if tx.ledger.memory.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
         // The note kept stays the one that was audited, so that proofs to others are about it.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
-        return keep_misfit(tx, note);
+        return keep_forked_note(tx, note);
     }
     let me = tx.ledger.me.clone();
     advance(tx, at, &me, (note.body.size, note.body.root))?;
@@ -206,7 +206,7 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
 
 /// Keeps a note that does not match the mirror and may belong to a fork. Once the fork is proven, the note's audits
 /// count, so that all honest clouds compute the same levels.
-pub(crate) fn keep_misfit(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
+pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
     let at = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
@@ -221,7 +221,7 @@ pub(crate) fn keep_misfit(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Brok
 }
 
 /// After a conviction, records the audits in the kept notes of that epoch.
-pub(crate) fn take_strays(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
+pub(crate) fn take_forked_notes(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let strays = tx.ledger.memory.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
     strays.iter().try_for_each(|note| take_audits(tx, &at.0, note))
 }

@@ -4,7 +4,7 @@
 mod apply;
 mod serve;
 
-pub(crate) use apply::{apply, drop_void_claims, keep_misfit, take_strays, touch};
+pub(crate) use apply::{apply, drop_void_claims, keep_forked_note, take_forked_notes, touch};
 pub use serve::Dispute;
 
 use crate::base::ids::{CloudId, EpochId, Hash};
