@@ -4,7 +4,7 @@
 mod apply;
 mod serve;
 
-pub(crate) use apply::{apply, drop_void_claims, keep_misfit, take_strays, touch};
+pub(crate) use apply::{apply, drop_void_claims, keep_forked_note, take_forked_notes, touch};
 pub use serve::Dispute;
 
 use crate::base::ids::{CloudId, EpochId, Hash};
@@ -47,14 +47,14 @@ pub enum Command {
     Introduce(Opening),
 }
 
-/// What became of one chunk.
+/// The result of applying one chunk to a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChunkOutcome {
     /// The mirror now has this many leaves.
     Extended { size: u64 },
-    /// Nothing in it was news.
+    /// The chunk contained nothing new.
     Known,
-    /// It begins behind the mirror's end; fetch from there.
+    /// The chunk starts beyond the mirror's end; fetch from `have` instead.
     Gap { have: u64 },
     /// The leaves do not lead to the note's root: drop it and ask another cloud.
     Mismatch,
