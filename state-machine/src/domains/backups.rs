@@ -26,7 +26,7 @@ pub struct PolicySpec {
     pub account: String,
     /// The `age` public keys to which backups are encrypted.
     pub recipients: Vec<String>,
-    /// An alert fires if the latest backup of any cloud is older than this.
+    /// An alert is raised if no cloud has a backup under this policy that is this recent.
     pub max_age_ms: u64,
 }
 
