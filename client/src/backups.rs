@@ -68,22 +68,17 @@ impl Client {
                 let request = BackupRequest::new(WallMillis(now.as_millis() as u64), |hash| author.signature(hash));
                 call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
             }
-            let (mut refusal, mut silence, mut denial) = (None, None, None);
+            let (mut refusal, mut silence) = (None, None);
             for node in self.order(route)?.into_iter().flat_map(|cloud| &cloud.nodes) {
                 match self.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await {
                     Ok(response) => return Ok(Download(response)),
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }
-                    // Try the other nodes after a 401: a cloud that was just renewed knows no account yet.
-                    Err(Failure::Refused { problem, .. }) if problem.status == 401 => denial = Some(problem),
                     Err(Failure::Refused { problem, .. }) if !problem.retryable => return Err(Error::Refused(problem)),
                     Err(Failure::Refused { problem, .. }) => refusal = Some(format!("{}: {problem}", node.id)),
                     Err(Failure::Unsent(why) | Failure::Lost(why)) => silence = Some(format!("{}: {why}", node.id)),
                 }
-            }
-            if let Some(problem) = denial.filter(|_| refusal.is_none()) {
-                return Err(Error::Refused(problem));
             }
             let limit = patience.nobody_listens.filter(|_| refusal.is_none()).or(patience.total);
             if !patience.again || limit.is_some_and(|limit| begun.elapsed() + RETRY_PAUSE >= limit) {

@@ -114,8 +114,9 @@ impl Promoted {
 
     fn set(&mut self, token: &str) -> std::io::Result<()> {
         self.0.rewind()?;
-        self.0.set_len(0)?;
+        // An empty file means that nothing needs cleanup, so it is not truncated first.
         self.0.write_all(token.as_bytes())?;
+        self.0.set_len(token.len() as u64)?;
         self.0.sync_all()
     }
 }

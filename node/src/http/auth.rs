@@ -5,6 +5,7 @@
 
 use super::Context;
 use super::error::Problem;
+use super::resources::health::renewal_waits;
 use super::rights::{Caller, Demand, Shows};
 use super::serve::Guest;
 use super::tokens;
@@ -68,6 +69,12 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
 impl Admission {
     fn check(&self) -> Result<Caller, Problem> {
         let caller = tokens::authenticate(&self.context, &self.token)?;
+        if caller.is_err()
+            && let Some(why) = self.context.api.replica.read(|view| renewal_waits(&view))?
+        {
+            // The token may be valid, so the client should ask another cloud.
+            return Err(Problem::new(Code::NoLeader, why));
+        }
         let caller = caller.map_err(|detail| Problem::new(Code::Unauthenticated, detail))?;
         caller.check(&self.demand)?;
         Ok(caller)

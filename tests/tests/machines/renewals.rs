@@ -2,8 +2,9 @@
 
 use crate::{LIMIT, Machines, run, shell};
 use serde_json::json;
+use tercet_tests::config::address;
 use tercet_tests::wait::check;
-use tercet_tests::{CLOUDS, Cli, eventually};
+use tercet_tests::{Api, CLOUDS, Cli, eventually};
 
 fn seal(cli: &Cli, id: &str) {
     eventually(&format!("{id} is SEALED"), 3 * LIMIT, || {
@@ -62,4 +63,28 @@ fn a_restored_state_is_sent_until_its_epoch_has_started_and_never_afterwards() {
     seal(&cli, "after");
     let refusal = shell(&root, send).unwrap_err();
     assert!(refusal.contains("has state of an epoch that has started"), "{refusal}");
+}
+
+#[test]
+fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
+    let mut machines = Machines::start(|_| {});
+    let (cli, root) = (machines.administer(), machines.root.path().to_owned());
+    seal(&cli, "before");
+    // It waits for gcp, which stays down.
+    machines.nodes[2].stop();
+    machines.nodes[0].stop();
+    let renew = "rm -r aws/nodes; tercetd renew --config made/cluster.toml --cloud aws";
+    let send = "tercetd join export --config made/cluster.toml --node aws-1 | tercetd join accept --data-dir aws";
+    shell(&root, &format!("{renew}; {send}")).unwrap();
+    machines.nodes[0] = run(&machines.folder("aws"), "aws-1");
+    let api = Api::new(&machines.dir);
+    let ask = |node| {
+        let url = format!("https://{}/v1/backups", address(&machines.config, node, "client_addr"));
+        api.get(&url).token("of-an-account").try_send()
+    };
+    eventually("aws asks for a retry", LIMIT, || {
+        let reply = ask("aws-1")?;
+        check(reply.text().contains("was renewed") && reply.json()["retryable"] == true, || reply.text())
+    });
+    ask("azure-1").unwrap().problem(401, "unauthenticated");
 }

@@ -1,8 +1,10 @@
 //! Repairs of single nodes, as docs/operating.md describes them.
 
-use crate::{LIMIT, Machines, run, shell};
+use crate::{LIMIT, Machines, bash, run, shell};
 use std::net::IpAddr;
+use std::path::Path;
 use tercet_tests::config::{address, free_addresses};
+use tercet_tests::process::Process;
 use tercet_tests::wait::check;
 use tercet_tests::{Api, eventually};
 
@@ -58,4 +60,20 @@ fn an_added_node_changes_its_address() {
         check(status.contains("2/2 nodes") && status.contains(&new_client.to_string()), || status + &node.output())
     });
     cli.run(&["event", "submit", "--id", "moved", "--payload", "1", "--wait", "sealed"]).ok();
+}
+
+#[test]
+fn a_disk_that_is_nearly_full_raises_an_alert() {
+    if shell(Path::new("/"), "unshare --mount true").is_err() {
+        return tercet_needs::Need::Namespaces.skip("this process cannot create a mount namespace");
+    }
+    let mut machines = Machines::start(|_| {});
+    let cli = machines.administer();
+    machines.nodes[0].stop();
+    let script = "mount -t tmpfs -o size=500m,mode=700 none aws/nodes/aws-1/state && exec tercetd run --config aws/cluster.toml --node aws-1";
+    machines.nodes[0] = Process::start(bash(machines.root.path(), &format!("exec unshare --mount sh -c '{script}'")));
+    eventually("the alert is raised", LIMIT, || {
+        let status = cli.run(&["status"]).text();
+        check(status.contains("disk.low"), || status + &machines.nodes[0].output())
+    });
 }

@@ -280,6 +280,8 @@ fn a_role_outlives_neither_its_program_nor_its_promise(cluster: &Cluster, proxy:
     let second = acquire(&other, 30_000).ok("quorum");
     assert!(Instant::now() >= deadline && second["fencingToken"].as_u64() > first["fencingToken"].as_u64());
     proxy.post(&role("renew"), session(&first)).refused("stale_token", "stop acting");
+    let history = cluster.cli().run(&["role", "history", "lead"]).text();
+    assert!(history.contains("the program did not renew it in time"), "{history}");
 
     // A proxy that is stopped must not free the role while its program may still act.
     let deadline = renew(&other, &second);

@@ -72,7 +72,7 @@ pub fn waits_for(replica: &Replica) -> Option<String> {
 }
 
 /// What a renewed cloud needs before it can serve. Without the register it would refuse every account.
-fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
+pub(in crate::http) fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     if view.state.is_recovering() {
         return Ok(Some(CLOUD_WAITS));
     }

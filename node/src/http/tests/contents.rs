@@ -73,3 +73,19 @@ async fn a_cloud_certifies_an_event_whose_envelope_here_is_none_that_a_vote_name
     clouds.until(other, "GET", path, |answer| answer.json()["level"] == "SEALED").await;
     clouds.get(other, &format!("{path}/certificate")).await.expect(200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cloud_that_hangs_delays_no_certificate() {
+    let clouds = Clouds::three(1).await;
+    for name in CLOUDS {
+        clouds.put_tenant(&format!("{name}-1"), &open_tenant("open", "auto")).await;
+    }
+    clouds.isolate("azure");
+    for id in 0..5 {
+        let path = "/v1/tenants/open/events";
+        clouds.post("aws-1", &format!("{path}?wait=final"), &json!({ "id": id.to_string() })).await.expect(201);
+        let asked = tokio::time::Instant::now();
+        clouds.get("aws-1", &format!("{path}/{id}/certificate")).await.expect(200);
+        assert!(asked.elapsed().as_millis() < 500, "{:?}", asked.elapsed());
+    }
+}
