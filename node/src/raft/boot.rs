@@ -35,17 +35,17 @@ use tercet_core::mutant;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Entries in one message to a follower, and in one write to the log.
+/// The maximum number of entries in one message to a follower, and in one write to the log.
 const MESSAGE_ENTRIES: u64 = 512;
 const APPEND_ENTRIES: u64 = 1024;
-/// Requests to Raft that wait.
+/// The capacity of openraft's request and notification channels.
 const QUEUE: u64 = 16_384;
 /// How long a member may be silent while it fetches a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const TELL_EVERY: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
-/// openraft's timers have to differ by as much.
+/// The smallest gap between openraft's heartbeat interval and its election timeouts, which must differ.
 const TICK: Duration = Duration::from_millis(1);
 
 /// How to recover from a damaged log. It discards data, so it must never be the advice for an I/O error.
@@ -70,8 +70,8 @@ pub fn cannot_open_log(dir: &Path, error: &io::Error) -> anyhow::Error {
 pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
     let alone = shared.is_alone();
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    // Ours are counted from the leader's last sign of life. openraft waits its leader lease first, which is as long as its
-    // longest election timeout, and only then a timeout.
+    // The configured timeouts count from the leader's last heartbeat. openraft first waits for its leader lease, which
+    // equals its maximum election timeout, and only then for an election timeout. So the lease is subtracted here.
     let election_max = (shared.election_max / 2).max(shared.heartbeat + 2 * TICK);
     let election_min = shared.election_min.saturating_sub(election_max).max(shared.heartbeat + TICK);
     let config = openraft::Config {
@@ -84,18 +84,18 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         max_append_entries: Some(APPEND_ENTRIES),
         api_channel_size: Some(QUEUE),
         notification_channel_size: Some(QUEUE),
-        // A group of one purges only behind a checkpoint.
+        // A group of one takes no Raft snapshots. It purges only the entries that a checkpoint covers.
         snapshot_policy: if alone {
             SnapshotPolicy::Never
         } else {
             SnapshotPolicy::LogsSinceLast(shared.retention.snapshot_entries)
         },
-        // `retention.rs` purges.
+        // openraft never purges the log by itself; `retention.rs` does that.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // A leader that lost power may have lost the end of its log: it has to be elected again.
+        // A leader that lost power may have lost the end of its log, so it must win a new election after a restart.
         enable_leader_restore: Some(mutant!(LeaderRestoreOn)),
-        // `reverted.rs` allows it to one member and once, when that has begun to catch up.
+        // `reverted.rs` allows a follower's log to shrink only once, after that follower has begun to catch up.
         allow_log_reversion: Some(false),
         enable_elect: shared.may_vote.load(Ordering::SeqCst),
         backoff: "50ms 100ms 200ms ...1s".into(),
@@ -104,17 +104,17 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
     config.validate().context("the Raft timers are inconsistent; check [raft] in cluster.toml")
 }
 
-/// What has to happen before this replica takes part.
+/// The recovery steps that this replica needs before it joins its Raft group.
 pub struct Plan {
-    /// A snapshot from at least here on.
+    /// Set if the applied state is lost: the replica must fetch a snapshot that reaches at least this position.
     pub needs_state: Option<Position>,
     pub empty_log: bool,
-    /// The log lacks what it acknowledged.
+    /// Whether the log lacks entries that this node has acknowledged.
     pub reverted: bool,
 }
 
 impl Plan {
-    /// Whether others have to answer first.
+    /// Whether the replica needs an answer from other members before it can start Raft.
     pub fn needs_others(&self) -> bool {
         self.needs_state.is_some() || self.empty_log || self.reverted
     }
@@ -124,7 +124,8 @@ pub fn plan(store: &Store, log: &dyn Log, alone: bool) -> anyhow::Result<Plan> {
     let (stored, state) = (store.stored(), log.state());
     let applied = stored.applied.as_ref().map(position);
     let empty_log = state.last.is_none() && state.vote.is_none();
-    // With the mark of a member that rejoins its log may end anywhere.
+    // A log that ends before the applied state has lost entries, unless the state came from a snapshot or the log has
+    // the mark of a rejoining member.
     if !empty_log && state.last < applied && stored.applied != stored.installed && state.mark.is_none() {
         bail!(
             "the Raft log ends at {:?}, but entries up to {:?} are applied: it lost acknowledged entries. {DAMAGED_LOG}",
@@ -143,7 +144,7 @@ pub fn plan(store: &Store, log: &dyn Log, alone: bool) -> anyhow::Result<Plan> {
     Ok(Plan { needs_state, empty_log, reverted: state.mark == Some(ASKS) })
 }
 
-/// Does what the plan says, and starts Raft.
+/// Carries out the plan's recovery steps, and starts Raft.
 pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     if let Some(purged) = plan.needs_state {
         fetch_state(shared, purged).await;
@@ -178,7 +179,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     let raft = match started {
         Ok(raft) => raft,
         Err(error) => match shared.store.read().unusable.clone() {
-            // The log was read, and does not go on from what is stored.
+            // The log is readable, but its entries do not continue the stored state.
             Some(why) => bail!("{}", shared.store.engine.condemn(&why)),
             // openraft turns the cause into text, so its kind is not known here.
             None => bail!(
@@ -188,7 +189,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     };
     if let Some(members) = shared.known.founders().filter(|_| initialise) {
         match raft.initialize(members).await {
-            // It was initialised before this node was asked to.
+            // `NotAllowed` means that the group is initialised already.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(error).context("initialising the Raft group"),
         }
@@ -196,7 +197,7 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     Ok(raft)
 }
 
-/// This node's Raft id, once a member list names the node.
+/// Waits until a member list names this node, and returns the node's Raft id.
 async fn own_id(shared: &Shared) -> u64 {
     loop {
         let (changed, stored) = (shared.known.changed(), shared.store.stored().membership);
@@ -208,7 +209,8 @@ async fn own_id(shared: &Shared) -> u64 {
     }
 }
 
-/// Raft applies again what the stored state lacks, which may be the whole log.
+/// Logs the progress of the replay at startup. Raft reapplies every entry that the stored state lacks, which may be the
+/// whole log.
 async fn tell_progress(store: Arc<Store>) {
     loop {
         tokio::time::sleep(TELL_EVERY).await;
@@ -217,8 +219,8 @@ async fn tell_progress(store: Arc<Store>) {
     }
 }
 
-/// Cuts entries that this log ends with and that were never committed, if a state was fetched which knows that: openraft refuses
-/// a log that ends in an earlier term than the state, but not before it.
+/// Truncates the uncommitted tail of the log if a fetched snapshot has superseded it. openraft refuses to start with a
+/// log that ends in an earlier term than the applied state, but at the same or a higher index.
 fn cut_lost_tail(shared: &Shared) -> io::Result<()> {
     let log = &shared.store.log;
     let (state, applied) = (log.state(), shared.store.stored().applied.as_ref().map(position));
@@ -230,7 +232,8 @@ fn cut_lost_tail(shared: &Shared) -> io::Result<()> {
     }
 }
 
-/// Opens the votes to this node once it has caught up.
+/// Lets a rejoining node vote and campaign again once it has applied the log up to its mark. If it voted earlier, it
+/// could help elect a leader that lacks committed entries.
 pub async fn watch_rejoin(shared: Arc<Shared>, raft: Raft) {
     let Some(target) = shared.store.log.state().mark else { return };
     let mut applied = shared.store.applied.subscribe();
@@ -262,8 +265,9 @@ enum Found {
     Group { vote: Option<SavedVote>, last: Position },
 }
 
-/// Finds out what a node with an empty log may have promised. It starts again when the members change, so a dead member that is
-/// removed meanwhile no longer holds it up.
+/// Asks the other members for their votes and log positions, which bound the votes and acknowledgements that this node
+/// may have lost with its log. It starts again when the members change, so a dead member stops blocking it once it is
+/// removed.
 async fn find_group(shared: &Shared) -> Found {
     let found = loop {
         tokio::select! {
@@ -277,7 +281,7 @@ async fn find_group(shared: &Shared) -> Found {
     found
 }
 
-/// Comes back when the leader confirms that this node is a learner.
+/// Returns the leader's vote and last log position, once the leader confirms that this node is a learner.
 async fn ask_leader(shared: &Shared) -> Found {
     loop {
         let ask = |member: NodeId| {
@@ -295,7 +299,7 @@ async fn ask_leader(shared: &Shared) -> Found {
     }
 }
 
-/// Asks every other member what it has; comes back when all have answered.
+/// Asks every other member for its vote and last log position, and waits until all have answered.
 async fn ask_all(shared: &Shared) -> Found {
     let unheard = || shared.unheard.lock().unwrap_or_else(PoisonError::into_inner);
     let others = shared.known.others();
@@ -322,7 +326,8 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
         match call(&shared.peers, member, Method::RaftSnapshot, &MemberRequest::Status, ASK_TIMEOUT).await {
             Ok(MemberAnswer::Status { vote, last }) => {
                 if last.is_some_and(|last| last.index > 0) && learn_members(shared, member).await {
-                    // `find_group` starts again, with the new members.
+                    // The member list has changed, so `find_group` drops this future and starts again with the new
+                    // members.
                     std::future::pending::<()>().await;
                 }
                 return (vote.as_ref().map(saved_vote), last.as_ref().map(position));
@@ -338,7 +343,8 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
     }
 }
 
-/// Returns whether a member held a newer list than this node. One of an older version does not know the request.
+/// Fetches and merges a member's member lists. Returns whether one was newer than this node's. A member that runs an
+/// older version does not know the request.
 async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
     let Some(members) = &shared.known.members else { return false };
     let before = members.versions();
@@ -353,7 +359,8 @@ async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
 
 async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> anyhow::Result<()> {
     let log = &shared.store.log;
-    // The mark first: a vote alone would look like a member that never lost anything.
+    // The mark is written first. After a crash, a log with a vote and no mark would look like that of a member that
+    // lost nothing, and the node would vote too early.
     durably(|done| log.save_mark(Some(last), done)).await.context("writing the Raft log")?;
     if let Some(vote) = vote.filter(|vote| Some(*vote) > log.state().vote) {
         durably(|done| log.save_vote(vote, done)).await.context("writing the Raft log")?;
@@ -361,7 +368,8 @@ async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> any
     Ok(())
 }
 
-/// Fetches the state of any member that has at least what this node's log begins after.
+/// Fetches a snapshot from any member whose state reaches `purged`, the position after which this node's log begins. It
+/// retries until it succeeds.
 async fn fetch_state(shared: &Arc<Shared>, purged: Position) {
     let mut attempt = 0u32;
     loop {
