@@ -30,9 +30,10 @@ use tercet_core::rejection::{Code, Rejection};
 use tercet_core::time::Millis;
 use utoipa::IntoParams;
 
-/// The largest body: a report that stands for the most leases.
+/// The largest request body, which fits an agent's report with the maximum number of leases.
 pub const MAX_AGENT_BODY_BYTES: usize = 16 << 10;
-/// A page of leaders ends with the tenant that brings it to this many, or after this many tenants with leases.
+/// A page of leaders ends after the tenant that brings it to `LEADERS_PER_PAGE` entries, or after `TENANTS_PER_PAGE`
+/// tenants with leases.
 const LEADERS_PER_PAGE: usize = 1_000;
 const TENANTS_PER_PAGE: usize = 100;
 
@@ -99,7 +100,8 @@ pub async fn put(
     body: Body,
 ) -> Result<Json<AgentAnswer>, Problem> {
     let request: AgentRequest = read_json(&headers, body, MAX_AGENT_BODY_BYTES).await?;
-    // As in the register: a device serves all tenants, and its agent's secret speaks for it.
+    // The register has the same rule: a tenant's account may not change an agent that a device uses, because the device
+    // serves all tenants and the agent's secret authenticates it.
     let declared = ObjectId::new("agent", format!("{tenant}/{id}"));
     if matches!(caller, Caller::Account(_))
         && !context.api.replica.read(|view| register::needing(view.records, &declared, 1))?.is_empty()
@@ -119,7 +121,8 @@ pub async fn put(
     Ok(Json(AgentAnswer { agent: view(record, now) }))
 }
 
-/// A token alone must not decide who speaks for a declared agent.
+/// Refuses to replace the secret of a declared agent. Otherwise a bearer token would be enough to impersonate the
+/// agent, without a signed change.
 fn keeps_declared_secret(context: &Context, id: &ObjectId, new: &agents::Agent) -> Result<(), Problem> {
     let declared = context.api.replica.read(|view| register::object(view.records, id))?;
     let spec = declared.and_then(|object| serde_json::from_slice::<serde_json::Value>(&object.spec?).ok());
@@ -153,7 +156,8 @@ pub async fn list(
         leases.into_iter().filter_map(|lease| Some((lease.spec.lease, lease.tenure?.token))).collect();
     let mut agents: Vec<Agent> = agents.into_iter().map(|record| view(record, now)).collect();
     for standing in agents.iter_mut().flat_map(|agent| &mut agent.standing) {
-        // Who was killed says no more that it owns nothing; but a higher token was granted since.
+        // A killed agent never reports that it lost a lease. Its claim is hidden once a higher fencing token was
+        // granted.
         standing.owns.take_if(|owned| tokens.get(&standing.lease).is_some_and(|token| *token > owned.token));
     }
     Ok(Json(Agents { agents }))
@@ -187,7 +191,8 @@ pub async fn report(
         return Err(Problem::new(Code::StaleReport, detail));
     }
     let (tenant, id) = (report.tenant.clone(), report.agent.clone());
-    // Nobody had to show a token so far: what this node can refuse by itself costs no entry.
+    // This route needs no bearer token, so the report is authenticated here first. A forged one then costs no Raft
+    // entry.
     let name = format!("{tenant}/{id}");
     let signed =
         context.api.replica.read(|view| signed::agent_key(view.records, &name))?.zip(signed::signature(&headers)?);

@@ -19,14 +19,14 @@ use tercet_core::declared::ObjectId;
 use tercet_core::records::Broken;
 use tercet_core::register;
 
-/// More than can be wrong with one subject.
+/// An upper bound on the number of alerts about one subject.
 const MAX_OF_SUBJECT: usize = 16;
 
 pub fn routes() -> Routes {
     routes![list(Account)]
 }
 
-/// The series about alerts, built for one scrape.
+/// Builds the alert metrics for one scrape.
 pub fn metrics(context: &Context, local: &[Alert]) -> Result<Registry, Broken> {
     let agreed = active_alerts::agreed(&context.api.federation.shared)?;
     let [all, own, each] = [(); 3].map(|()| Family::<Vec<(&'static str, String)>, Number>::default());

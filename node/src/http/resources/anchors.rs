@@ -19,7 +19,7 @@ use tercet_core::command::Command;
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::rejection::Code;
 
-/// What only administrators may do here.
+/// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "manage anchors";
 
 pub fn routes() -> Routes {

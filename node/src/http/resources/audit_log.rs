@@ -32,7 +32,7 @@ const DEFAULT_PAGE: usize = 100;
 const READ_RUN: usize = 64;
 /// The most entries of all tenants that one request looks at.
 const MAX_SCANNED: usize = 16_384;
-/// How often a request for a cut looks whether it has come.
+/// How often a request for a cut checks whether the cut exists yet.
 const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -112,7 +112,7 @@ pub async fn log(
     Ok(Json(listing))
 }
 
-/// Continues a page. Entries from the position `settled` on are provisional.
+/// Appends the tenant's next entries to a page. Entries at or after the position `settled` are provisional.
 fn read_run(
     view: &View<'_>,
     tenant: &TenantId,

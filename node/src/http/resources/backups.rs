@@ -30,7 +30,7 @@ const MAX_RECORD_BYTES: usize = 1 << 10;
 /// How far a client's time may be from this node's clock, in milliseconds.
 const MAX_SKEW_MS: u64 = 300_000;
 
-/// What only administrators may do here.
+/// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "manage backups, which hold the data and secrets of all tenants";
 
 pub fn routes() -> Routes {
@@ -54,7 +54,8 @@ fn measure(registry: &mut Registry) -> Measure {
     })
 }
 
-/// No token alone may read secrets. The exception is a cluster without administrators, where nobody could sign.
+/// Requires a signed request, because a backup contains secrets and a bearer token alone must not read them. A cluster
+/// without administrators is exempt, since nobody could sign.
 fn expect_signed(context: &Context, headers: &HeaderMap) -> Result<(), Problem> {
     let (replica, refuse) = (&context.api.replica, |detail: &str| Err(Problem::new(Code::Forbidden, detail)));
     let administrators = replica.read(|view| accounts::administrators(view.records))?;

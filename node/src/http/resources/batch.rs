@@ -33,7 +33,7 @@ pub fn routes() -> Routes {
 }
 
 type Parsed = Result<(Content, Option<TenantSignature>), Problem>;
-/// The same with the content's hash.
+/// A parsed event and its content hash, or the reason why it was refused.
 type Hashed = Result<(Hash, Content, Option<TenantSignature>), Problem>;
 
 /// Submits up to 1024 events as one command.
@@ -80,7 +80,7 @@ pub async fn submit_batch(
             Ok((Spelled::new(&content, hash), Submission { content, signature }))
         });
         match checked {
-            // Filled in from the receipts, in order.
+            // The result of this event is completed later from the receipts, which come in the same order.
             Ok((spelled, submission)) => {
                 results.push(Ok(spelled));
                 items.push(submission);
@@ -91,7 +91,8 @@ pub async fn submit_batch(
     drop(turn);
     let mut receipts = Vec::new().into_iter();
     if !items.is_empty() {
-        // Where some were refused here, the same request may bring more the next time: it must not find the old answer.
+        // The request id is dropped if this node refused some events. A retry may submit more of them, so it must not
+        // get the cached reply.
         let all_are_sent = items.len() == results.len();
         let request_id = context.request_id(&headers, ("events", &tenant), said)?.filter(|_| all_are_sent);
         let submitted = context.submits.submit_alone(request_id, items).await;
@@ -105,7 +106,8 @@ pub async fn submit_batch(
     if search.wait.is_some() {
         let subject = |receipt: &Receipt| (receipt.tag, Some(receipt.content_hash));
         let accepted = receipts.iter_mut().flatten().map(|receipt| (subject(receipt), &mut receipt.level));
-        // The events are committed: if this node refuses to wait, the receipts tell the levels that they had then.
+        // The events are committed already. If this node refuses to wait, the receipts report their levels at commit
+        // time.
         let _ = wait_for_levels(&context, &stopping, accepted.collect(), search).await;
     }
     let mut receipts = receipts.into_iter();
@@ -171,7 +173,7 @@ fn check_count(count: usize) -> Result<(), Problem> {
     Err(Problem::invalid(format!("a batch has at most {MAX_SUBMIT} events, this one has {count}; split it")))
 }
 
-/// A plain event, or `{"cloudEvent": {...}, "signature": {...}}`.
+/// Parses one item of a batch: a plain event, or `{"cloudEvent": {...}, "signature": {...}}`.
 fn read_item(tenant: &TenantId, item: Value<'_>) -> Parsed {
     let wraps_event = matches!(&item, Value::Object(members) if members.iter().any(|(name, _)| name == "cloudEvent"));
     if !wraps_event {
@@ -195,7 +197,7 @@ fn sign_each(events: impl Iterator<Item = Hashed>, signature: &BatchSignature) -
     let (mut hashes, mut contents) = (Vec::new(), Vec::new());
     for (at, event) in events.enumerate() {
         let (hash, content, own) = event.map_err(|mut problem| {
-            // Without this event the root that was signed cannot be computed.
+            // One unreadable event fails the whole batch, because the signed Merkle root cannot be computed without it.
             problem.detail = format!("event {at} of the signed batch: {}", problem.detail);
             problem
         })?;

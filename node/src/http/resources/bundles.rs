@@ -130,7 +130,8 @@ fn too_new(context: &Context, key: &EventKey, number: Option<u64>) -> Result<Str
     })
 }
 
-/// Adds to a subject its snapshot's certificate, the receipts that anchor it, and the snapshots that lead to them.
+/// Builds a bundle from its subject, the snapshot's certificate, the anchor receipts, and the snapshots that lead to
+/// those receipts.
 pub async fn assemble(
     context: &Context,
     stopping: &Stopping,

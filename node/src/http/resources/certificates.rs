@@ -90,7 +90,7 @@ pub async fn issue(
     }
 }
 
-/// Why there is no certificate of a FINAL event.
+/// Returns the error that explains why a FINAL event has no certificate.
 fn unproven(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<Problem, Problem> {
     let event = context.api.replica.read(|view| view.state.event(view.records, tenant, key))?;
     let detail = match event.is_some_and(|event| event.record.marks.review) {
@@ -105,7 +105,7 @@ fn unproven(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<Prob
     Ok(Problem::new(Code::NotFinal, detail))
 }
 
-/// `None` while the notes that prove the level are not all here.
+/// Builds an event's certificate. Returns `None` while a note that proves its level is missing.
 fn find(
     context: &Context,
     note: Option<&tercet_core::transparency::SignedNote>,

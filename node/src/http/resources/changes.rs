@@ -58,7 +58,8 @@ pub async fn list(
     };
     let (mut found, mut whys, mut scanned) = (Vec::new(), Whys::new(), 0);
     while let Some((parent, changed)) = replica.read(|view| changed_by_link(&view, place))? {
-        // Only what the caller sees is counted, so that a position tells nothing about other tenants.
+        // Only objects that the caller may see are counted, so that a page position reveals nothing about other
+        // tenants.
         let is_wanted = |id: &ObjectId| caller.sees(id) && search.kind.as_ref().is_none_or(|kind| *kind == id.kind);
         let wanted: Vec<_> = changed.iter().filter(|changed| is_wanted(&changed.id)).collect();
         loop {
@@ -83,7 +84,7 @@ pub async fn list(
     Ok(Json(ChangeLog::new(found, None)))
 }
 
-/// A link, and how many of its objects were listed already.
+/// Parses a page position: a link, and the number of its objects that were listed already.
 fn read_position(text: &str) -> Option<(Place, usize)> {
     let (number, rest) = text.split_once('.')?;
     let (link, done) = rest.split_once('.')?;
@@ -96,7 +97,8 @@ struct Changed {
     height: u64,
 }
 
-/// A link's parent, and the objects that it changed, its last change first. `None` before the first link.
+/// Returns a link's parent and the objects that the link changed, latest change first. Returns `None` before the first
+/// link.
 fn changed_by_link(view: &View<'_>, place: Place) -> Result<Option<(Place, Vec<Changed>)>, Broken> {
     let Some(link) = register::link_at(view.records, &place)? else { return Ok(None) };
     let mut changed = Vec::new();
@@ -118,7 +120,7 @@ fn entry(
     by_clouds: Option<bool>,
 ) -> Result<Option<ChangedObject>, Broken> {
     let before = |object: &Object| register::version(view.records, id, object.version - 1);
-    // A later change of the same link may have replaced it.
+    // A later change in the same link may have replaced the object, so walk back to the version that this change wrote.
     let mut version = register::object_at(view.records, id, *height)?;
     while let Some(later) = version.as_ref().filter(|it| it.change != *change && it.height == *height) {
         version = before(later)?;

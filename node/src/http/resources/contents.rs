@@ -91,7 +91,7 @@ fn show(
     })
 }
 
-/// The decision on an event: the one that its clouds settled on, or else the first that came.
+/// Returns the decision on an event: the one that the clouds settled on, or else the first one received.
 fn decision(
     state: &state::State,
     records: &dyn Records,

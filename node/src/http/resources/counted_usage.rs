@@ -116,7 +116,7 @@ pub async fn events(
     Ok(Json(page))
 }
 
-/// Continues a page. Returns false at an event that this cloud lacks.
+/// Appends the tenant's next usage events to a page. Returns false if it stops at an event whose body this cloud lacks.
 fn read_run(view: &View<'_>, tenant: &TenantId, end: u64, page: &mut UsageEvents) -> Result<bool, Broken> {
     let stop = end.min(page.next.saturating_add(READ_RUN));
     for entry in audit::entries(view.records, page.next, (stop - page.next) as usize)? {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tercet_api::credentials::{ClusterToken, LoadedCredentials, LoadedPlane, NextKeys, SignedUpdate, TokenStatus};
 use tercet_core::rejection::Code;
 
-/// Two planes with two authorities and a certificate each take about 5 KiB.
+/// The largest credentials update. Two authorities and one certificate for each of the two TLS planes take about 5 KiB.
 const MAX_UPDATE_BYTES: usize = 64 << 10;
 
 pub fn routes() -> Routes {

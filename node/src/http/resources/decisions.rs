@@ -62,7 +62,7 @@ pub async fn decide(
         Answer::Reject => Verdict::RejectOperator,
     };
     let decision = events::Command::Decide { tenant: tenant.clone(), key: key.clone(), content, verdict };
-    // It needs no key to be safe to repeat: the same answer again changes nothing, and another one is refused.
+    // A decision needs no idempotency key: repeating it changes nothing, and a different decision is refused.
     let committed = context.submits.propose(None, Command::Events(decision)).await;
     let committed = committed.map_err(|error| context.refused(error))?;
     committed.reply?;
@@ -81,7 +81,7 @@ fn only_content(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<
     let event = context.api.replica.read(|view| view.state.event(view.records, tenant, key))?;
     let event = event.ok_or_else(|| context.unknown_event(tenant, key))?;
     match event.record.contents.as_slice() {
-        // Votes may come before what they are about.
+        // Votes on an event may arrive before any of its contents.
         [] => Err(context.unknown_event(tenant, key)),
         [only] => Ok(*only),
         several => {

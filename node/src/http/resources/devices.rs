@@ -30,7 +30,7 @@ use tercet_core::services::{Device, DeviceId, Field, Fleet, PlacementSpec, Reaso
 use utoipa::IntoParams;
 
 const MAX_COUNTS_BYTES: usize = 256 << 10;
-/// So many placements back a device may still tell what it counted then.
+/// How many versions of a placement are searched to accept a device's late report on a service that has left it.
 const VERSIONS: usize = 16;
 
 pub fn routes() -> Routes {
@@ -91,7 +91,7 @@ pub async fn get(
     Ok(Json(details))
 }
 
-/// Why each field is as it is. A claimed address is not even looked up until two clouds confirm it.
+/// Explains the value of each of a device's fields. A claimed address is not looked up until two clouds confirm it.
 fn reasons(context: &Context, fleet: &Fleet, device: &Device) -> Result<Vec<Reason>, Broken> {
     let mut reasons = fleet.reasons(device);
     let surveyed = fleet.surveys.get(&device.id).and_then(|survey| survey.address.as_ref()?.trim().parse().ok());
@@ -147,7 +147,8 @@ pub async fn counts(
     Ok(Json(CountsAnswer { taken }))
 }
 
-/// Until when a device had a service to run, if it had of late.
+/// Returns the last minute in which a service was placed on a device: `u64::MAX` if it still is, and `None` if no
+/// recent placement names the device.
 fn last_minute(records: &dyn Records, service: &str, device: &DeviceId) -> Result<Option<u64>, Broken> {
     let mut last = None;
     for kind in [PLACEMENT, MOVE] {

@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The least time between two samples.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The samples of a day.
+/// The number of samples that covers one day.
 const MAX_SAMPLES: usize = 145;
 const WINDOWS: [Duration; 2] = [Duration::from_secs(60 * 60), Duration::from_secs(24 * 60 * 60)];
 
@@ -48,7 +48,7 @@ pub async fn diagnostics(State(context): State<Arc<Context>>, caller: Caller) ->
 
 pub struct DiskHistory {
     started: Instant,
-    /// The oldest first.
+    /// The samples of disk usage, oldest first.
     samples: watch::Receiver<VecDeque<Sample>>,
     _sampling: AbortOnDropHandle<()>,
 }
@@ -82,7 +82,7 @@ impl DiskHistory {
 }
 
 impl Sample {
-    /// `None` for a state in memory.
+    /// Samples the disk usage. Returns `None` if the state is kept in memory.
     async fn take(replica: &Replica) -> Option<Self> {
         let (disk, replica) = (replica.disk()?, replica.clone());
         let state_bytes = tokio::task::spawn_blocking(move || replica.state_bytes()).await.ok()?;
@@ -90,7 +90,8 @@ impl Sample {
     }
 }
 
-/// For each window, the change since the newest sample that is at least that old, or else since the oldest one.
+/// Returns the growth of disk usage in each window, measured from the newest sample that is at least that old, or else
+/// from the oldest one.
 fn growth(samples: &VecDeque<Sample>, now: &Sample) -> Vec<Growth> {
     let since = |window: Duration| samples.iter().rfind(|sample| now.at - sample.at >= window).or(samples.front());
     let change = |then: &Sample| {

@@ -51,7 +51,7 @@ pub async fn dry_run(
     expect_type(&headers, "application/json")?;
     let (bytes, _room) = context.read_large(&headers, body, MAX_BODY_BYTES).await?;
     let turn = context.dry_runs.clone().acquire_owned().await.map_err(failed)?;
-    // The permit goes with the work, which continues if the client hangs up.
+    // The permit moves into the closure, because the dry run continues if the client disconnects.
     let shared = context.clone();
     let work = move || {
         let _turn = turn;
@@ -69,7 +69,7 @@ pub async fn dry_run(
     Ok(Json(answer))
 }
 
-/// Also returns the rules that this cloud would have to learn first.
+/// Executes a dry run. Also returns the rules version that this cloud would have to learn first, if any.
 fn judge(context: &Context, caller: &Caller, request: DryRunRequest) -> Result<(DryRunAnswer, Option<u32>), Problem> {
     if request.changes.len() > MAX_CHANGES {
         return Err(Problem::new(
@@ -85,7 +85,7 @@ fn judge(context: &Context, caller: &Caller, request: DryRunRequest) -> Result<(
     let (mut changes, mut unlearnt) = (Vec::new(), None);
     for operations in request.changes {
         let content = event(key, after, operations)?;
-        // Reading it back makes each spec canonical, as the register sees it.
+        // Parsing the encoded change makes each spec canonical, as the register sees it.
         changes.push(Change::read(&content).map_err(Problem::invalid)?);
         unlearnt = unlearnt.max(replica.read(|view| view.state.unlearnt_rules(view.records, &content))?);
     }
@@ -104,7 +104,7 @@ fn judge(context: &Context, caller: &Caller, request: DryRunRequest) -> Result<(
     Ok((answer, unlearnt))
 }
 
-/// The key to judge the changes by.
+/// Returns the public key that the dry run treats as the author of the changes.
 fn author(context: &Context, caller: &Caller, named: Option<PublicKey>) -> Result<PublicKey, Problem> {
     let forbidden = |detail: String| Problem::new(Code::Forbidden, detail);
     match (caller, named) {
@@ -130,7 +130,7 @@ fn author(context: &Context, caller: &Caller, named: Option<PublicKey>) -> Resul
     }
 }
 
-/// The event that would carry a change.
+/// Builds the event that would carry a change, and checks its size.
 fn event(key: PublicKey, after: u64, operations: Vec<Operation>) -> Result<Content, Problem> {
     let (nonce, roots, why) = (RequestId([0; 16]), Vec::new(), String::new());
     let content = Change { after, key, nonce, operations, roots, why }.content();
@@ -143,7 +143,8 @@ fn event(key: PublicKey, after: u64, operations: Vec<Operation>) -> Result<Conte
     Ok(content)
 }
 
-/// The refusal of each change by this node's state, or `None` if it would be accepted.
+/// Executes changes on a scratch copy of this node's state. Returns each one's rejection, or `None` if it would be
+/// accepted.
 pub(super) fn execute(
     replica: &Replica,
     changes: &[Change],

@@ -35,10 +35,9 @@ use tercet_core::tenants::{Tenant, TenantSignature};
 use tercet_core::transparency::Paths;
 use utoipa::IntoParams;
 
-/// The largest body of a single submission: a payload in base64, or JSON with every character
-/// escaped, and everything around it.
+/// The largest body of a single submission. It fits a payload in base64 or in escaped JSON, plus the other fields.
 pub const MAX_SUBMIT_BODY_BYTES: usize = 2 * MAX_PAYLOAD_BYTES + (64 << 10);
-/// The largest body of a question about levels.
+/// The largest body of a query for the levels of events.
 pub const MAX_LEVELS_BODY_BYTES: usize = 1 << 20;
 /// The tenant's signature of a CloudEvent, as JSON.
 pub const SIGNATURE: &str = "tercet-signature";
@@ -133,14 +132,15 @@ pub async fn submit(
     drop(room);
     pass.committed(&context.api.replica)?;
     let waited = wait_for_level(&context, &stopping, (receipt.tag, Some(receipt.content_hash)), search).await;
-    // The event is committed, so a refusal to wait is no answer: the receipt tells the level that it had then.
+    // The event is committed already, so a refusal to wait is not an error. The receipt then reports the level at
+    // commit time.
     receipt.level = waited.ok().flatten().unwrap_or(receipt.level);
     let status = if receipt.new { StatusCode::CREATED } else { StatusCode::OK };
     let location = [(header::LOCATION, location(&tenant, spelled.key()))];
     Ok((status, location, Json(view::receipt(&tenant, spelled.key(), receipt))).into_response())
 }
 
-/// Where an event is read.
+/// Returns the URL path of an event, for the `Location` header.
 fn location(tenant: &TenantId, key: &EventKey) -> String {
     let mut url = Url::parse("https://node").expect("it is one");
     let path = ["v1", "tenants", tenant.as_str(), "events", key.id()];
@@ -151,7 +151,7 @@ fn location(tenant: &TenantId, key: &EventKey) -> String {
     url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()))
 }
 
-/// Content and signature from whichever form the headers declare.
+/// Parses an event's content and signature, in the format that the headers declare.
 pub fn read_event(
     tenant: &TenantId,
     headers: &HeaderMap,
@@ -288,7 +288,7 @@ pub async fn get(
     }
 }
 
-/// An event as it was asked for.
+/// An event in the representation that the client asked for.
 enum Shown {
     Whole(Box<Event>),
     CloudEvent(Form, Box<Content>, Level),
@@ -344,7 +344,7 @@ pub async fn levels(
         request.events.into_iter().map(|asked| Ok((EventKey::new(asked.source, asked.id)?, asked.content_hash)));
     let asked = asked.collect::<Result<Vec<_>, Problem>>()?;
     let mut levels = Vec::with_capacity(asked.len());
-    // In runs, so that applying is never held up for long.
+    // The state lock is released after each chunk, so that `apply` is never blocked for long.
     for run in asked.chunks(super::listing::READ_RUN) {
         let found = context.api.replica.read(|view| {
             let level = |(key, content): &(EventKey, Option<Hash>)| match view.state.tag(&tenant, key) {

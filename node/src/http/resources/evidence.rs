@@ -69,7 +69,8 @@ pub async fn get(
 ) -> Result<Response, Problem> {
     let held = context.api.replica.read(|view| view.state.evidence(view.records))?;
     match held.into_iter().find(|evidence| evidence.id() == id) {
-        // Votes on a role name its tenant and holder in clear text. That this evidence exists is no secret.
+        // Lease votes name the tenant and the holder in clear text, so only the tenant's viewers may download this
+        // evidence. Its existence is not secret.
         Some(Evidence { lie: Lie::DoubleLeaseVote(vote, _), .. })
             if !caller.may(&vote.vote.claim.tenant, Right::Viewer) =>
         {

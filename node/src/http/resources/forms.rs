@@ -20,9 +20,9 @@ use tercet_core::tenants::Tenant;
 pub const JSON: &str = "application/json";
 pub const STRUCTURED: &str = "application/cloudevents+json";
 pub const BATCH: &str = "application/cloudevents-batch+json";
-/// Asks for the binary form where the event's own type would be taken for ours, as with JSON.
+/// The media type that requests binary mode when the event's own content type is also one of the API's, such as JSON.
 const BINARY: &str = "application/cloudevents;mode=binary";
-/// The level that an event has beside its content.
+/// The response header that carries the event's level.
 const LEVEL: HeaderName = HeaderName::from_static("tercet-level");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Form {
     Binary,
 }
 
-/// The form of one event that `Accept` wants most. `own` is the event's content type, which its binary form has.
+/// Returns the form of an event that `Accept` prefers. `own` is the event's content type, which its binary form has.
 pub fn choose(headers: &HeaderMap, own: &str) -> Result<Form, Problem> {
     let offers = [
         (Form::Whole, JSON),
@@ -46,7 +46,7 @@ pub fn choose(headers: &HeaderMap, own: &str) -> Result<Form, Problem> {
     choose_among(headers, &offers)
 }
 
-/// Of forms that are wanted alike, the first.
+/// Returns the offered form that `Accept` prefers. The earlier offer wins a tie.
 pub fn choose_among(headers: &HeaderMap, offers: &[(Form, &str)]) -> Result<Form, Problem> {
     let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accepted: Vec<&str> = values.flat_map(|value| value.split(',')).collect();
@@ -67,7 +67,8 @@ pub fn choose_among(headers: &HeaderMap, offers: &[(Form, &str)]) -> Result<Form
     })
 }
 
-/// How much a media type is wanted, in thousandths: the most specific range that covers it says so (RFC 9110, section 12.5.1).
+/// Returns a media type's quality value in thousandths, taken from the most specific range that matches it (RFC 9110,
+/// section 12.5.1).
 fn quality(accepted: &[&str], media_type: &str) -> u32 {
     let (essence, mode) = split(media_type);
     let (kind, _) = essence.split_once('/').unwrap_or_default();
@@ -82,12 +83,12 @@ fn quality(accepted: &[&str], media_type: &str) -> u32 {
         let quality = parameter(range, "q").map_or(1.0, |text| text.parse::<f32>().unwrap_or_default());
         Some((specific, (quality.clamp(0.0, 1.0) * 1000.0) as u32))
     };
-    // Nobody who accepts anything means to be answered in a mode.
+    // A wildcard range never selects a media type that has a `mode` parameter.
     let ranges = accepted.iter().filter_map(covers).filter(|(specific, _)| *specific == 3 || mode.is_none());
     ranges.max().map_or(0, |(_, quality)| quality)
 }
 
-/// A media type without its parameters, and its mode.
+/// Splits a media type into its `type/subtype` and its `mode` parameter.
 fn split(media_type: &str) -> (String, Option<String>) {
     let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     (essence, parameter(media_type, "mode").map(str::to_ascii_lowercase))
@@ -98,7 +99,7 @@ fn parameter<'a>(range: &'a str, wanted: &str) -> Option<&'a str> {
     parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
 }
 
-/// Shows an event in a form of CloudEvents.
+/// Renders an event as a CloudEvent in the given mode.
 pub fn show(form: Form, content: &Content, level: Level) -> Result<Response, Problem> {
     let level = [(LEVEL, HeaderValue::from_static(level_name(level)))];
     let none = || {
@@ -118,8 +119,8 @@ fn batch(events: &[Vec<u8>]) -> Vec<u8> {
     [b"[", events.join(&b',').as_slice(), b"]"].concat()
 }
 
-/// The events of a page as a batch, as many as fit. The header `Link` names the next page, which may be there though this one is empty: events of
-/// the plain form are left out.
+/// Renders as many of a page's events as fit into a CloudEvents batch. The `Link` header names the next page. Plain
+/// events are omitted, so an empty batch may still have a next page.
 pub async fn show_page(context: &Context, tenant: &Tenant, page: EventPage, search: &str) -> Result<Response, Problem> {
     let (mut events, mut bytes, mut next) = (Vec::new(), 0, page.next);
     let mut last = None;
@@ -148,8 +149,9 @@ pub async fn show_page(context: &Context, tenant: &Tenant, page: EventPage, sear
     Ok(answer)
 }
 
-/// The structured form. An attribute that is the text of a boolean or an integer is given as that: so they come out as they came in, and
-/// CloudEvents take either for the same. Those that the specification and its documented extensions call strings stay strings.
+/// Renders an event in the structured mode of CloudEvents. An attribute whose text is a boolean or an integer is
+/// written as that JSON type, so it round-trips; CloudEvents treats both spellings as equal. Attributes that the
+/// specification or its documented extensions define as strings stay strings.
 pub fn structured(content: &Content) -> Option<Vec<u8>> {
     let text = cloudevents::to_structured(content)?;
     let Ok(Json::Object(members)) = canonical::parse(&text) else { return None };

@@ -29,12 +29,12 @@ pub async fn livez() -> Json<Live> {
     Json(Live { status: "ok".to_owned() })
 }
 
-/// The check that concerns the cloud's word, not the node's health.
+/// The name of the check that says whether the cloud may sign. A node stays healthy when it fails.
 pub const SIGNING: &str = "signing";
-/// How it begins while others hold more of this cloud's log than it has.
+/// The prefix of the signing check's detail while other clouds hold more of this cloud's log than it does.
 pub const REFUSING: &str = "refusing to sign";
 
-/// Why a node that is ready is `degraded` all the same.
+/// The reason given for a node that is ready but `degraded`, because its cloud cannot reach a quorum.
 pub const CUT_OFF: &str = "this cloud cannot reach a quorum of clouds, so it finalizes nothing and its reads may be stale; check that \
                            the other clouds run and that their `peer_addr` is reachable";
 
@@ -60,7 +60,7 @@ const CLOUD_WAITS: &str = "this cloud was renewed: it is waiting for all other c
 const HISTORY_WAITS: &str = "this cloud was renewed: it is fetching accounts and tenants from the other clouds";
 const LEADER_WAITS: &str = "no leader: a majority of this cloud's nodes is needed";
 
-/// What a replica lacks for its part, as far as it knows by itself.
+/// Returns the reason why a replica cannot serve yet, judged from its local state only.
 pub fn waits_for(replica: &Replica) -> Option<String> {
     if !replica.takes_part() {
         return Some(replica.missed_renewal().unwrap_or_else(|| member_waits(&replica.unheard())));
@@ -71,7 +71,7 @@ pub fn waits_for(replica: &Replica) -> Option<String> {
     replica.read(|view| renewal_waits(&view)).ok().flatten().map(Into::into)
 }
 
-/// What a renewed cloud needs before it can serve. Without the register it would refuse every account.
+/// Returns the reason why a renewed cloud cannot serve yet. Without the register it would refuse every account.
 fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     if view.state.is_recovering() {
         return Ok(Some(CLOUD_WAITS));
@@ -84,7 +84,8 @@ fn leader_waits(replica: &Replica) -> String {
     replica.missed_renewal().unwrap_or_else(|| LEADER_WAITS.into())
 }
 
-/// A node with an empty log cannot know whether its cloud is new or its disk was lost: it asks all others first.
+/// Explains why a node has not joined its Raft group. A node with an empty log cannot tell a new cloud from a lost
+/// disk, so it waits for the `unheard` members.
 fn member_waits(unheard: &[NodeId]) -> String {
     let lost = "if most nodes of this cloud lost their disks, see `tercetd renew --help`";
     if unheard.is_empty() {
@@ -99,7 +100,7 @@ fn member_waits(unheard: &[NodeId]) -> String {
 async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let replica = &context.api.replica;
     let is_leader = replica.leadership().borrow().is_leader;
-    // A leader that is cut off still believes in itself; only its followers can tell.
+    // A partitioned leader still believes that it leads, so its leadership is confirmed with a majority.
     let has_quorum = !is_leader || matches!(timeout(QUORUM_TIMEOUT, replica.linearize()).await, Ok(Ok(_)));
     let leader = replica.leader().filter(|_| has_quorum);
     let takes_part = replica.takes_part();
@@ -154,7 +155,7 @@ pub async fn health(
     State(context): State<Arc<Context>>,
     RawQuery(query): RawQuery,
 ) -> Result<(StatusCode, Json<HealthWithVerdict>), Problem> {
-    // A cloud that may not sign still serves: what it holds can be read, and its operator is needed.
+    // The signing check is ignored here. A cloud that may not sign still serves reads and its operator's requests.
     let wrong = checks(&context).await?.into_iter().find(|check| !check.ok && check.name != SIGNING);
     let why = match wrong {
         Some(check) => Some(check.detail),
@@ -188,7 +189,7 @@ pub async fn health(
     ))
 }
 
-/// Probes ignore unknown parameters, and accept a flag without a value.
+/// Whether a query string sets a flag. Health probes ignore unknown parameters, and accept a flag without a value.
 pub(super) fn has_flag(query: Option<&str>, flag: &str) -> bool {
     let mut pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.any(|(name, value)| name == flag && value != "false")

@@ -29,9 +29,9 @@ use tercet_core::leases::{self, Asked, Grant};
 use tercet_core::rejection::{Code, Rejection};
 use utoipa::IntoParams;
 
-/// The largest body: a grant in base64 and everything around it.
+/// The largest request body, which fits a grant in base64 plus the other fields.
 pub const MAX_LEASE_BODY_BYTES: usize = 16 << 10;
-/// The most changes of one answer, and how many there are without a limit.
+/// The maximum number of history entries in one response, and the default limit.
 pub const MAX_CHANGES: u64 = leases::MAX_HISTORY;
 const DEFAULT_CHANGES: u64 = 50;
 
@@ -61,7 +61,7 @@ struct HolderLabels {
     holder: String,
 }
 
-/// The most leases that are measured; the rest is in `/v1`.
+/// The maximum number of leases that have metrics. The others are visible only through `/v1`.
 const MAX_MEASURED: usize = 1_000;
 
 fn measure(registry: &mut Registry) -> Measure {
@@ -77,7 +77,7 @@ fn measure(registry: &mut Registry) -> Measure {
     registry.register("lease_held", "1 while this cloud knows of a holder whose lease has not ended", held.clone());
     Box::new(move |context| {
         let replica = &context.api.replica;
-        // Former holders and deleted roles have no series.
+        // All series are rebuilt, so that former holders and deleted roles disappear from the metrics.
         [&transitions, &vacant, &held].into_iter().for_each(Family::clear);
         vacant_seconds.clear();
         tokens.clear();
@@ -86,7 +86,7 @@ fn measure(registry: &mut Registry) -> Measure {
             let tenants = view.state.tenants().into_iter();
             Ok(tenants.map(|tenant| tenant.id.clone()).collect::<Vec<_>>())
         })?;
-        // One tenant at a time, so that applying is never held up for long.
+        // The state lock is released after each tenant, so that `apply` is never blocked for long.
         for tenant in tenants {
             let (leases, now) = replica.read(|view| Ok((view.state.leases(view.records, &tenant)?, view.now)))?;
             for lease in leases.into_iter().take(left) {
@@ -210,7 +210,7 @@ pub async fn put(
 ) -> Result<Json<Answer>, Problem> {
     let request: LeaseRequest = read_json(&headers, body, MAX_LEASE_BODY_BYTES).await?;
     let spec = request.spec(tenant.clone(), name.clone());
-    // What somebody says about themselves counts only where no account speaks.
+    // The request's unverified `by` is used only if the token belongs to no account.
     let by = caller.account(&context)?.map(|account| account.to_string()).or(request.by);
     let asked = Asked { by, why: request.why, at: context.api.env.wall.now() };
     asked.check().map_err(Problem::invalid)?;

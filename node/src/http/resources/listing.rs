@@ -27,17 +27,17 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 use utoipa::IntoParams;
 
-/// How many events a page has if nothing is asked.
+/// The page size if the request sets no limit.
 const DEFAULT_PAGE: usize = 100;
 /// How many records are read under one lock of the applied state.
 pub const READ_RUN: usize = 32;
-/// How many are looked at in one turn without a lock.
+/// How many records a scan reads in one turn when it skips SEALED events without the state lock.
 const LOOK_RUN: usize = 256;
 /// The most records that one request looks at while it searches for a level.
 const MAX_SCANNED: usize = 20_000;
-/// After so much reading, walks rest for as long as they read, if anything was applied meanwhile.
+/// After scans have read for this long, they pause for an equal time if any entry was applied meanwhile.
 const REST_AFTER: Duration = Duration::from_millis(4);
-/// The most stretches of one tenant's listing that are known to be SEALED.
+/// The maximum number of SEALED ranges that are cached for one tenant.
 const MAX_STRETCHES: usize = 1024;
 
 /// `?after=&limit=&level=`.
@@ -92,7 +92,7 @@ pub async fn list(
     }
 }
 
-/// Of rows that are one more than fits if there is a next page.
+/// Builds a page from up to `limit + 1` rows. The extra row only shows that there is a next page.
 fn page(mut rows: Vec<(u64, EventRecord)>, tenant: &Tenant, limit: usize) -> EventPage {
     let more = rows.len() > limit;
     rows.truncate(limit);
@@ -160,14 +160,14 @@ async fn find(
     Ok(EventPage { next: Some(after), ..page(found, tenant, limit) })
 }
 
-/// What all walks through listings share: their turn, and what they learned.
+/// The state that all scans of event lists share: the lock by which they take turns, and the cached SEALED ranges.
 #[derive(Default)]
 pub struct Walks {
     turn: tokio::sync::Mutex<Effort>,
     sealed: Mutex<BTreeMap<TenantId, Stretches>>,
 }
 
-/// Reading since the last rest, and what was applied then.
+/// The time that scans have spent reading since their last pause, and the applied index at that pause.
 #[derive(Default)]
 struct Effort {
     spent: Duration,
@@ -186,7 +186,8 @@ impl Walks {
         self.take_turn(replica, || replica.read(|view| view.state.events(view.records, tenant, after, limit))).await
     }
 
-    /// Where those end that follow and are SEALED, as far as is known or soon found out. Nobody waits for a lock meanwhile.
+    /// Skips the SEALED events that follow `after`, and returns the position of the last one. It uses the cache or one
+    /// short scan, and does not take the state lock.
     async fn pass_sealed(&self, replica: &Replica, tenant: &TenantId, after: u64) -> Result<u64, Broken> {
         let known = self.sealed().get(tenant).map_or(after, |known| known.skip(after));
         if known > after {
@@ -200,7 +201,7 @@ impl Walks {
         Ok(upto)
     }
 
-    /// Reads when it is this walk's turn: whoever waits for one gets it before the walk that had it last.
+    /// Runs one read of a scan when its turn comes. Turns are FIFO, so a long scan cannot starve the others.
     pub(super) async fn take_turn<R>(
         &self,
         replica: &Replica,
@@ -223,18 +224,18 @@ impl Walks {
     }
 
     fn sealed(&self) -> MutexGuard<'_, BTreeMap<TenantId, Stretches>> {
-        // Nothing panics while it is held.
+        // No code panics while it holds this lock, so poisoning is ignored.
         self.sealed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Stretches of one tenant's listing in which every event is SEALED, and stays so: behind which position each begins, and the
-/// last one in it. They do not touch.
+/// The ranges of one tenant's event list in which every event is SEALED, which is permanent. Each entry maps the
+/// position before a range to its last position. Ranges neither overlap nor touch.
 #[derive(Default)]
 struct Stretches(BTreeMap<u64, u64>);
 
 impl Stretches {
-    /// Where to go on behind a position.
+    /// Returns the end of the SEALED range that follows `after`, or `after` itself if none is known.
     fn skip(&self, after: u64) -> u64 {
         self.0.range(..=after).next_back().map_or(after, |(_, upto)| after.max(*upto))
     }

@@ -29,7 +29,7 @@ use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, SERVICE};
 use tercet_core::services::{DeviceId, PlacementSpec};
 
 const MAX_QUERY_BYTES: usize = 1 << 10;
-/// JSON needs six bytes for a control character.
+/// The largest upload of a log page. JSON needs six bytes to escape a control character.
 const MAX_UPLOAD_BYTES: usize = 8 * MAX_PAGE_BYTES;
 /// A device can be asked for a day after the service left it, within this many versions of the placement.
 const FORMER_MS: u64 = 24 * 3_600_000;
@@ -80,7 +80,8 @@ pub async fn read(
         let detail = format!("service {service} is not on device {device}, and was not there within the last day");
         return Err(Problem::new(Code::NotFound, detail));
     }
-    // Logs are read most when a device has died, and it should not delay those of the others.
+    // A stale device fails at once. Logs are read most when a device has died, and it must not delay the other devices'
+    // logs.
     let fleet = context.api.replica.read(|view| around_device(view.records, device))?;
     if matches!(Reports::of(&context.api.replica, &fleet)?.status(device), None | Some(Status::Stale)) {
         return Err(no_answer(&context, device));

@@ -24,7 +24,7 @@ use tercet_core::rejection::Code;
 /// The largest request: a full member list and a signer set.
 const MAX_BODY_BYTES: usize = 512 << 10;
 
-/// What only administrators may do here.
+/// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "see or change a cloud's members";
 
 pub fn routes() -> Routes {
@@ -117,7 +117,8 @@ pub async fn transfer(
     Ok(Json(CloudLeader::new(Some(leader.ok_or(ProposeError::OutcomeUnknown)?))))
 }
 
-/// Tells clients which member lists this node holds. A joining node sends them elsewhere, because it would answer from an empty state.
+/// Adds the versions of this node's member lists to each response. A joining node redirects clients to other nodes with
+/// a retryable error, because it would answer from an empty state.
 pub async fn announce(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let mut response = if context.api.replica.is_joining() && request.uri().path() != "/livez" {
         let problem = Problem::new(Code::NoLeader, JOINING).with("node", context.api.node.as_str());

@@ -27,14 +27,14 @@ const OPENMETRICS: &str = "application/openmetrics-text";
 const OPENMETRICS_ANSWER: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A whole number that may fall.
+/// An integer gauge.
 pub type Number = Gauge<u64, AtomicU64>;
 pub type Seconds = Gauge<f64, AtomicU64>;
 
-/// Reads anew what a domain registered.
+/// A callback that refreshes a domain's metrics before a scrape.
 pub type Measure = Box<dyn Fn(&Context) -> Result<(), Problem> + Send + Sync>;
 
-/// What concerns one cloud.
+/// The labels of a series about one cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct CloudLabels {
     pub cloud: String,
@@ -73,7 +73,8 @@ impl Metrics {
     }
 }
 
-/// Counts every request by its route, not its path, and by methods that HTTP defines: strangers make no new series.
+/// Counts every request by its route pattern and its standard HTTP method. Raw paths and custom methods are never
+/// labels, so unauthenticated clients cannot create new series.
 pub async fn count(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let started = tokio::time::Instant::now();
     let route = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str).to_owned();
@@ -132,10 +133,12 @@ fn is_visible(line: &str, caller: Option<&Caller>) -> bool {
     caller.zip(tenant).is_some_and(|(caller, tenant)| caller.may(&tenant, Right::Viewer))
 }
 
-/// Names from before units were seconds, which Prometheus asks for. They stay in OpenMetrics, which its server scrapes, for dashboards.
+/// Legacy metrics whose unit is not seconds, as Prometheus conventions require. They are served only in the OpenMetrics
+/// format, which the Prometheus server scrapes, so that existing dashboards keep working.
 const FORMER: [&str; 2] = ["tercet_certificate_days_left", "tercet_lease_vacant_ms"];
 
-/// Where the two forms differ: a counter is described under the name that its samples have.
+/// Converts OpenMetrics text to the Prometheus text format, in which a counter's HELP and TYPE lines use the name of
+/// its samples.
 fn in_prometheus_form(openmetrics: &str) -> String {
     let mut out = String::with_capacity(openmetrics.len());
     let mut help = None;

@@ -14,7 +14,7 @@ use tercet_api::notifications::{Receiver, Receivers, TestResult};
 use tercet_api::schemas::Name;
 use tercet_core::rejection::Code;
 
-/// What only administrators may do here.
+/// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "manage receivers";
 
 pub fn routes() -> Routes {

@@ -106,7 +106,7 @@ pub struct AfterSearch {
 }
 
 impl AfterSearch {
-    /// The names of the next objects that are there and shown, and the last of them if more may follow.
+    /// Returns the names of the next existing objects that `shows` accepts, and the last name if more may follow.
     pub fn page(
         self,
         context: &Context,
@@ -202,7 +202,7 @@ pub async fn submit_with(
     }
     let change = read_change(request.change)?;
     let content = change.content();
-    // Reading it back makes each spec canonical, as the register sees it.
+    // Parsing the encoded change makes each spec canonical, as the register sees it.
     let change = Change::read(&content).map_err(Problem::invalid)?;
     let id: Hash = content.key.id().parse().map_err(Problem::from)?;
     let secrets = request.secrets.iter().map(|it| (secret_content(&it.secret.0), it.signature.clone()));
@@ -290,7 +290,7 @@ pub async fn list(
     let limit = page_size(search.limit)?;
     let mut after = search.after.as_deref().map(read_name).transpose()?;
     let (mut found, mut whys) = (Vec::new(), Whys::new());
-    // One object more than the limit tells whether there is a next page, without counting hidden or deleted ones.
+    // Reading one object beyond the limit shows whether there is a next page. Hidden and deleted objects do not count.
     loop {
         let (is_last, height) = context.api.replica.read(|view| {
             let page = register::objects(view.records, search.kind.as_deref(), after.as_ref(), limit + 1)?;
@@ -361,7 +361,7 @@ pub async fn history(
     if found.objects.is_empty() { Err(unknown(&id)) } else { Ok(Json(found)) }
 }
 
-/// What somebody may not see is not there for them.
+/// Refuses an object that the caller may not see, with the same error as for one that does not exist.
 pub fn expect_seen(context: &Context, caller: &Caller, id: ObjectId) -> Result<ObjectId, Problem> {
     let is_seen = context.api.replica.read(|view| sees(&view, caller, &id))?;
     if is_seen || caller.is_enrolled(context, &id)? { Ok(id) } else { Err(unknown(&id)) }
@@ -396,7 +396,8 @@ pub fn height(view: &View<'_>) -> u64 {
     view.state.register().head().results.height
 }
 
-/// Why changes were made: one change may have made a whole page of objects, and is large then.
+/// Caches the reason (`why`) of each change. One large change may have written a whole page of objects, and is read
+/// only once.
 pub type Whys = BTreeMap<Hash, Option<String>>;
 
 pub fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) -> Result<Shown, Broken> {
@@ -419,7 +420,7 @@ pub fn shown(view: &View<'_>, whys: &mut Whys, id: &ObjectId, object: Object) ->
     })
 }
 
-/// Answers once a change was executed, or when time is over.
+/// Waits until a change has been executed or the deadline passes, and returns its status.
 pub async fn wait(
     context: &Context,
     stopping: &Stopping,
@@ -429,7 +430,7 @@ pub async fn wait(
     wait_as(context, None, stopping, id, deadline).await
 }
 
-/// `caller` is `None` for the request that submitted the change.
+/// Waits for a change on behalf of `caller`, which is `None` for the request that submitted the change.
 async fn wait_as(
     context: &Context,
     caller: Option<&Caller>,

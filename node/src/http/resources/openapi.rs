@@ -13,7 +13,7 @@ use tercet_api::schemas::texts;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::{Modify, OpenApi};
 
-/// It never changes while a node runs.
+/// The serialized OpenAPI document. It is built once, since it never changes while a node runs.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     // The paths stay text. A `Value` would sort each response's media types, and generated clients expect the first one.
     let text = document().to_json().expect("it has string keys");
@@ -40,7 +40,8 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
 )]
 struct Frame;
 
-/// The bearer token, needed wherever a route does not say otherwise, and the texts that parameters refer to.
+/// Adds the document's shared parts: the bearer token, which every route needs by default, and the texts that
+/// parameters refer to.
 struct Common;
 
 impl Modify for Common {

@@ -34,13 +34,13 @@ use tercet_core::rejection::Code;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
-/// The most requests that wait for messages at one node, and streams of them.
+/// The maximum number of long polls and streams that wait for messages at one node.
 pub const MAX_CONSUMERS: usize = 512;
 const DEFAULT_PEEK: usize = 100;
 const QUEUES_PER_PAGE: usize = 1_000;
-/// So long the home is asked for its figures, until those of this cloud will do.
+/// How long to wait for statistics from a queue's home cloud before using this cloud's own.
 const COUNTING: Duration = Duration::from_secs(2);
-/// So long this node may lag behind the one that said that a queue is declared.
+/// How long to wait for an unknown queue to appear. This node may lag behind the node that confirmed its declaration.
 const DECLARING: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Routes {
@@ -55,7 +55,7 @@ pub fn routes() -> Routes {
     .measure(measure)
 }
 
-/// Metrics need no token, so they name no queue.
+/// Registers the queue metrics. `/metrics` needs no token, so they name no queue.
 fn measure(registry: &mut Registry) -> Measure {
     let messages = Family::<[(&str, &str); 1], Number>::default();
     registry.register("queue_messages", "Messages by stage, in the queues that this cloud delivers", messages.clone());
@@ -93,7 +93,7 @@ pub async fn list(
     Search(search): Search<AfterSearch>,
 ) -> Result<Json<Queues>, Problem> {
     let (names, next) = search.page_of(QUEUES_PER_PAGE, &context, QUEUE, |id| caller.sees(id))?;
-    // Under load, each read waits for the entries that are being applied.
+    // All queues are counted in one read, because under load each read waits for the entries that are being applied.
     let counted = context.api.replica.read(|view| {
         let queues = view.state.queues();
         let count = |name| Some((queues.declared().get(&name)?.clone(), queues.stats(&name, view.now), name));

@@ -8,16 +8,16 @@ use tercet_core::events::Receipt;
 use tercet_core::ids::{EventKey, Hash, TenantId};
 use tercet_core::rejection::Rejection;
 
-/// What is kept of a content that is submitted, to know the same event again.
+/// The parts of a submitted content that are needed to recognize a resubmission with another spelling of `time`.
 pub struct Spelled {
     tenant: TenantId,
     key: EventKey,
-    /// The hash that all spellings of its time lead to; `None` for events without one.
+    /// The content's hash with `time` normalized, or `None` if the event has no `time`.
     settled: Option<Hash>,
 }
 
 impl Spelled {
-    /// `hash` is that of the content as it came.
+    /// `hash` is the hash of the content as it was submitted.
     pub fn new(content: &Content, hash: Hash) -> Self {
         let has_time = content.attributes.iter().any(|(name, _)| name == "time");
         let settled = has_time.then(|| content.settled().map_or(hash, |settled| settled.hash()));
@@ -28,7 +28,8 @@ impl Spelled {
         &self.key
     }
 
-    /// The answer to the submission: a refusal for another content under this id stands, unless it is the same event.
+    /// Returns the submission's result. An `IdReuse` rejection becomes a duplicate's receipt if the stored event
+    /// differs only in the spelling of `time`.
     pub fn answer(&self, context: &Context, answer: Result<Receipt, Rejection>) -> Result<Receipt, Problem> {
         let (refusal, settled) = match (answer, self.settled) {
             (Err(refusal @ Rejection::IdReuse { .. }), Some(settled)) => (refusal, settled),
@@ -44,7 +45,7 @@ impl Spelled {
             let (hash, origin_cloud) = (body.envelope.hash(&content_hash), body.envelope.origin_cloud.clone());
             Ok(Some(Receipt { tag, content_hash, new: false, origin_cloud, hash, level }))
         })?;
-        // A node that lags does not know the event yet, and refuses; the next try finds it.
+        // A lagging node does not have the stored event yet, so the rejection stands. A retry will find the event.
         known.ok_or_else(|| refusal.into())
     }
 }

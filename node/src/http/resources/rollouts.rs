@@ -99,7 +99,8 @@ fn is_move_due(context: &Context, name: &str, fleet: &Fleet, wanted: u8) -> Resu
     Ok((has_other_size || is_drained) && !is_stuck)
 }
 
-/// Endpoints follow a replica's stage in a change of their own, and it does not serve before that.
+/// Whether a replica still lacks its endpoint in one of the service's routes. A separate change adds the endpoint after
+/// the replica's stage changes, and the replica gets no traffic until then.
 fn lacks_endpoint(traffic: &Traffic, fleet: &Fleet, service: &str, device: &DeviceId) -> bool {
     let mut routes = traffic.routes.iter().filter(|(_, route)| route.service.as_deref() == Some(service));
     let is_listed =

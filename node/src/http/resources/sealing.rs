@@ -26,7 +26,7 @@ use tercet_core::services::kind::DEVICE;
 use tercet_sealing::{PrivateKey, Subject};
 
 const MAX_INSTALL_BYTES: usize = 4 << 10;
-/// So many devices are read under one lock.
+/// How many devices are read under one lock of the applied state.
 const DEVICES_AT_ONCE: usize = 256;
 /// How often a node checks that it has its cloud's current key.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ pub fn open_share(context: &Context, secret: &str, version: u64) -> Result<Share
     let Some(share) = opened else {
         check_own_key(context, &certificates(context)?);
         let node = &context.api.node;
-        // Clients try another node after this code, and that one may have the key.
+        // Clients retry on another node after `NoLeader`, and that node may have the key.
         let detail = format!("{node} cannot open its share of secret {secret}; run `tercet secret reshare`");
         return Err(Problem::new(Code::NoLeader, detail));
     };
@@ -107,7 +107,8 @@ fn certificates(context: &Context) -> Result<Vec<SealingKey>, Problem> {
     Ok(genesis.clouds().filter_map(newest).collect())
 }
 
-/// A node that was down during a rotation, or was renewed since, learns of it only from the register. This ends with the API.
+/// Periodically compares this node's sealing keys with the register, until the API stops. A node that was down during a
+/// key rotation, or was renewed since, has no other way to learn of the rotation.
 pub async fn watch_own_key(context: Weak<Context>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -130,7 +131,8 @@ fn declared_key(context: &Context) -> Option<SealingKey> {
     declared.filter(|key| key.cloud == context.cloud && key.verifies(&context.api.directory.genesis))
 }
 
-/// Secrets keep working while one cloud lacks its key, so only an alert shows that they would not survive the loss of another.
+/// Raises an alert if this node lacks its cloud's sealing key. Secrets keep working while one cloud lacks its key, so
+/// nothing else shows that they would not survive the loss of a second cloud.
 fn check_own_key(context: &Context, certificates: &[SealingKey]) {
     let own = certificates.iter().find(|key| key.cloud == context.cloud);
     let lacks = own.is_some_and(|key| context.sealing.private_key(key.serial()).is_none());
@@ -157,7 +159,7 @@ fn has_keyless_device(context: &Context) -> Result<bool, Broken> {
     }
 }
 
-/// A device without an agent fetches nothing, so it does not count.
+/// Whether a device's agent has no signing key. A device without an agent fetches no secrets, so it does not count.
 fn is_keyless(records: &dyn Records, device: &ObjectId) -> Result<bool, Broken> {
     let Some(agent) = spec::<DeviceDefinition>(records, device)?.and_then(|device| device.agent) else {
         return Ok(false);

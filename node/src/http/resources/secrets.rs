@@ -105,7 +105,8 @@ pub async fn fetch(
             Problem::new(Code::NotFound, detail)
         })?;
         if value.tag().is_some() {
-            // Every cloud can make a MAC, and would collect a second share with it.
+            // Opening a share needs a signature. Every cloud can compute the agent's MAC, and could use it to obtain a
+            // second share.
             if key.is_none() && !mutant!(ShareOpenedForMac) {
                 let detail = format!(
                     "secret {secret} is shared, and the agent of device {device} has no signing key to ask for shares with; \

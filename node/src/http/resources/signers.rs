@@ -22,7 +22,7 @@ const MAX_BODY_BYTES: usize = 16 << 10;
 /// How long the answer to a commit waits for this node's own state to show it.
 const APPLY_WAIT: Duration = Duration::from_secs(2);
 
-/// What only administrators may do here.
+/// The action that the refusal names when the caller is not an administrator.
 const ADMINISTRATION: &str = "see or rotate the cluster's keys";
 
 pub fn routes() -> Routes {

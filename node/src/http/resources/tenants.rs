@@ -22,7 +22,7 @@ use tercet_core::register::{self, change::secret_content};
 use tercet_core::rejection::Code;
 use tercet_core::tenants::{self, Tenant, TenantSpec};
 
-/// The largest body: sixteen keys and everything else take a few KiB.
+/// The largest request body. A tenant with sixteen keys takes a few KiB.
 pub const MAX_TENANT_BODY_BYTES: usize = 16 << 10;
 
 pub fn routes() -> Routes {
@@ -71,12 +71,13 @@ pub async fn put(
     let command = Command::Tenants(tenants::Command::Put(tenant));
     let committed = context.submits.propose(request_id, command).await.map_err(|error| context.refused(error))?;
     committed.reply?;
-    // The client's next request to this node is to find the tenant.
+    // Wait until this node has applied the entry, so that the client's next request here finds the tenant.
     context.applied_up_to(committed.index).await;
     Ok(Json(TenantAnswer { tenant: view }))
 }
 
-/// A token alone must not decide who signs a declared tenant's events. Repeating the declared keys, or this cloud's, changes nothing.
+/// Refuses to replace the keys of a declared tenant, because a bearer token alone must not decide who signs its events.
+/// The request may repeat the declared keys, or the keys that this cloud holds.
 fn keeps_declared_keys(context: &Context, new: &Tenant) -> Result<(), Problem> {
     let id = ObjectId::new("tenant", new.id.as_str());
     let (declared, held) = context.api.replica.read(|view| {

@@ -70,7 +70,7 @@ pub async fn list(
         traffic.to_mut().outages.extend(unheard.map(|peer| (peer.cloud.to_string(), Health::Down)));
     }
     let mut routes = HostRoutes::of(&traffic, committed.height, host.as_deref(), from);
-    // Whoever knows a host's name can ask the DNS as well, so a named host is shown to every account.
+    // Anyone who knows a host's name can query DNS for it, so every account may ask for a host by name.
     if host.is_none() && !administrates {
         routes.hosts.retain(|host| is_own(&host.host));
         if routes.hosts.is_empty() {
@@ -117,7 +117,7 @@ pub fn own_route_versions(
     Ok(versions)
 }
 
-/// Every answer says which cloud is down.
+/// Adds a header to every response that names each cloud that is down.
 pub async fn tell_degraded(State(context): State<Arc<Context>>, mut response: Response) -> Response {
     for cloud in context.down() {
         response.headers_mut().append(DEGRADED_HEADER, HeaderValue::from_str(cloud.as_str()).expect("a plain name"));

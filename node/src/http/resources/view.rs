@@ -24,7 +24,7 @@ pub fn receipt(tenant: &TenantId, key: &EventKey, receipt: events::Receipt) -> R
     }
 }
 
-/// `None` for an event without a body here, which is not listed.
+/// Returns an event's entry in a list, or `None` if this cloud lacks its body. Such an event is not listed.
 pub fn summary(seq: u64, record: &EventRecord, tenant: &Tenant) -> Option<EventSummary> {
     let (_, key) = record.key.as_ref()?;
     Some(EventSummary {
@@ -103,7 +103,8 @@ pub fn event(state: &State, tenant: &Tenant, key: &EventKey, view: EventView) ->
     }
 }
 
-/// A level is never shown beside a content that it is not about.
+/// Returns the content to show for an event. If one content is settled, no other is shown, because the event's level
+/// refers to that one.
 pub fn content_shown(record: &EventRecord, tenant: &Tenant) -> Option<Hash> {
     match &record.settled {
         Some(salted) => plain_content(record, tenant, salted),
@@ -111,7 +112,7 @@ pub fn content_shown(record: &EventRecord, tenant: &Tenant) -> Option<Hash> {
     }
 }
 
-/// The content that a leaf names, if its body is here.
+/// Returns the plain hash of the content with this salted hash, if this cloud has its body.
 fn plain_content(record: &EventRecord, tenant: &Tenant, salted: &Hash) -> Option<Hash> {
     record.contents.iter().find(|content| tenant.secret.salted_content(content) == *salted).copied()
 }

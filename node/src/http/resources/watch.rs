@@ -34,9 +34,9 @@ use utoipa::IntoParams;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
 pub const EVENT_STREAM: &str = "text/event-stream";
-/// How long a stream lasts that only says to come back.
+/// How long a stream stays open when it only tells the client to retry later.
 const HELD: Duration = Duration::from_secs(1);
-/// How often a stream says where it is, which also says that it is alive.
+/// How often a stream sends its current position, which also serves as a keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// `?tenant=`.
@@ -66,12 +66,14 @@ struct Watcher {
     context: Arc<Context>,
     stopping: Stopping,
     tenant: Option<TenantId>,
-    /// The cloud and how the id of its epoch begins. A renewed cloud has a Raft log that begins anew.
+    /// The prefix of event ids: the cloud, and the start of its epoch's id. The epoch is included because a renewed
+    /// cloud starts a new Raft log.
     epoch: String,
-    /// Up to where this watcher has everything.
+    /// The position up to which this watcher has received all facts.
     seen: Seen,
     news: signal::Receiver<()>,
-    /// Ticks at once: whoever loses the stream before the first fact has a place to resume from.
+    /// The keep-alive timer. Its first tick is immediate, so a client that is disconnected before the first fact has a
+    /// position to resume from.
     alive: Interval,
     _permit: OwnedSemaphorePermit,
 }
@@ -100,7 +102,7 @@ pub async fn watch(
     let latest = latest_opening(&context.api.directory.openings, &context.cloud);
     let epoch = latest.map_or_else(String::new, |opening| opening.id(&context.fed).to_string());
     let epoch = format!("{}-{epoch:.8}", context.cloud);
-    // Listening begins before the past is read, so nothing falls in between.
+    // Subscribe before reading past facts, so that no fact is missed in between.
     let news = context.feed.join(&context.api.replica);
     let applied = *context.api.replica.applied().borrow();
     let (seen, reset) = match resume {
@@ -121,28 +123,29 @@ pub async fn watch(
     Ok((headers, Body::from_stream(messages)).into_response())
 }
 
-/// The answer to who may come back later. An `EventSource` does so after a stream that ends, and never after a status other than 200 (HTML
-/// standard, 9.2.3): if a stream is asked for, it is one that says when, and why.
+/// Builds a refusal. A retryable one is sent as a short event stream with the reason and a retry delay, if the client
+/// accepts streams: an `EventSource` reconnects after a stream ends, but never after a status other than 200 (HTML
+/// standard, 9.2.3).
 pub fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if !problem.code.retryable() || !accepted.any(|value| value.contains(EVENT_STREAM)) {
         return problem.into_response();
     }
     let text = Bytes::from(format!(": {}\nretry: {}\n\n", problem.detail, problem.retry_after().as_millis()));
-    // Some come back at once whatever they are told.
+    // The stream is held open briefly, because some clients ignore `retry` and reconnect at once.
     let end = once(sleep(HELD).map(|()| Bytes::new()));
     let headers = [(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-cache")];
     (headers, Body::from_stream(iter([text]).chain(end).map(Ok::<_, Infallible>))).into_response()
 }
 
-/// What a watcher is told that cannot have what happened up to an index.
+/// Builds the `reset` message, which tells a watcher that the facts up to index `upto` are not available.
 fn reset(epoch: &str, upto: u64) -> Bytes {
     let data = Reset { index: upto, reason: "compacted".to_owned() };
     let data = serde_json::to_string(&data).expect("it has string keys");
     format!("event: {RESET}\nid: {epoch}-{upto}\ndata: {data}\n\n").into()
 }
 
-/// The epoch and the place of a message's id.
+/// Parses the `Last-Event-ID` header into an epoch and a position.
 fn last_event_id(headers: &HeaderMap) -> Result<Option<(&str, Seen)>, Problem> {
     let Some(value) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
     let parts = value.to_str().ok().and_then(|text| text.rsplit_once('-'));
@@ -153,7 +156,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<(&str, Seen)>, Problem> {
 }
 
 impl Watcher {
-    /// Some messages, at least one; `None` at the end.
+    /// Waits for at least one message for this watcher. Returns `None` when the stream ends.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             match self.context.feed.next(&self.context.api.replica, self.seen.whole()) {

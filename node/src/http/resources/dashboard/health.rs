@@ -9,7 +9,8 @@ use tercet_core::alerts;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
 
-/// Only a leader has connections to the other clouds, so a follower goes by its leader's `local` alerts.
+/// Returns each cloud's health. Only a leader has connections to the other clouds, so a follower uses its leader's
+/// `local` alerts.
 pub fn clouds(context: &Context, local: &[Alert]) -> Result<BTreeMap<String, CloudHealth>, Broken> {
     let (api, down) = (&context.api, context.down());
     let (is_leader, peers) = (api.replica.leadership().borrow().is_leader, api.federation.peers());

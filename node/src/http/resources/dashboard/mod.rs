@@ -77,7 +77,7 @@ pub async fn summary(State(context): State<Arc<Context>>, caller: Caller) -> Res
     Ok(Json(answer))
 }
 
-/// The status that an administrator's summary has.
+/// Returns the overall status of the cluster, as an administrator's dashboard shows it.
 pub async fn verdict(context: &Arc<Context>) -> Result<SystemStatus, Problem> {
     let administrator = Caller::Administrator(tercet_core::ids::Hash([0; 32]));
     Ok(summary(State(context.clone()), administrator).await?.system_health.status)
@@ -126,7 +126,7 @@ pub async fn devices(
 }
 
 impl RowSearch {
-    /// Names have no capital letters.
+    /// Returns the search text in lower case, because names have no capital letters.
     fn text(&self) -> String {
         self.search.as_deref().unwrap_or_default().trim().to_lowercase()
     }
@@ -144,7 +144,7 @@ fn visible_services<'a>(snapshot: &'a Snapshot, caller: &Caller) -> impl Iterato
     snapshot.services.iter().filter(|(tenant, _)| caller.may(tenant, Right::Viewer)).map(|(_, row)| row)
 }
 
-/// Each with the number of the caller's services on it.
+/// Returns the devices that the caller may see, each with the number of the caller's services on it.
 fn visible_devices<'a>(snapshot: &'a Snapshot, caller: &Caller) -> Vec<(&'a DeviceRow, u64)> {
     let mut hosting = BTreeMap::<&str, u64>::new();
     for device in visible_services(snapshot, caller).flat_map(|service| service.replicas.keys()) {

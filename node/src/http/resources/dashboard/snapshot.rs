@@ -24,19 +24,19 @@ use tercet_core::time::WallMillis;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// A snapshot is reused for this many times as long as it took, so polling takes a bounded share of a core.
+/// A snapshot is reused for this multiple of the time it took to compute, so polling takes a bounded share of a core.
 const REUSE_FACTOR: u32 = 20;
 const MIN_REUSE: Duration = Duration::from_millis(250);
 const MAX_REUSE: Duration = Duration::from_secs(5);
-/// Other tasks get a turn after this many services.
+/// A refresh yields to other tasks after this many services.
 const SERVICES_PER_TURN: usize = 512;
 const ALERT_KINDS: [&str; 3] = [ALERT, ACKNOWLEDGEMENT, SILENCE];
 
 pub struct Snapshot {
     pub measured_at: WallMillis,
-    /// The most urgent first.
+    /// All services, the most urgent first.
     pub services: Vec<(TenantId, ServiceRow)>,
-    /// The most urgent first. Their counts of services are left at 0, because those depend on the caller.
+    /// All devices, the most urgent first. Their service counts are left at 0, because those depend on the caller.
     pub devices: Vec<DeviceRow>,
     /// The alerts that two clouds agree on.
     pub alerts: Arc<[Alert]>,
@@ -47,7 +47,7 @@ pub struct Snapshots(Mutex<Option<Cache>>);
 
 struct Cache {
     objects: ObjectCache,
-    /// By placed service: its diversity score, and the requirements that it does not meet.
+    /// The diversity score and the unmet requirements of each placed service.
     judged: BTreeMap<String, (u32, Vec<String>)>,
     alerts: Arc<[Alert]>,
     latest: Option<(Instant, Arc<Snapshot>)>,
@@ -56,10 +56,10 @@ struct Cache {
 /// The latest snapshot, or a new one if that is too old.
 pub async fn current(context: &Arc<Context>) -> Result<Arc<Snapshot>, Problem> {
     let context = context.clone();
-    // In a task of its own: a caller that hangs up must not leave the cache half updated.
+    // The refresh runs in its own task, so that a caller that disconnects cannot leave the cache half updated.
     let task = tokio::spawn(async move {
         let mut slot = context.dashboard.0.lock().await;
-        // It is put back only on success, so the next request starts afresh after an error.
+        // The cache is put back only on success, so the next request starts afresh after an error.
         let mut cache = slot.take().unwrap_or_else(Cache::new);
         let snapshot = match cache.latest.clone().filter(|(until, _)| Instant::now() < *until) {
             Some((_, snapshot)) => snapshot,
@@ -110,7 +110,7 @@ impl Cache {
                 tokio::task::yield_now().await;
             }
         }
-        // The sort is stable, so equals stay in the order of their names.
+        // The sort is stable, so services of equal urgency stay in name order.
         services.sort_by_key(|(_, row)| {
             (
                 row.health.min(ServiceHealth::Starting),
@@ -124,7 +124,7 @@ impl Cache {
         Ok(snapshot)
     }
 
-    /// Drops the judgements that these objects may have changed.
+    /// Drops the cached diversity results that the changed objects may affect.
     fn forget(&mut self, changed: &[ObjectId]) {
         for id in changed {
             match id.kind.as_str() {

@@ -30,7 +30,8 @@ pub fn is_declared(records: &dyn Records, customer: &str) -> Result<bool, Broken
     Ok(billing::spec_at::<CustomerSpec>(records, CUSTOMER, customer, NOW)?.is_some())
 }
 
-/// A month belongs to the tenant that the customer named at its end, or, if it named none, to the one that it names now.
+/// Whether the caller may read a customer's month. The month belongs to the tenant that the customer named at its end
+/// or, if it named none then, to the tenant that it names now.
 pub fn may_read(records: &dyn Records, caller: &Caller, customer: &str, month: Month) -> Result<bool, Broken> {
     if is_administrator(caller) {
         return Ok(true);
@@ -42,8 +43,8 @@ pub fn may_read(records: &dyn Records, caller: &Caller, customer: &str, month: M
     Ok(views(caller, tenant))
 }
 
-/// The next [`PAGE`] names after `after`. `all` finds them for an administrator. Others get only the customers of their tenants,
-/// so that not even the name at which a page ends tells them of another one.
+/// Returns the next [`PAGE`] customer names after `after`. `all` finds them for an administrator. Other callers get
+/// only their tenants' customers, so that not even the page cursor reveals another customer.
 pub async fn page(
     context: &Context,
     caller: &Caller,

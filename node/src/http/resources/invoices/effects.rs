@@ -1,4 +1,4 @@
-//! What changes would do to the open months' invoices, for a plan.
+//! Computes the effect of planned changes on the invoices of the open months.
 
 use std::collections::BTreeSet;
 use tercet_api::dry_runs::{BillingEffect, DraftEffect};

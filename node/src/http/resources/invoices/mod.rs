@@ -26,7 +26,7 @@ use tercet_core::records::{Broken, Records};
 use tercet_core::rejection::Code;
 use utoipa::IntoParams;
 
-/// In a path, the earliest month that is open.
+/// The path segment that stands for the earliest open month.
 const CURRENT: &str = "current";
 /// The most open months that a list drafts. There are more than two only while metering is behind.
 const MAX_DRAFTS: usize = 12;
@@ -153,7 +153,8 @@ fn one(context: &Context, caller: &Caller, name: &str, month: &str) -> Result<In
     })
 }
 
-/// `None` if the caller may not read it, or if the month closed without an invoice.
+/// Returns a customer's invoice or draft for a month. Returns `None` if the caller may not read it, or if the month
+/// closed without an invoice.
 fn find(
     view: &View<'_>,
     caller: &Caller,
@@ -199,7 +200,8 @@ fn open_month(context: &Context) -> Result<Month, Problem> {
     Ok(open.unwrap_or_else(|| Month::open_at(context.api.env.wall.now())))
 }
 
-/// Also true for a cut that a rollback has removed, and for everything while the counters are being rebuilt after one.
+/// Whether figures based on this cut are provisional. That includes a cut that a rollback has removed, and every cut
+/// while the counters are being rebuilt after a rollback.
 fn is_provisional(view: &View<'_>, cut: u64) -> Result<bool, Broken> {
     let is_sealed = audit::cut(view.records, cut)?.is_some_and(|cut| !audit::is_provisional(view.state, &cut));
     Ok(!is_sealed || billing::progress(view.records)?.is_clearing)

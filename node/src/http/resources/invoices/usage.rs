@@ -106,7 +106,8 @@ pub async fn reports(
     Ok(Json(page))
 }
 
-/// `None` if the caller may not read it, or if it has no usage and is not declared.
+/// Returns a customer's priced usage in a month. Returns `None` if the caller may not read it, or if the customer has
+/// no usage and is not declared.
 fn rated(
     view: &View<'_>,
     caller: &Caller,

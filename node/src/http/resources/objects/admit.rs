@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 /// The most changes of one account that wait in this cloud. Administrators have no such limit, so they can always revoke an account.
 pub const MAX_WAITING_OF_ACCOUNT: usize = 128;
-/// How long a refusal waits for this node to reach the other clouds' height.
+/// How long this node tries to catch up with the other clouds' register height before it refuses a change.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The author of a change; `None` for a key that no account has.
@@ -32,7 +32,7 @@ type Author = Option<AccountId>;
 
 #[derive(Default)]
 pub struct Admissions {
-    /// The number of changes that this node is admitting or storing.
+    /// The number of changes of each author that this node is admitting or storing.
     under_way: Mutex<BTreeMap<Author, usize>>,
     /// The authors of waiting changes, so that each change is parsed once.
     authors: Mutex<BTreeMap<Hash, Author>>,
@@ -70,7 +70,8 @@ impl Submitted {
         Ok(slot)
     }
 
-    /// A new administrator counts too. Whether it has taken effect depends on the cloud that writes the link.
+    /// Whether an administrator or a root quorum signed the change. A newly named administrator counts too, because
+    /// only the cloud that writes the link can tell whether the appointment has taken effect.
     fn is_by_administrator(&self, context: &Context) -> Result<bool, Broken> {
         let is_named = context.api.replica.read(|view| {
             let named = accounts::administrators(view.records)?.at(u64::MAX);
@@ -86,7 +87,7 @@ impl Submitted {
         let under_way = *lock(&admissions.under_way).entry(slot.1.clone()).and_modify(|it| *it += 1).or_insert(1);
         let mut waiting: BTreeSet<Hash> =
             context.api.replica.read(|view| Ok(view.state.register().waiting_ids().copied().collect()))?;
-        // A retry takes no second place.
+        // A retried change does not count against the limit twice.
         waiting.remove(&self.id);
         if under_way + waiting.len() <= MAX_WAITING_OF_ACCOUNT
             || under_way + admissions.count(context, &waiting, &slot.1)? <= MAX_WAITING_OF_ACCOUNT
@@ -99,13 +100,13 @@ impl Submitted {
         Err(Problem::new(Code::QuotaExceeded, detail))
     }
 
-    /// The verdict by this node's state.
+    /// Checks whether the register would accept the change, according to this node's state.
     fn judge(&self, context: &Context) -> Result<(), Problem> {
         // Another cloud may have brought this very change meanwhile, which then conflicts with itself.
         self.judge_new(context).or_else(|refusal| self.stored_verdict(context)?.unwrap_or(Err(refusal)))
     }
 
-    /// `None` if this cloud has not stored the change.
+    /// Returns the verdict on a change that this cloud has already stored, or `None` if it has not stored it.
     fn stored_verdict(&self, context: &Context) -> Result<Option<Result<(), Problem>>, Broken> {
         context.api.replica.read(|view| {
             Ok(match view.state.register().progress(view.records, &self.id)? {
@@ -181,7 +182,8 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// Waits briefly for the links that other clouds have executed. Returns whether this node has reached a quorum of clouds.
+/// Waits briefly for the links that other clouds have executed. Returns whether this node has caught up with a quorum
+/// of clouds.
 async fn catch_up(context: &Context) -> Result<bool, Broken> {
     let (arrived, replica) = (Instant::now(), &context.api.replica);
     let heights = {
@@ -208,7 +210,7 @@ fn unconfirmed(context: &Context, refusal: Problem) -> Problem {
     Problem::new(Code::NoLeader, detail)
 }
 
-/// A cloud that got the change later may still list it.
+/// The error for an expired change. A cloud that received the change later may still list it in a link.
 fn expired() -> Problem {
     let detail = format!(
         "the change has expired: a secret or value that it names did not arrive within {} minutes; sign a new change",

@@ -31,7 +31,7 @@ use tercet_core::queues::{Done, MAX_BATCH, QueueName, Receipt, Request, Settleme
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-/// A batch of the longest ids.
+/// The largest request body, which fits a full batch of the longest ids.
 const MAX_BODY_BYTES: usize = 512 << 10;
 
 pub fn routes() -> Routes {
@@ -46,7 +46,7 @@ pub fn routes() -> Routes {
     ]
 }
 
-/// What is asked of a queue. No body is an empty object.
+/// A parsed request to a queue. A missing body is read as an empty JSON object.
 pub struct Asked<T> {
     context: Arc<Context>,
     name: QueueName,
@@ -57,7 +57,8 @@ impl<T: DeserializeOwned> FromRequest<Arc<Context>> for Asked<T> {
     type Rejection = Problem;
 
     async fn from_request(request: extract::Request, context: &Arc<Context>) -> Result<Self, Problem> {
-        /// `messages:purge?dead=true` must not purge the living.
+        /// Refuses all query parameters. If they were ignored, `messages:purge?dead=true` would purge the live
+        /// messages.
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Nothing {}
@@ -106,7 +107,7 @@ pub async fn stream(stopping: Stopping, headers: HeaderMap, asked: Asked<Receive
     let first = events(&asked.poll(Duration::ZERO, &mut holding).await?);
     let rest = unfold((Arc::new((asked, headers, seat)), holding), |(kept, mut holding)| async move {
         let (asked, headers, _) = &*kept;
-        // A stream ends with the right to it.
+        // The token is checked before each poll, so the stream ends when the caller loses the operator right.
         Caller::of(&asked.context, bearer(headers)?).ok()?.filter(|it| it.may(&asked.name.tenant, Right::Operator))?;
         let text = match asked.poll(MAX_POLL, &mut holding).await {
             Ok(messages) => events(&messages),
@@ -123,7 +124,7 @@ pub async fn stream(stopping: Stopping, headers: HeaderMap, asked: Asked<Receive
         .into_response())
 }
 
-/// The comment at the end says that the stream lives.
+/// Formats messages as server-sent events. The trailing SSE comment serves as a keep-alive.
 fn events(messages: &[Message]) -> String {
     let event = |message| format!("data: {}\n\n", serde_json::to_string(message).expect("it has string keys"));
     messages.iter().map(event).chain([":\n\n".to_owned()]).collect()

@@ -14,67 +14,68 @@ use tercet_core::ids::TenantId;
 use tokio::sync::watch as signal;
 use tokio::time::sleep;
 
-/// What handing a page to one watcher may take: the next page waits until all of them had as much. A single watcher hears
-/// at once, 250 after 50 ms at most.
+/// The time budget for delivering a page to one watcher. The next page is delayed by this much per watcher, so a single
+/// watcher sees almost no delay, and 250 see at most 50 ms.
 const DELIVERY: Duration = Duration::from_micros(200);
-/// How many facts the pages hold that are kept for watchers who are a little behind, about 300 bytes each. Whoever is further
-/// behind reads what the replica remembers, and pays for that alone.
+/// How many facts (about 300 bytes each) are cached in pages for watchers that lag a little. A watcher that lags
+/// further reads the replica's recent facts, and shares no serialization with others.
 const KEPT_FACTS: usize = 16_384;
-/// No page goes on once it has as many.
+/// A page takes no further entries once it has this many facts.
 const PAGE_FACTS: usize = 4_096;
 
 #[derive(Default)]
 pub struct Feed {
     pages: Mutex<Pages>,
-    /// Told when there is another page. Its receivers are the watchers.
+    /// Signals each new page. Every watcher holds one receiver.
     turned: signal::Sender<()>,
 }
 
 #[derive(Default)]
 struct Pages {
-    /// Whether a task makes pages.
+    /// Whether the task that builds pages is running.
     are_made: bool,
-    /// Up to which log index they reach.
+    /// The last log index that the pages cover.
     upto: u64,
     kept: VecDeque<Arc<Page>>,
     facts: usize,
 }
 
-/// The facts of a run of entries.
+/// The facts of consecutive log entries.
 pub struct Page {
     after: u64,
     upto: u64,
     batches: Vec<Arc<FactBatch>>,
     facts: usize,
-    /// For all tenants, and for those that somebody watches.
+    /// The serialized messages for each watched tenant. The key `None` stands for all tenants.
     texts: Mutex<BTreeMap<Option<TenantId>, Text>>,
 }
 
-/// Up to where somebody has everything: a whole entry, or so many facts of it. Every node of a cloud tells the same facts in the same order.
+/// A watcher's position: a log index and, within a partly delivered entry, the number of facts delivered. Every node of
+/// a cloud emits the same facts in the same order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
     index: u64,
     facts: Option<usize>,
 }
 
-/// Messages, and where those of each entry end.
+/// Serialized messages, with the byte offset at which each log entry's messages end.
 #[derive(Clone)]
 struct Text {
     bytes: Bytes,
     ends: Vec<(u64, usize)>,
 }
 
-/// What comes behind an index.
+/// The result of asking for the facts after a log index.
 pub enum Next {
     Page(Arc<Page>),
-    /// Nothing yet.
+    /// There are no new facts yet.
     Wait,
-    /// What happened in between is no longer known here: everything is to be read again, up to this index.
+    /// This node no longer has the facts up to this index, so the watcher must read the current state again.
     Reset(u64),
 }
 
 impl Feed {
-    /// Pages are made from now on, and the receiver is told of each, until it is dropped.
+    /// Registers a watcher, and starts the task that builds pages if needed. The receiver is notified of each new page.
     pub fn join(self: &Arc<Self>, replica: &Replica) -> signal::Receiver<()> {
         let mut pages = self.pages();
         let watcher = self.turned.subscribe();
@@ -86,7 +87,7 @@ impl Feed {
     }
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
-        // Nothing panics while it is held.
+        // No code panics while it holds this lock, so poisoning is ignored.
         self.pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -94,7 +95,7 @@ impl Feed {
         let mut pages = self.pages();
         let watchers = self.turned.receiver_count() as u32;
         if watchers == 0 {
-            // Whoever joins now waits for the lock, and begins anew.
+            // A watcher that joins now waits for this lock, and then starts a new task.
             *pages = Pages::default();
             return Turned::Over;
         }
@@ -122,7 +123,7 @@ impl Feed {
     }
 }
 
-/// The next page from what the replica remembers.
+/// Builds the next page from the replica's buffer of recent facts.
 fn remembered(replica: &Replica, after: u64) -> Next {
     let (mut batches, mut facts) = (Vec::<Arc<FactBatch>>::new(), 0);
     while facts < PAGE_FACTS {
@@ -148,7 +149,7 @@ async fn make_pages(feed: Arc<Feed>, replica: Replica) {
             Turned::Over => return,
             Turned::Same => {}
             Turned::For(watchers) => {
-                // There may be more than fits on one page.
+                // More facts may be waiting than fit on one page, so the loop runs again.
                 applied.mark_changed();
                 sleep(watchers * DELIVERY).await;
             }
@@ -157,17 +158,17 @@ async fn make_pages(feed: Arc<Feed>, replica: Replica) {
     feed.pages().are_made = false;
 }
 
-/// What came of looking for another page.
+/// The result of an attempt to build the next page.
 enum Turned {
-    /// Nobody watches any more.
+    /// No watcher is left.
     Over,
     Same,
-    /// There is one, for so many watchers.
+    /// There is a new page for this many watchers.
     For(u32),
 }
 
 impl Pages {
-    /// Returns whether there is news.
+    /// Adds a page or applies a reset. Returns whether the watchers must be woken.
     fn add(&mut self, next: Next) -> bool {
         match next {
             Next::Wait => return false,
@@ -195,7 +196,8 @@ impl Page {
         self.upto
     }
 
-    /// The messages behind a place: of one tenant, or of all. `epoch` is how their ids begin.
+    /// Returns the page's messages after the position `seen`, for one tenant or for all. `epoch` is the prefix of their
+    /// ids.
     pub fn text(&self, tenant: &Option<TenantId>, epoch: &str, seen: Seen) -> Bytes {
         let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
         let text = match texts.get(tenant) {
@@ -204,7 +206,7 @@ impl Page {
         };
         let broken_off = self.batches.iter().find(|batch| batch.index == seen.index).zip(seen.facts);
         let Some((batch, had)) = broken_off else { return text.after(seen.whole()) };
-        // What is left of an entry is written for this one alone.
+        // The rest of a partly delivered entry is serialized for this watcher only.
         let mut rest = String::new();
         write_entry(&mut rest, batch, had, tenant.as_ref(), epoch);
         [rest.as_bytes(), &text.after(seen.index)].concat().into()
@@ -216,7 +218,7 @@ impl Seen {
         Self { index, facts: None }
     }
 
-    /// The last entry of which nothing is missing.
+    /// Returns the index of the last entry that was delivered completely.
     pub fn whole(self) -> u64 {
         self.index - u64::from(self.facts.is_some())
     }
@@ -258,8 +260,8 @@ impl Text {
     }
 }
 
-/// Writes what an entry brought, but for the first so many facts. Each message's id says how much of the entry was told, and that of the last
-/// one that it is over.
+/// Writes an entry's facts as messages, skipping the first `had`. Each id counts the facts delivered so far, except the
+/// last id, which names the whole entry.
 fn write_entry(out: &mut String, batch: &FactBatch, had: usize, tenant: Option<&TenantId>, epoch: &str) {
     let wanted = |fact: &Fact| tenant.is_none_or(|tenant| fact.tenant() == Some(tenant));
     let told = (1..).zip(&batch.facts).skip(had).filter(|(_, fact)| wanted(fact));
