@@ -13,12 +13,12 @@ use tercet_core::records::Broken;
 /// The number of each cloud's latest epoch, in genesis order.
 type Epochs = [u8; CLOUDS];
 
-/// Makes the cursors of ascending positions, with one search for each cut.
+/// Builds cursors for ascending positions. It caches the current cut, so each cut is looked up once.
 #[derive(Default)]
 pub struct Cursors(Option<StoredCut>);
 
 impl Cursors {
-    /// `None` beyond the end of the log.
+    /// Returns the cursor of a position, or `None` beyond the end of the log.
     pub fn at(&mut self, view: &View<'_>, position: u64) -> Result<Option<Cursor>, Broken> {
         let Some(last) = position.checked_sub(1) else { return Ok(Some(Cursor::default())) };
         if !self.0.as_ref().is_some_and(|it| (it.first..it.cut.size).contains(&last)) {
@@ -46,11 +46,12 @@ pub fn rewound(view: &View<'_>, cursor: Cursor) -> Result<Option<Cursor>, Broken
         return Ok(None);
     }
     let resume = newer.map(|newer| shared_before(view, newer)).transpose()?;
-    // Without a renewal nothing shows where the logs parted, and only the start is safe.
+    // Without a renewal there is no way to tell where the logs diverged, so the reader must start from the beginning.
     Ok(Some(resume.filter(|it| it.position < cursor.position).unwrap_or_default()))
 }
 
-/// The cursor from which on every cloud has a new epoch, if a bare position lies beyond it. A restore would look like that.
+/// Checks a position that has no fingerprint. If every cloud began a new epoch before it, as after a restore, returns a
+/// cursor from before those epochs.
 pub fn renewed_before(view: &View<'_>, position: u64) -> Result<Option<Cursor>, Broken> {
     let Some(latest) = audit::last_cut(view.records)?.map(|it| epochs(view, &it.cut)) else { return Ok(None) };
     if latest.contains(&0) {
@@ -75,8 +76,9 @@ fn first_newer(view: &View<'_>, than: Epochs) -> Result<Option<StoredCut>, Broke
     audit::first_cut_where(view.records, |it| epochs(view, &it.cut).iter().zip(than).any(|(own, other)| *own > other))
 }
 
-/// A place that is certainly before the restore. Cuts after it name no new epoch while they are full of old votes, and one more may
-/// have been under way in the backup.
+/// Returns a cursor that is certainly before the restore, given the first cut that names a new epoch. It steps back
+/// over full cuts, which may hold only old votes although they follow the restore, and over one more cut, which may
+/// have been in progress during the backup.
 fn shared_before(view: &View<'_>, mut first: StoredCut) -> Result<Cursor, Broken> {
     let before = |it: &StoredCut| audit::cut(view.records, it.cut.number - 1);
     while let Some(earlier) = before(&first)? {

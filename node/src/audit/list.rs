@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// How long another cloud may take to send a page.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// A derivation that gave another root is repeated after this long: earlier leaves may have arrived.
+/// The delay before a derivation that gave a different root is retried. Missing leaves may have arrived by then.
 const DERIVE_AGAIN: Duration = Duration::from_secs(30);
 
 /// Asks another cloud for one page of a cut.
@@ -35,16 +35,16 @@ impl CloudRequest for FetchPage {
 
 #[derive(Default)]
 pub(super) struct Lister {
-    /// Of the cut that is being listed.
+    /// This cloud's derivation of the cut whose entries are being stored.
     derived: Option<Derivation>,
-    /// A cut whose root this cloud did not derive, and when it tried.
+    /// A cut for which this cloud derived a different root, and the time of that attempt.
     differs: Option<(Cut, Instant)>,
     /// The cloud that sent the last page. It is asked first, so that one that hangs does not delay every page.
     source: Option<CloudId>,
 }
 
 impl Lister {
-    /// Stores the next page.
+    /// Stores the next page of an agreed cut's entries.
     pub async fn list(&mut self, shared: &Shared, next: Unlisted, ready: Option<Derivation>) -> Result<Round, Broken> {
         let Unlisted { before, cut, next: first, .. } = next;
         self.derived = ready.or(self.derived.take()).filter(|derived| *derived.cut() == cut);

@@ -23,7 +23,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(120);
 /// How long a request for a cut is pursued.
 pub(crate) const REQUEST_LIFE: Duration = Duration::from_secs(30);
 
-/// What the leader's task shares with the controller and the API.
+/// The state that the leader's audit task shares with the controller and the API.
 #[derive(Default)]
 pub(crate) struct Cuts {
     /// Candidates for the next cut that this cloud has derived.
@@ -56,16 +56,16 @@ fn last(records: &dyn Records) -> Result<Cut, Broken> {
     Ok(audit::last_cut(records)?.map(|it| it.cut).unwrap_or_default())
 }
 
-/// What one round achieved.
+/// The outcome of one round of the leader's audit task.
 enum Round {
     Listed,
     Idle,
-    /// The log cannot go on, for this reason.
+    /// The audit log cannot advance, for the given reason.
     Waiting(String),
 }
 
 pub(crate) async fn lead(shared: Arc<Shared>) {
-    // It fails only when the replica has stopped, which says why.
+    // `run` fails only when the replica has stopped, and the replica reports the cause.
     let _ = run(&shared).await;
 }
 

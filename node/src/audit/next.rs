@@ -17,12 +17,12 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between scheduled cuts. A cloud whose clock is ahead wants one until the links' time has caught up.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a cloud leaves a due cut to each connected cloud before it in the genesis.
+/// How long a cloud delays proposing a due cut, for each connected cloud that precedes it in the genesis.
 const TURN: Duration = Duration::from_secs(2);
-/// How long a candidate is voted for. This cloud's own last twice as long each time that one fails.
+/// How long this cloud votes for a candidate cut. For its own candidates, the time doubles after each failure.
 const CANDIDATE_LIFE: Duration = Duration::from_secs(10);
 const MAX_CANDIDATE_LIFE: Duration = Duration::from_secs(160);
-/// How far apart the remembered views are.
+/// The interval at which this cloud records the log heads that it holds.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -34,12 +34,12 @@ pub(super) struct NextCut {
     attempt: Attempt,
 }
 
-/// All that is forgotten with each new cut.
+/// The state of the attempt to agree on the next cut. It is reset after each cut.
 #[derive(Default)]
 struct Attempt {
     before: Cut,
     due_since: Option<Instant>,
-    /// A view that had nothing worth a cut.
+    /// The last log heads that were found to contain nothing worth a cut.
     quiet: Option<Cut>,
     own: Option<Candidate>,
     failures: u32,
@@ -146,7 +146,7 @@ impl NextCut {
         })
     }
 
-    /// Verifies the proposals of other clouds until one holds.
+    /// Verifies the cuts that other clouds propose, and adopts the first valid one.
     async fn adopt(&mut self, shared: &Shared) -> Result<(), Broken> {
         let proposals = shared.replica.read(|view| motion::proposals(view.state, view.records, CUT, view.now))?;
         let specs = proposals.into_iter().filter(|it| it.name == CUT_NAME).filter_map(|it| it.spec);

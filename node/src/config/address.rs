@@ -14,7 +14,8 @@ use std::str::FromStr;
 use std::vec;
 use tercet_core::quote::shown;
 
-/// Stands for a name where only a socket address fits: nothing is ever reached there (RFC 6666).
+/// The placeholder socket address of a host name. It is in the discard prefix (RFC 6666), so nothing is reachable
+/// there.
 const NOWHERE: IpAddr = IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
@@ -27,11 +28,12 @@ pub struct Address {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
     Ip(IpAddr),
-    /// In lower case. It stays in memory: there are few, and only so it can be copied.
+    /// A host name in lower case. The string is never freed, which lets an address be `Copy`; there are few names.
     Name(&'static str),
 }
 
-/// The socket address, if the host is no name. A name leads somewhere only by [`ToSocketAddrs`].
+/// Gives the socket address of an IP host. A host name gives a placeholder, and must be resolved with
+/// [`ToSocketAddrs`].
 impl Deref for Address {
     type Target = SocketAddr;
 
@@ -102,7 +104,7 @@ impl From<([u8; 4], u16)> for Address {
 impl ToSocketAddrs for Address {
     type Iter = vec::IntoIter<SocketAddr>;
 
-    /// Asks the system where a name leads, which may take seconds.
+    /// Resolves a host name with the system's resolver, which may block for seconds.
     fn to_socket_addrs(&self) -> io::Result<Self::Iter> {
         match &self.host {
             Host::Ip(_) => Ok(vec![self.socket].into_iter()),
@@ -111,7 +113,7 @@ impl ToSocketAddrs for Address {
     }
 }
 
-/// Why a text is no address, and how to write it.
+/// An error in an address. Each message says how to write it correctly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("{} contains white space; remove it", shown(.0))]
@@ -163,7 +165,7 @@ impl FromStr for Address {
     }
 }
 
-/// The IPv6 address that was meant, with or without a port behind it.
+/// Returns the IPv6 address in a text that lacks the brackets, with or without a port after it.
 fn ipv6_without_brackets(text: &str) -> Option<String> {
     if text.starts_with('[') || text.matches(':').count() < 2 {
         return None;

@@ -77,7 +77,7 @@ pub struct NodeSection {
     pub id: Spanned<NodeId>,
     pub peer_addr: Spanned<Address>,
     pub client_addr: Spanned<Address>,
-    /// Listens here in place of the addresses above.
+    /// The IP address to bind, in place of the hosts of `peer_addr` and `client_addr`.
     pub listen: Option<IpAddr>,
     pub data_dir: Option<PathBuf>,
 }
@@ -147,7 +147,7 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// The folder that relative paths begin from.
+    /// The directory against which relative paths are resolved.
     pub fn root(&self) -> &Path {
         self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
@@ -180,7 +180,7 @@ impl ClusterFile {
         self.clouds.iter().map(cloud).collect()
     }
 
-    /// Whether names, weights and quorum are those of the genesis.
+    /// Checks that the clouds' names, their weights and the quorum match the genesis.
     pub fn matches(&self, genesis: &Genesis) -> Result<(), ConfigError> {
         let weights = |error| ConfigError::Weights { path: self.path.clone(), error };
         genesis.check().map_err(weights)?;
@@ -268,7 +268,8 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// The genesis knows the rule; keys do not matter for it, so any three will do.
+    /// Checks the weights and the quorum by validating a genesis built from them. The keys do not matter, so it uses
+    /// dummy ones.
     fn check_weights(&self) -> Result<(), ConfigError> {
         let mut voters: Vec<Voter> = (1..)
             .zip(&self.clouds)

@@ -101,7 +101,7 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// Does nothing if the file names the node.
+    /// Adds a node to a cloud, unless the file already names it.
     fn add(&mut self, cloud: &CloudId, entry: NodeEntry, listen: Option<IpAddr>) {
         if self.find(&entry.node).is_ok() {
             return;

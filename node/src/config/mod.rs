@@ -41,9 +41,9 @@ pub struct CloudEntry {
 #[derive(Debug, Clone)]
 pub struct NodeEntry {
     pub node: NodeId,
-    /// Where other nodes reach it (mutual TLS).
+    /// The address at which other nodes reach this node (mutual TLS).
     pub peer_addr: Address,
-    /// Where clients reach it (TLS and bearer token).
+    /// The address at which clients reach this node (TLS and bearer token).
     pub client_addr: Address,
 }
 
@@ -61,20 +61,20 @@ impl Directory {
     }
 }
 
-/// The latest of a cloud's epochs that are listed.
+/// Returns the opening of a cloud's latest epoch among `openings`.
 pub fn latest_opening<'a>(openings: &'a [Opening], cloud: &CloudId) -> Option<&'a Opening> {
     openings.iter().filter(|opening| opening.is_epoch() && opening.cloud == *cloud).max_by_key(|opening| opening.number)
 }
 
-/// A node's data folder says in this file whose it is.
+/// The file that records which node and federation a data directory belongs to.
 pub const IDENTITY_FILE: &str = "node.json";
 /// The folders of the Raft log and of the applied state, each marked with the identity as well.
 pub const RAFT_DIR: &str = "raft";
 pub const STATE_DIR: &str = "state";
-/// Holds both of them while a backup is being restored.
+/// The directory that holds the Raft log and the applied state while a backup is being restored.
 pub(crate) const RESTORE_DIR: &str = "restoring";
 
-/// Whose a data folder is.
+/// The node and federation that a data directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Identity {
@@ -87,9 +87,9 @@ pub struct Identity {
 pub struct Config {
     pub directory: Directory,
     pub node: NodeId,
-    /// Its `cluster.toml`.
+    /// The path of the node's `cluster.toml`.
     pub file: PathBuf,
-    /// The folder of that.
+    /// The directory that contains `cluster.toml`.
     pub root: PathBuf,
     pub data_dir: PathBuf,
     listen: Option<IpAddr>,
@@ -140,7 +140,7 @@ impl Config {
         Ok((config, keys))
     }
 
-    /// Marks a folder of this node as its own, so that it is refused anywhere else.
+    /// Writes this node's identity into a directory, so that any other node refuses to use it.
     pub fn mark(&self, folder: &Path) -> Result<(), keys::KeyError> {
         let path = folder.join(IDENTITY_FILE);
         if path.exists() {
@@ -156,12 +156,12 @@ impl Config {
         self.directory.cloud_of(&self.node).expect("load found the node in its cloud")
     }
 
-    /// Where others reach this node.
+    /// This node's entry, with the addresses at which others reach it.
     pub fn entry(&self) -> &NodeEntry {
         self.directory.node(&self.node).expect("load found the node")
     }
 
-    /// Where it listens itself, for other nodes and for clients.
+    /// The addresses that this node binds: one for other nodes, and one for clients.
     pub fn listens(&self) -> [Address; 2] {
         let entry = self.entry();
         let own = |address: &Address| match self.listen {
@@ -172,13 +172,13 @@ impl Config {
     }
 }
 
-/// Reads one of the files that say what the federation is.
+/// Reads a JSON file such as the genesis. `what` names it in errors.
 pub fn read_json<T: serde::de::DeserializeOwned>(path: &Path, what: &'static str) -> Result<T, ConfigError> {
     let bytes = keys::files::read(path)?;
     serde_json::from_slice(&bytes).map_err(|error| ConfigError::Malformed { path: path.into(), what, error })
 }
 
-/// Reads a text file that a running node follows, such as dns.toml. A missing file is an empty one.
+/// Reads a text file that a running node reloads, such as dns.toml. A missing file counts as empty.
 pub(crate) async fn read_optional(path: &Path, max_bytes: usize) -> Result<String, String> {
     use tokio::io::AsyncReadExt;
     let mut bytes = Vec::new();
@@ -191,7 +191,7 @@ pub(crate) async fn read_optional(path: &Path, max_bytes: usize) -> Result<Strin
     }
 }
 
-/// A data folder of another node or federation must never be replayed into this one.
+/// Refuses a data directory that belongs to another node or federation, so that its log is never replayed here.
 fn check_identity(data_dir: &Path, expected: &Identity) -> Result<(), ConfigError> {
     let path = data_dir.join(IDENTITY_FILE);
     let found: Identity = match read_json(&path, "a node's identity") {
@@ -206,8 +206,8 @@ fn check_identity(data_dir: &Path, expected: &Identity) -> Result<(), ConfigErro
     Err(ConfigError::Foreign { folder: data_dir.into(), found: Box::new(found), expected: Box::new(expected.clone()) })
 }
 
-/// The same of the log and the state, which somebody may have copied here alone. A part that was never
-/// opened has no mark yet.
+/// Checks the identity of the log or state directory, which may have been copied here separately. A directory that was
+/// never opened has no identity file yet.
 fn check_part(folder: &Path, expected: &Identity) -> Result<(), ConfigError> {
     match check_identity(folder, expected) {
         Err(ConfigError::Unprepared { .. }) => Ok(()),

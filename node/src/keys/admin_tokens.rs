@@ -1,5 +1,5 @@
-//! The cluster token. Administrators have `admin.token`. A node needs only `admin.pub`, which opens no cloud. A node that finds
-//! `admin.token` reads that, and ignores `admin.pub`.
+//! The cluster token. Administrators have `admin.token`. A node needs only `admin.pub`, which grants no access to any
+//! cloud. A node that finds `admin.token` reads that, and ignores `admin.pub`.
 
 use super::{KeyError, files, load_token, write_private};
 use std::path::Path;
@@ -9,13 +9,14 @@ use tercet_core::register::tokens::PublicToken;
 use tokio::sync::watch;
 
 pub const ADMIN_TOKEN: &str = "admin.token";
-/// Beside `admin.token` during a rotation: the token that will replace it, and the one that it replaced.
+/// The files beside `admin.token` during a rotation: the token that will replace it, and the token that it replaced.
 pub const NEXT_ADMIN_TOKEN: &str = "admin.token.next";
 pub const PREVIOUS_ADMIN_TOKEN: &str = "admin.token.previous";
 /// The hash and the public key of `admin.token`.
 pub const ADMIN_PUBLIC: &str = "admin.pub";
 
-/// A token moves through the files in this order, so a rotation's step cannot hide one from a reader who follows it.
+/// A rotation moves a token through the files in this order. Reading them in the same order cannot miss a token that is
+/// moved concurrently.
 pub(crate) const TOKEN_FILES: [&str; 3] = [NEXT_ADMIN_TOKEN, ADMIN_TOKEN, PREVIOUS_ADMIN_TOKEN];
 pub(crate) const PUBLIC_FILES: [&str; 3] = ["admin.pub.next", ADMIN_PUBLIC, "admin.pub.previous"];
 
@@ -26,17 +27,17 @@ pub(crate) struct AdminTokens(watch::Sender<Accepted>);
 #[derive(PartialEq)]
 struct Accepted {
     tokens: Vec<PublicToken>,
-    /// Whether they were read from the tokens themselves.
+    /// Whether they were read from the secret token files rather than the public ones.
     on_disk: bool,
 }
 
 impl AdminTokens {
-    /// An unbound token.
+    /// Accepts one unbound token, given by its hash.
     pub fn new(hash: Hash) -> Self {
         Self(watch::Sender::new(Accepted { tokens: vec![PublicToken::unbound(hash)], on_disk: false }))
     }
 
-    /// The token with this hash, and its public key if the folder of `cluster.toml` has that.
+    /// Accepts the token with this hash. Its public key is loaded from the folder of `cluster.toml`, if it is there.
     pub fn of_folder(root: &Path, hash: Hash) -> Self {
         let token = load_current(root).ok().filter(|token| token.hash == hash).unwrap_or(PublicToken::unbound(hash));
         Self(watch::Sender::new(Accepted { tokens: vec![token], on_disk: has_token(root) }))
@@ -75,7 +76,7 @@ impl AdminTokens {
         let _ = self.0.subscribe().wait_for(|accepted| !accepted.has(hash)).await;
     }
 
-    /// Returns whether they changed. After an error, they stay as they were.
+    /// Reloads the accepted tokens, and returns whether they changed. An error leaves them unchanged.
     pub(super) fn reload(&self, root: &Path) -> Result<bool, KeyError> {
         let (on_disk, mut tokens) = (has_token(root), load_all(root)?);
         tokens.sort_unstable_by_key(|token| token.hash);
@@ -142,7 +143,7 @@ fn has_token(root: &Path) -> bool {
 }
 
 fn load(root: &Path, file: &str) -> Result<PublicToken, KeyError> {
-    // Whoever can replace a public file chooses the token, so it is checked like a secret.
+    // Anyone who can replace a public file can choose the token, so its permissions are checked like a secret's.
     let path = root.join(file);
     let text = load_token(&path)?;
     let malformed = |what: &str| KeyError::Malformed { path, what: what.into() };
@@ -150,7 +151,7 @@ fn load(root: &Path, file: &str) -> Result<PublicToken, KeyError> {
         (Ok(public), true) => Ok(public),
         (Err(_), false) => Ok(PublicToken::of(&text)),
         (Err(_), true) => Err(malformed("the hash and the public key of a token")),
-        // Every cloud knows that text.
+        // Every cloud knows the text of `admin.pub`, so it must never be accepted as a token.
         (Ok(_), false) => Err(malformed("a token, but the text of admin.pub")),
     }
 }

@@ -52,8 +52,8 @@ impl Authority {
         Self::sign_itself(plane, fed, KeyPair::generate()?)
     }
 
-    /// The authority of this private key with a fresh certificate. Whoever trusts the former one trusts all that it signs, and the
-    /// other way round, since name and key are the same.
+    /// Issues a fresh authority certificate for an existing private key. The name and key stay the same, so the old and
+    /// new certificates are interchangeable as trust anchors.
     pub fn renew(plane: Plane, fed: &FedId, key_pem: &str) -> Result<Self, KeyError> {
         Self::sign_itself(plane, fed, KeyPair::from_pem(key_pem)?)
     }
@@ -70,12 +70,12 @@ impl Authority {
         Ok(Self { pair, issuer: Issuer::new(authority_params(plane, fed), key) })
     }
 
-    /// For a node among nodes: it both dials and accepts.
+    /// Issues a node's peer certificate with a new key. It is valid for both client and server authentication.
     pub fn certify_peer(&self, fed: &FedId, node: &NodeId) -> Result<Pair, KeyError> {
         with_new_key(|key| self.certify_peer_key(fed, node, key))
     }
 
-    /// For a node's API, which clients reach at this host.
+    /// Issues a certificate with a new key for a node's API, which clients reach at `host`.
     pub fn certify_api(&self, node: &NodeId, host: &Host) -> Result<Pair, KeyError> {
         with_new_key(|key| self.certify_api_key(node, host, key))
     }
@@ -86,7 +86,7 @@ impl Authority {
         self.certify(node, key, vec![uri], &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth])
     }
 
-    /// Likewise for [`Self::certify_api`].
+    /// The certificate of [`Self::certify_api`] for a key that stays on its node.
     pub(crate) fn certify_api_key(&self, node: &NodeId, host: &Host, key: &[u8]) -> Result<String, KeyError> {
         let name = match host {
             Host::Ip(ip) => SanType::IpAddress(*ip),
@@ -141,7 +141,7 @@ fn with_new_key(certify: impl FnOnce(&[u8]) -> Result<String, KeyError>) -> Resu
     Ok(Pair { cert_pem: certify(&tls_public_key(&key_pem)?)?, key_pem })
 }
 
-/// How a peer certificate names its node.
+/// The URI by which a peer certificate identifies its node.
 pub fn peer_uri(fed: &FedId, node: &NodeId) -> String {
     format!("tercet://{fed}/{node}")
 }
@@ -159,7 +159,7 @@ fn base_params(name: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = OffsetDateTime::now_utc();
-    // A day back, so that a clock that is a little slow does not refuse a fresh certificate.
+    // Validity starts a day early, so that a node with a slow clock accepts a fresh certificate.
     params.not_before = now - Duration::days(1);
     params.not_after = now + Duration::days(VALID_DAYS);
     params

@@ -9,7 +9,8 @@ use tercet_core::wire::sha256;
 
 /// Everything that a node reloads while it runs.
 pub(crate) struct Credentials {
-    /// The folder of `cluster.toml`, and the node's own. Locked during a reload, so that an older reading never wins.
+    /// The folder of `cluster.toml`, and the node's data folder. The lock serializes reloads, so that stale contents
+    /// never overwrite newer ones.
     folders: Mutex<(PathBuf, PathBuf)>,
     pub certificates: Certificates,
     pub tokens: AdminTokens,

@@ -41,7 +41,7 @@ pub enum KeyError {
     OtherAuthority,
 }
 
-/// Writes a file that only this user can read: all of it or nothing, and durable on return.
+/// Writes a file that only this user can read. The write is atomic, and durable on return.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), KeyError> {
     write_synced(path, bytes).map_err(|error| KeyError::Write { path: path.into(), error })
 }
@@ -92,7 +92,7 @@ pub fn make_private_dir(path: &Path) -> Result<(), KeyError> {
     made.map_err(|error| KeyError::Write { path: path.into(), error })
 }
 
-/// Reads a file that is a secret to this process.
+/// Reads a secret file. It fails if other users have access to the file.
 pub fn read_private(path: &Path) -> Result<Vec<u8>, KeyError> {
     expect_private(path)?;
     read(path)

@@ -43,7 +43,7 @@ pub const CLIENT_KEY: &str = "client.key";
 pub const PEER_CA: &str = "ca/peer.pem";
 pub const CLIENT_CA: &str = "ca/client.pem";
 
-/// What a node proves itself with, and whom it believes.
+/// A node's TLS certificate and private key, and the authority that it trusts.
 pub struct TlsIdentity {
     pub ca: CertificateDer<'static>,
     pub cert: CertificateDer<'static>,
@@ -66,7 +66,7 @@ pub struct NodeKeys {
 }
 
 impl NodeKeys {
-    /// `root` is the folder of `cluster.toml`, `data` the node's own.
+    /// Loads a node's keys. `root` is the folder of `cluster.toml`, and `data` is the node's data folder.
     pub fn load(root: &Path, data: &Path) -> Result<Self, KeyError> {
         let [peer, client] = load_identities(root, data)?;
         Ok(Self {
@@ -99,8 +99,8 @@ pub fn write_signing_key(path: &Path, key: &SigningKey) -> Result<(), KeyError> 
     write_private(path, format!("{}\n", hex::encode(key.seed())).as_bytes())
 }
 
-/// The text has exactly one form, the one that is written: whatever damage it takes is noticed, and not read over as
-/// another way of writing the same.
+/// Loads a signing key. Only lower-case hexadecimal is accepted, so that a damaged byte is never taken for another
+/// spelling of the key.
 pub fn load_signing_key(path: &Path) -> Result<SigningKey, KeyError> {
     let bytes = read_private(path)?;
     let mut seed = [0; 32];
@@ -112,7 +112,7 @@ pub fn load_signing_key(path: &Path) -> Result<SigningKey, KeyError> {
     Ok(SigningKey::from_seed(&seed))
 }
 
-/// A secret text without the white space around it.
+/// Reads a token from a private file, and trims the white space around it.
 pub fn load_token(path: &Path) -> Result<String, KeyError> {
     let bytes = read_private(path)?;
     let text = tercet_core::text::decode(&bytes).map(|text| text.trim().to_owned()).unwrap_or_default();
@@ -122,7 +122,7 @@ pub fn load_token(path: &Path) -> Result<String, KeyError> {
     Ok(text)
 }
 
-/// What a node shows to other nodes and to clients.
+/// Loads a node's TLS identities: one for other nodes, and one for clients.
 pub(crate) fn load_identities(root: &Path, data: &Path) -> Result<[TlsIdentity; 2], KeyError> {
     Ok([
         load_identity(&root.join(PEER_CA), &data.join(PEER_CERT), &data.join(PEER_KEY))?,

@@ -16,20 +16,21 @@ use tokio::time::Instant;
 
 /// How often the files are read again. SIGHUP does it at once.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// From so many days before their end certificates are mentioned, and how often.
+/// How many days before a certificate expires the warnings begin, and how often they are repeated.
 pub const WARN_DAYS: i64 = 30;
 const WARN_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a rotation may stay unfinished before that raises an alert.
 const MAX_OVERLAP: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// Follows the files of a node, whose folder is `data` and whose cluster's is `root`, for as long as it is polled.
+/// Keeps reloading a node's certificates until the future is dropped. `root` is the folder of `cluster.toml`, and
+/// `data` is the node's data folder.
 pub async fn follow(root: PathBuf, data: PathBuf, certificates: Certificates, wall: Arc<dyn WallClock>) {
     let credentials = Credentials::new(root, data, certificates, AdminTokens::new(Hash([0; 32])));
     follow_with_alerts(Arc::new(credentials), wall, Arc::default(), Arc::default()).await;
 }
 
-/// The same, with a local alert while the files are unusable. `alerts` is set once the node has started. `looked` is notified
-/// of each look, so that other files are followed without a timer of their own.
+/// Like `follow`, and raises a local alert while the files are unusable. `alerts` is set once the node has started.
+/// `looked` is notified of each reload, so that other files can be reloaded without a timer of their own.
 pub(crate) async fn follow_with_alerts(
     credentials: Arc<Credentials>,
     wall: Arc<dyn WallClock>,
@@ -65,7 +66,7 @@ pub(crate) async fn follow_with_alerts(
                     tracing::info!("the certificates are unchanged: {}", described(&certificates.ends()));
                 }
             }
-            // Two files are replaced one after the other, so the next look may find them right.
+            // A certificate and its key are replaced one after the other, so the next reload may succeed.
             Err(error) if asked || refused.as_ref() != Some(&error.to_string()) => {
                 tracing::warn!("keeping the current certificates, because the files on disk cannot be used: {error}");
                 refused = Some(error.to_string());
@@ -90,7 +91,7 @@ fn described(ends: &[CertificateEnd]) -> String {
     ends.collect::<Vec<_>>().join(", ")
 }
 
-/// What is to be said of a certificate that ends soon or has ended.
+/// Returns the warning for a certificate that expires soon or has expired.
 pub(crate) fn warning(end: CertificateEnd, now: WallMillis) -> Option<String> {
     const RENEW: &str =
         "run `tercetd certificates renew` where the cluster was created; nodes load new certificates without a restart";
@@ -102,7 +103,7 @@ pub(crate) fn warning(end: CertificateEnd, now: WallMillis) -> Option<String> {
     }
 }
 
-/// The day in UTC.
+/// Formats a time as a date in UTC.
 fn date(time: WallMillis) -> String {
     let seconds = i64::try_from(time.0 / 1000).unwrap_or(i64::MAX);
     OffsetDateTime::from_unix_timestamp(seconds)

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use tercet_core::secrets::SealingKey;
 use tercet_sealing::{PrivateKey, PrivateKeys};
 
-/// The file's name.
+/// The name of the file that holds a node's sealing keys.
 pub const SEALING_KEYS: &str = "sealing.json";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct SealingFile {
 }
 
 impl SealingFile {
-    /// A node of an older cluster has no file.
+    /// Reads a node's sealing keys. A missing file, as in an older cluster, counts as empty.
     pub fn read(dir: &Path) -> Result<Self, KeyError> {
         let path = dir.join(SEALING_KEYS);
         match read_private(&path) {

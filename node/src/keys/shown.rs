@@ -11,7 +11,7 @@ use std::time::Duration;
 use tercet_core::time::{DAY_MS, WallMillis};
 use tercet_core::wire::sha256;
 
-/// When a certificate ends, or that of its authority if that is sooner.
+/// The expiry time of a certificate, or of its authority if that is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateEnd {
     pub plane: Plane,
@@ -19,14 +19,14 @@ pub struct CertificateEnd {
 }
 
 impl CertificateEnd {
-    /// Whole days; negative once it has ended.
+    /// The whole days until expiry. The result is negative after expiry.
     pub fn days_left(&self, now: WallMillis) -> i64 {
         let millis = |time: WallMillis| i64::try_from(time.0).unwrap_or(i64::MAX);
         millis(self.ends).saturating_sub(millis(now)).div_euclid(DAY_MS as i64)
     }
 }
 
-/// What a node shows to other nodes and to clients.
+/// The certificates that a node presents to other nodes and to clients.
 #[derive(Debug, Clone)]
 pub struct Certificates {
     pub peer: Arc<Shown>,
@@ -43,7 +43,7 @@ impl Certificates {
     }
 }
 
-/// What a node shows on one plane.
+/// The certificate that a node presents on one plane (peer or client), and the authorities that it trusts there.
 #[derive(Debug)]
 pub struct Shown {
     plane: Plane,
@@ -98,7 +98,8 @@ impl Shown {
         Ok(self.replace(identity)? | is_news)
     }
 
-    /// Shows this one from now on, and says whether it is another. One that nobody would believe is refused.
+    /// Presents this certificate from now on, and returns whether it changed. It refuses a certificate that no trusted
+    /// authority issued.
     pub fn replace(&self, identity: &TlsIdentity) -> Result<bool, KeyError> {
         let fresh = Current::of(identity)?;
         if !self.authorities().iter().any(|ca| is_issuer(ca, &identity.cert)) {
@@ -145,7 +146,8 @@ impl ResolvesClientCert for Shown {
     }
 }
 
-/// webpki looks at the time before all else, and tells when a certificate ended: asked about the end of time, it always has.
+/// Returns a certificate's expiry time. webpki checks the time first and reports `not_after` in its error, so the
+/// certificate is verified at a time when it must have expired.
 fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rustls::Error> {
     let bad = |_| rustls::Error::InvalidCertificate(CertificateError::BadEncoding);
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
@@ -157,7 +159,7 @@ fn end_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, rustls::Error>
     }
 }
 
-/// Whether an authority signed a certificate, be that expired or not.
+/// Whether an authority signed a certificate, even if the certificate has expired.
 pub(super) fn is_issuer(ca: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool {
     let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
     let parsed =

@@ -60,7 +60,7 @@ impl MemoryKeys {
         Arc::new(Self(Mutex::new(BTreeMap::from([(SIGNING_KEY.to_owned(), key)]))))
     }
 
-    /// An independent copy, as on a copied disk.
+    /// Returns an independent copy of the keys, which simulates a copied disk.
     pub fn copy(&self) -> Arc<Self> {
         Arc::new(Self(Mutex::new(lock(&self.0).clone())))
     }
@@ -86,12 +86,12 @@ impl KeyStore for MemoryKeys {
 /// The key that a running node signs with.
 pub(crate) struct SigningKeys {
     store: Arc<dyn KeyStore>,
-    /// Its lock also serialises all changes of the store.
+    /// The current key. Its lock also serialises all changes to the store.
     current: Mutex<Arc<SigningKey>>,
 }
 
 impl SigningKeys {
-    /// `key` is the one in the store.
+    /// `key` must be the signing key that `store` holds.
     pub fn new(key: SigningKey, store: Arc<dyn KeyStore>) -> Self {
         Self { store, current: Mutex::new(Arc::new(key)) }
     }
@@ -124,7 +124,8 @@ impl SigningKeys {
         Ok(derive(&seed, epoch, serial, nodes.iter()).public())
     }
 
-    /// Switches to this node's key in a committed set, if the seed gives it. Returns whether it did.
+    /// Switches to this node's key in a committed signer set, if that key derives from the stored seed. Returns whether
+    /// it switched.
     pub fn switch_to(&self, set: &SignerSet, node: &NodeId) -> Result<bool, KeyError> {
         let mut current = lock(&self.current);
         let Some(key) = prepared(&*self.store, set, node)? else { return Ok(false) };
@@ -148,13 +149,14 @@ impl SigningKeys {
     }
 }
 
-/// Whether a node's directory holds what it needs for this set: its key, or the seed of it. A node outside the set needs neither.
+/// Whether a node's directory holds its key for this signer set, or the seed of that key. A node outside the set needs
+/// neither.
 pub(crate) fn fits(data_dir: &Path, key: &SigningKey, set: &SignerSet, node: &NodeId) -> Result<bool, KeyError> {
     Ok(set.key(node).is_none_or(|wanted| *wanted == key.public())
         || prepared(&KeyFolder(data_dir.into()), set, node)?.is_some())
 }
 
-/// Deletes what a node's directory holds of the signer sets of an epoch that has ended.
+/// Deletes the seed and the signer set of an ended epoch from a node's directory.
 pub(crate) fn forget_signer_sets(data_dir: &Path) -> Result<(), KeyError> {
     KeyFolder(data_dir.into()).replace(NEXT_SEED, None)?;
     files::remove(&data_dir.join(SIGNER_SET))
@@ -165,7 +167,7 @@ fn prepared(store: &dyn KeyStore, set: &SignerSet, node: &NodeId) -> Result<Opti
     Ok(key.filter(|key| set.key(node) == Some(&key.public())))
 }
 
-/// `nodes` are sorted.
+/// Derives a node's key for a signer set from its seed. `nodes` must be sorted.
 fn derive<'a>(seed: &SigningKey, epoch: u32, serial: u32, nodes: impl Iterator<Item = &'a NodeId>) -> SigningKey {
     let start = Writer::new("tercet/v1/next-key").raw(&seed.seed()).u32(epoch).u32(serial);
     SigningKey::from_seed(&nodes.fold(start, |bytes, node| bytes.lp(node.as_str().as_bytes())).hash().0)

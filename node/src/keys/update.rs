@@ -14,12 +14,12 @@ use tercet_core::register::tokens::PublicToken;
 /// The authorities, certificate and key of each plane.
 const PLANES: [[&str; 3]; 2] = [[PEER_CA, PEER_CERT, PEER_KEY], [CLIENT_CA, CLIENT_CERT, CLIENT_KEY]];
 
-/// Where a key waits until its certificate is stored.
+/// The path at which a new key is kept until its certificate is stored.
 pub(super) fn next_key(key: &Path) -> PathBuf {
     key.with_extension("key.next")
 }
 
-/// Generates the node's next TLS keys, unless it has.
+/// Generates the node's next TLS keys unless they exist, and returns their public keys.
 pub(super) fn next_keys(data: &Path) -> Result<NextKeys> {
     let public = |[_, cert, key]: [&str; 3]| -> Result<String> {
         finish_switch(&data.join(cert), &data.join(key))?;
@@ -76,7 +76,7 @@ fn finish_switch(cert: &Path, key: &Path) -> Result<()> {
     Ok(())
 }
 
-/// `wanted` is in the order of [`PUBLIC_FILES`].
+/// Replaces the accepted cluster tokens. `wanted` is in the order of [`PUBLIC_FILES`].
 fn tokens(root: &Path, wanted: [Option<PublicToken>; 3]) -> Result<()> {
     ensure!(
         !root.join(PEER_CA).with_extension("key").exists(),

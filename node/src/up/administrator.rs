@@ -21,7 +21,8 @@ use tercet_core::time::WallMillis;
 const KEY: &str = "account.key";
 const NAME: &str = "admin";
 
-/// A request that names the first administrator; `None` if too few root keys are in the folder, as is right for a cluster that people use.
+/// Builds the request that names the first administrator. Returns `None` if the folder has too few root keys, which is
+/// normal for a production cluster.
 pub fn first(dir: &Path, genesis: &Genesis) -> Result<Option<Value>> {
     let key = match dir.join(KEY).exists() {
         true => load_signing_key(&dir.join(KEY))?,
@@ -48,7 +49,7 @@ pub fn first(dir: &Path, genesis: &Genesis) -> Result<Option<Value>> {
     (weight >= u64::from(genesis.quorum)).then(|| request(genesis, &key, &change, None)).transpose()
 }
 
-/// A request that declares the tenant of the folder, which was put on each cloud alone.
+/// Builds the request that declares the default tenant, which until then exists only on each cloud separately.
 pub fn tenant(dir: &Path, genesis: &Genesis) -> Result<Value> {
     let key = load_signing_key(&dir.join(KEY))?;
     let tenant: Tenant = serde_json::from_slice(&read_private(&dir.join("tenants/default.json"))?)?;

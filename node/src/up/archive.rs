@@ -24,7 +24,7 @@ use tercet_core::quote::word;
 
 const GENESIS_FILE: &str = "genesis.json";
 const AUTHORITIES: [&str; 2] = [keys::PEER_CA, keys::CLIENT_CA];
-/// Where a tar archive has its magic word.
+/// The byte range of the magic string `ustar` in a tar archive.
 const MAGIC_AT: std::ops::Range<usize> = 257..262;
 
 /// Writes the archive of a node of the cluster folder.
@@ -110,7 +110,7 @@ pub fn accept_input(root: &Path, input: &Path, replace_state: bool) -> Result<St
     }
 }
 
-/// Returns the node that the archive is for.
+/// Unpacks an archive, and returns the node that it is for.
 fn unpack(source: impl BufRead, into: &Path) -> Result<NodeId> {
     let mut archive = tar::Archive::new(source);
     for entry in archive.entries()? {
@@ -124,7 +124,8 @@ fn unpack(source: impl BufRead, into: &Path) -> Result<NodeId> {
         entry.set_mask(0o077);
         entry.unpack_in(into)?;
     }
-    // A pipe that broke between two files looks like an end, but lacks the second of the two empty blocks that follow it.
+    // An archive that was cut off between two files seems complete, but lacks the second of tar's two closing empty
+    // blocks.
     ensure!(io::copy(&mut archive.into_inner(), &mut io::sink())? >= 512, "it is truncated");
     let nodes = fs::read_dir(into.join("nodes")).context("it has no node")?.collect::<io::Result<Vec<_>>>()?;
     let [node] = &nodes[..] else { bail!("it has {} nodes instead of one", nodes.len()) };
@@ -173,7 +174,7 @@ impl<'a> Machine<'a> {
         let own_openings = Some(incoming.join(pending::OPENINGS_FILE)).filter(|path| path.exists());
         let shipped = own_openings.unwrap_or_else(|| unpacked.join(pending::OPENINGS_FILE));
         fs::rename(shipped, unpacked.join(pending::OPENINGS_FILE)).context("the archive has no openings.json")?;
-        // Whatever would keep the node from starting is found before the machine is changed.
+        // Loading the unpacked configuration finds startup errors before the machine is changed.
         let (new, _) = Config::load(&unpacked.join(CLUSTER_FILE), node).context("the archive cannot start the node")?;
         let cloud = &new.cloud().cloud;
         let mut foreign = file.clouds.iter().filter(|it| it.name != *cloud).flat_map(|it| &it.nodes);
@@ -223,11 +224,11 @@ impl<'a> Machine<'a> {
         Ok(format!("Installed {node}.{notes} {start}"))
     }
 
-    /// Returns a sentence on the node's former files, if it had any.
+    /// Installs the archive's files. Returns a message about the node's former files, if it had any.
     fn replace_files(&self) -> Result<String> {
         let Self { root, unpacked, file, incoming, dir, .. } = self;
         let (config, openings_path) = (root.join(CLUSTER_FILE), root.join(&file.federation.openings));
-        // Its contents are moved, because the directory may be a mount point.
+        // The directory's contents are moved rather than the directory itself, which may be a mount point.
         let entries = |of: &Path| fs::read_dir(of)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
         make_private_dir(dir)?;
         let old = Vec::from_iter(entries(dir)?.into_iter().filter(|name| name != "lost+found"));
@@ -238,7 +239,7 @@ impl<'a> Machine<'a> {
             aside = format!(" Its former files are in {}; delete them once the cloud is back.", former.display());
         }
         make_private_dir(&root.join("ca"))?;
-        // A token from before a rotation would take precedence.
+        // Token files that the archive lacks are removed, because a token from before a rotation would take precedence.
         let names = AUTHORITIES.into_iter().chain(PUBLIC_FILES).chain(admin_tokens::TOKEN_FILES);
         for name in names {
             match unpacked.join(name).exists() {
@@ -295,7 +296,7 @@ fn put(from: &Path, to: &Path) -> Result<()> {
         }
         fs::File::open(to)?.sync_all()?;
         let folder = to.parent().unwrap_or(Path::new("/")).join(".").metadata()?;
-        // Only root may, and only root needs to.
+        // A failure is ignored: only root may change the owner, and only root needs to.
         let _ = chown(to, Some(folder.uid()), Some(folder.gid()));
         Ok(())
     };

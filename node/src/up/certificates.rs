@@ -23,14 +23,14 @@ impl Authorities {
         Ok(Self { fed, peer: Authority::make(Plane::Peer, &fed)?, client: Authority::make(Plane::Client, &fed)? })
     }
 
-    /// Those whose keys are beside `cluster.toml`, with fresh certificates of their own.
+    /// Loads the authorities whose keys are beside `cluster.toml`, and gives them fresh self-signed certificates.
     pub fn renew(root: &Path, fed: FedId) -> Result<Self> {
         let authority =
             |plane: Plane| read_authority(&root.join("ca").join(format!("{}.key", plane.as_str())), plane, &fed);
         Ok(Self { fed, peer: authority(Plane::Peer)?, client: authority(Plane::Client)? })
     }
 
-    /// Writes them into the folder `ca`.
+    /// Writes both authorities into the folder `ca`.
     pub fn write(&self, root: &Path) -> Result<()> {
         let folder = root.join("ca");
         make_private_dir(&folder)?;
@@ -50,7 +50,7 @@ impl Authorities {
     }
 }
 
-/// The authority of a key file, with a fresh certificate of its own.
+/// Loads an authority from its key file, and gives it a fresh self-signed certificate.
 pub(super) fn read_authority(path: &Path, plane: Plane, fed: &FedId) -> Result<Authority> {
     let key = read_private(path).context(
         "issuing certificates needs the CA key, which is kept where the cluster was created; run this \

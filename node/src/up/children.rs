@@ -17,19 +17,19 @@ use tercet_core::quote::word;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-/// A child that finds this set dies when the process with this id does.
+/// The environment variable that holds the parent's process id. A node that finds it exits when that process does.
 const PARENT_VARIABLE: &str = "TERCETD_PARENT";
 /// How long nodes may take to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause before a node is started again: doubled each time, up to the second value, and back to the
-/// first once the node ran for the third.
+/// The backoff before a node is restarted. It doubles from `RESTART_MIN` up to `RESTART_MAX`, and is reset once the
+/// node has run for the third duration.
 const RESTART_MIN: Duration = Duration::from_secs(1);
 const RESTART_MAX: Duration = Duration::from_secs(30);
 const RESTART_CALM: Duration = Duration::from_secs(60);
-/// How much of a log's end is searched for the last words of a node, in bytes.
+/// How many bytes at the end of a node's log are searched for its last message.
 const LAST_WORDS_BYTES: u64 = 4096;
 
-/// What is left after an exit.
+/// Whether one node has exited, or all of them.
 pub enum Exit {
     One,
     All,
@@ -82,14 +82,14 @@ impl Children {
         let log = log.with_context(|| format!("cannot write {}", node.log_path.display()))?;
         let mut command = Command::new(&self.program);
         command.arg("run").arg("--config").arg(&self.config).arg("--node").arg(node.id.as_str());
-        // It rotates the file by itself. What it says before it can open that goes there as well.
+        // The node rotates its log file itself. Its output from before it opens the file goes there too.
         command.arg("--log-file").arg(&node.log_path);
         if let Some(filter) = &self.log {
             command.arg("--log").arg(filter);
         }
         command.env(PARENT_VARIABLE, std::process::id().to_string());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // Its own process group: Ctrl-C reaches this process alone, which then stops the nodes.
+        // The node gets its own process group, so Ctrl-C reaches only this process, which then stops the nodes.
         command.process_group(0).kill_on_drop(true);
         node.process = Some(command.spawn().with_context(|| format!("cannot start {}", node.id))?);
         node.started = Instant::now();
@@ -97,7 +97,7 @@ impl Children {
         Ok(())
     }
 
-    /// Waits until a node exits, says so, and starts it again if that was asked for. Cancel-safe.
+    /// Waits until a node exits and reports it, and restarts the node if `--restart` was given. Cancel-safe.
     pub async fn changed(&mut self) -> Exit {
         match self.next_event().await {
             Event::Exited(at, status) => self.exited(at, status),
@@ -161,7 +161,7 @@ impl Children {
             node.restart_at = None;
             let pid = node.process.as_ref().and_then(Child::id);
             if let Some(pid) = pid {
-                // It may just have exited by itself, and that is as good.
+                // An error means that the node has just exited, which is fine.
                 let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
             }
         }
@@ -174,13 +174,13 @@ impl Children {
 
     pub fn kill(&mut self) {
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            // An error means that it is gone already.
+            // An error means that the process has already exited.
             let _ = process.start_kill();
         }
     }
 }
 
-/// Called by a node at its start: if `up` started it, it is to die when `up` does.
+/// Makes a node exit together with the `tercetd up` process that started it, if any. A node calls this at startup.
 pub fn die_with_parent() -> Result<()> {
     let Ok(parent) = std::env::var(PARENT_VARIABLE) else { return Ok(()) };
     nix::sys::prctl::set_pdeathsig(Signal::SIGTERM)

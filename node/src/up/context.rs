@@ -31,7 +31,7 @@ pub fn write<'a>(root: &Path, clouds: impl Iterator<Item = (&'a CloudId, Nodes<'
     Ok(write_private(&root.join(CONTEXT), text(SETTINGS, clouds).as_bytes())?)
 }
 
-/// `tercetd context`: writes what is beside `cluster.toml` again, and says how to use it.
+/// `tercetd context`: regenerates the client's files beside `cluster.toml`, and returns instructions for using them.
 pub fn context(config: &Path) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
     write_again(&file)?;
@@ -40,7 +40,8 @@ pub fn context(config: &Path) -> Result<String> {
     Ok(format!("Wrote {}. To use it from anywhere:\n\n  export TERCET_CONTEXT={}", path.display(), word(&path)))
 }
 
-/// Writes the context anew with the addresses of the file. Settings that somebody changed stay; what cannot be read is kept beside it.
+/// Rewrites the context with the addresses in `cluster.toml`. Edited settings are preserved, and an unreadable context
+/// is saved beside the new one.
 pub fn write_again(file: &ClusterFile) -> Result<()> {
     let path = file.root().join(CONTEXT);
     let former = std::fs::read_to_string(&path).unwrap_or_default();

@@ -21,10 +21,10 @@ use tercet_core::tenants::{Confirm, Tenant};
 
 /// The folder of the clouds' root keys. Nothing can replace them.
 pub(super) const ROOTS: &str = "roots";
-/// Events of the first tenant that may wait for FINAL in one cloud.
+/// The default tenant's limit on events that wait for FINAL in one cloud.
 const DEFAULT_MAX_PENDING: u64 = 1_000_000;
 
-/// What a new federation looks like, before it has keys and addresses.
+/// The shape of a new federation, before it has keys and addresses.
 #[derive(Debug, Clone)]
 pub struct Template {
     pub clouds: Vec<CloudTemplate>,
@@ -35,7 +35,7 @@ pub struct Template {
     pub addresses: BTreeMap<NodeId, Addresses>,
 }
 
-/// Where a node is reached by other nodes and by clients, and the address that it listens on if it has neither itself.
+/// A node's addresses for other nodes and for clients, and the IP address to bind if those are not its own.
 #[derive(Debug, Clone, Copy)]
 pub struct Addresses<A = SocketAddr> {
     pub peer: A,
@@ -58,7 +58,7 @@ pub struct CloudTemplate {
 }
 
 impl Template {
-    /// aws, azure and gcp with equal weights.
+    /// The default template: aws, azure and gcp with equal weights.
     pub fn standard(nodes_per_cloud: usize) -> Result<Self> {
         let clouds = ["aws", "azure", "gcp"].map(|name| {
             let nodes = numbered(name, nodes_per_cloud)?;
@@ -96,13 +96,13 @@ pub(super) struct Placed {
     _held: Option<[TcpListener; 2]>,
 }
 
-/// Makes everything below `dir`, which may exist but must not hold a cluster.
+/// Creates a cluster in `dir`, which may exist but must not hold a cluster.
 pub fn create(dir: &Path, template: &Template, entropy: &dyn Entropy) -> Result<()> {
     let given = template.addresses.iter().map(|(node, at)| (node.clone(), (*at).into()));
     create_at(dir, template, &given.collect(), entropy)
 }
 
-/// The same with these addresses in place of the template's: they may have names.
+/// Like `create`, with these addresses in place of the template's. They may contain host names.
 pub fn create_at(
     dir: &Path,
     template: &Template,

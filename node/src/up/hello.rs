@@ -28,20 +28,21 @@ use tokio::time::Instant;
 
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two looks.
+/// The pause between two polls.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
-/// How long one look at the event waits for its next level, so that the lamps keep moving.
+/// The timeout of one long poll for the event's next level. It is short, so that the progress line keeps updating.
 const LONG_LOOK: Duration = Duration::from_millis(250);
 /// How long clouds may take to become ready, and the event to reach the level that is possible.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long clouds that are ready may take to reach each other.
 const MEETING: Duration = Duration::from_secs(3);
-/// How long a start may take before it is explained.
+/// How long startup may take before the user is told the reason for the delay.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 const TENANT: &str = "default";
-/// Changes are in force within milliseconds; a request may take longer.
+/// The route that submits a change. A change usually takes effect within milliseconds, but the request allows more
+/// time.
 const CHANGE: &str = "/v1/objects?timeoutMs=3000";
 
 pub async fn show(cluster: &Cluster, begun: Instant) -> Result<()> {
@@ -57,7 +58,7 @@ pub async fn show(cluster: &Cluster, begun: Instant) -> Result<()> {
     if target == Level::Sealed
         && let Err(error) = declare(cluster, &api, origin).await
     {
-        // Everything but the register works without.
+        // This is not fatal: everything except the register works without an administrator.
         say!("Could not set up the first administrator: {error:#}");
     }
     let level = show_event(cluster, &api, origin, target, begun).await?;
@@ -94,7 +95,8 @@ async fn wait_until_ready(cluster: &Cluster, api: &Api) -> Result<()> {
     let mut told = false;
     loop {
         let have_met = begun.elapsed() > MEETING || api.have_met(cluster).await;
-        // All of them at one time, after that: a cloud that lost its state seems ready until another one shows what it holds.
+        // Check all clouds once more, because a cloud that lost its state seems ready until another cloud shows it a
+        // longer log.
         let mut still = Vec::new();
         for entry in cluster.able() {
             if !api.is_ready(entry).await {
@@ -192,7 +194,7 @@ async fn declare(cluster: &Cluster, api: &Api, origin: &CloudEntry) -> Result<()
     api.until_ok(origin, CHANGE.into(), |url| api.client.post(url).json(&tenant)).await.map(drop)
 }
 
-/// Submits one event and shows its lamps until it reaches `target`. Returns the level reached.
+/// Submits one event and shows its progress until it reaches `target`. Returns the level reached.
 async fn show_event(cluster: &Cluster, api: &Api, origin: &CloudEntry, target: Level, begun: Instant) -> Result<Level> {
     let id = format!("hello-{}", Os.now().0);
     let body = signed_event(cluster, &id)?;
@@ -216,7 +218,7 @@ async fn show_event(cluster: &Cluster, api: &Api, origin: &CloudEntry, target: L
         if level >= target {
             break;
         }
-        // The next level is waited for at the cloud itself: FINAL and SEALED are milliseconds apart.
+        // The next request is a long poll, because FINAL and SEALED are only milliseconds apart.
         let next = if level < Level::Final { "final" } else { "sealed" };
         wait = format!("?wait={next}&timeoutMs={}", LONG_LOOK.as_millis());
     }
@@ -263,7 +265,7 @@ fn lamps_of(cluster: &Cluster, view: &Value) -> Vec<(CloudId, Lamp)> {
     cluster.directory.clouds.iter().map(|entry| (entry.cloud.clone(), lamp(&entry.cloud))).collect()
 }
 
-/// What cannot be reached with the clouds that run, and how to get there.
+/// Tells the user which levels need more clouds than are running, and how to start another cloud.
 fn explain(cluster: &Cluster, reachable: &BTreeSet<CloudId>, target: Level) {
     let missing = || cluster.directory.clouds.iter().filter(|entry| !reachable.contains(&entry.cloud));
     if missing().next().is_none() {
@@ -273,14 +275,14 @@ fn explain(cluster: &Cluster, reachable: &BTreeSet<CloudId>, target: Level) {
         Level::Pending => say!("One cloud is not a quorum: events stay PENDING until a second cloud is up."),
         _ => say!("Events become FINAL now, and SEALED once all three clouds are up."),
     }
-    // What clouds need whose nodes are lost was said before.
+    // Clouds with lost nodes are skipped, because their instructions were printed earlier.
     if let Some(next) = missing().find(|entry| cluster.lost_of(entry) == 0) {
         let (tercetd, dir) = (program("tercetd"), word(&cluster.dir));
         say!("Start another cloud in a second terminal: {tercetd} up --data-dir {dir} --cloud {}", next.cloud);
     }
 }
 
-/// How the command line is called for this cluster from the folder that holds it.
+/// Returns the `tercet` command for this cluster, with `--context` unless the cluster is in `.tercet`.
 fn tercet(cluster: &Cluster) -> String {
     let tercet = program("tercet");
     match cluster.dir.ends_with(".tercet") {
@@ -325,7 +327,7 @@ pub(super) fn https_client(dir: &Path) -> Result<Client> {
     Ok(Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?)
 }
 
-/// What a cloud gets in place of a token: its bound value, unless the token is an old one.
+/// Returns the bearer value to send to a cloud: the token bound to that cloud, or an old unbound token unchanged.
 pub(super) fn bearer(token: &str, cloud: &CloudId) -> String {
     SecretToken::read(token).map_or_else(|| token.to_owned(), |token| token.bind(cloud).to_text())
 }
@@ -335,8 +337,8 @@ impl Api {
         Ok(Self { client: https_client(dir)?, token: keys::load_token(&dir.join(keys::ADMIN_TOKEN))? })
     }
 
-    /// Whether the cloud has a leader that can take submissions. One that lost its state leads, and finds out when others show what
-    /// they hold.
+    /// Whether the cloud has a leader that can take submissions. A cloud that lost its state also elects a leader, but
+    /// that leader refuses to sign once other clouds show it a longer log.
     async fn is_ready(&self, entry: &CloudEntry) -> bool {
         let Some(leader) = self.leader(entry).await else { return false };
         let ready = self.health(format!("https://{}/readyz", leader.client_addr)).await;
@@ -366,8 +368,8 @@ impl Api {
         true
     }
 
-    /// The node that leads the cloud. A follower just started may still believe in the leader of its
-    /// last run, so only a leader's own word counts.
+    /// Returns the node that leads the cloud. A follower that has just started may still name the leader of its last
+    /// run, so only a node's claim about itself counts.
     async fn leader<'a>(&self, entry: &'a CloudEntry) -> Option<&'a NodeEntry> {
         let asked = entry.nodes.iter().map(|node| self.health(format!("https://{}/health", node.client_addr)));
         let answers = futures::future::join_all(asked).await;
@@ -382,7 +384,7 @@ impl Api {
         self.client.get(url).send().await.ok()?.json().await.ok()
     }
 
-    /// Asks the cloud's leader until it accepts, as long as the refusal may pass.
+    /// Sends a request to the cloud's leader, and retries it while the error is transient.
     async fn until_ok(
         &self,
         entry: &CloudEntry,
@@ -430,7 +432,7 @@ impl Api {
     }
 }
 
-/// Why a node did not do what it was asked for, and whether asking again may help.
+/// A failed request to a node, and whether a retry may succeed.
 struct Refused {
     passing: bool,
     error: anyhow::Error,

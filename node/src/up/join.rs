@@ -98,7 +98,7 @@ pub(super) fn accept_approval(root: &Path, name: &str, source: impl Read) -> Res
     )
 }
 
-/// All three steps for a cluster that runs on this machine, with free ports.
+/// Runs `request`, `approve` and `accept` for a cluster on this machine, and picks free ports.
 pub fn join_locally(config: &Path, node: &NodeId, entropy: &dyn Entropy) -> Result<String> {
     let file = ClusterFile::read_current(config)?;
     let cloud = cloud_for(&ClusterFile::read(config)?, node)?;
@@ -146,7 +146,7 @@ pub(super) fn record_new_keys(dir: &Path) -> Result<()> {
     if has_request(dir) { record_keys(dir, public_keys(dir)?) } else { Ok(()) }
 }
 
-/// The same for public keys that the node has reported.
+/// Records a joined node's new public TLS keys in its stored request.
 pub(super) fn record_keys(dir: &Path, [peer_key, client_key]: [String; 2]) -> Result<()> {
     let path = dir.join(REQUEST_FILE);
     write_json(&path, &Request { peer_key, client_key, ..read_json(&path, "a request")? })
@@ -278,7 +278,7 @@ fn accept(config: &Path, root: &Path, approval: &Approval) -> Result<String> {
     }
     if let Some(public) = &approval.public_token {
         admin_tokens::write_public(&root.join(keys::ADMIN_PUBLIC), public)?;
-        // The node would prefer a former token to it.
+        // An outdated `admin.token` is removed, because the node would prefer it to the new `admin.pub`.
         if admin_tokens::load_current(root).ok() != Some(*public) {
             files::remove(&root.join(keys::ADMIN_TOKEN))?;
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::ids::CloudId;
 
-/// What a cloud did about the event, as far as the asked node knows.
+/// A cloud's progress on the event, as far as the queried node knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lamp {
-    /// No vote known.
+    /// No vote from this cloud is known.
     Dark,
     Voted,
     /// Both other clouds audited the vote.
@@ -55,7 +55,7 @@ impl Lamps {
         say!("  ○ no vote yet   ◐ voted   ● voted, and audited by both other clouds");
     }
 
-    /// Shows the lamps if they changed.
+    /// Prints the clouds' indicators and the event's level, if they changed.
     pub fn show(&mut self, lamps: Vec<(CloudId, Lamp)>, level: Level, elapsed: Duration) {
         if self.shown.as_ref().is_some_and(|shown| *shown == (lamps.clone(), level)) {
             return;
@@ -63,7 +63,7 @@ impl Lamps {
         let line = self.line(&lamps, level, elapsed);
         if self.terminal {
             let mut out = std::io::stdout();
-            // A terminal that cannot be written to shows nothing, and that harms nobody.
+            // A failed write only loses a progress line, so it is ignored.
             let _ = write!(out, "\r\x1b[2K{line}").and_then(|()| out.flush());
         } else {
             say!("{line}");

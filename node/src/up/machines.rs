@@ -13,7 +13,7 @@ use tercet_core::quote::word;
 /// How long a node that runs may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// Makes everything in `dir` for the addresses of `config`, and says how it gets to the machines.
+/// Creates a cluster in `dir` for the addresses in `config`, and returns instructions for copying it to the machines.
 pub fn create_for_machines(config: &Path, dir: &Path, entropy: &dyn Entropy) -> Result<String> {
     let file = ClusterFile::read(config)?;
     let made = dir.join("cluster.toml");
@@ -80,7 +80,8 @@ pub(super) fn copying(dir: &Path, node: &NodeSection, is_renewed: bool) -> Strin
     )
 }
 
-/// The command that brings shared files, which then belong to the node's user. `then` continues the command on the node's machine.
+/// Returns the command that copies shared files to a node's machine and gives them to the node's user. `then` is
+/// appended to the remote command.
 pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &str) -> String {
     let (dir, host) = (word(dir), node.peer_addr.get_ref().host());
     format!(
@@ -88,7 +89,7 @@ pub(super) fn copying_files(dir: &Path, node: &NodeSection, files: &str, then: &
     )
 }
 
-/// Whether somebody listens at a node's peer address.
+/// Whether a node's peer address accepts connections.
 pub(super) fn is_running(peer_addr: Address) -> bool {
     let addresses = peer_addr.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, ANSWER).is_ok())

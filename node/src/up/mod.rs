@@ -2,7 +2,7 @@
 //! nodes as child processes (`children.rs`), and shows a first event become FINAL and SEALED (`hello.rs`). It runs
 //! until Ctrl-C. It uses only the public API and never touches a node's state, so a user could do every step manually.
 
-/// Prints a line. A reader that has gone (`up | head`) is no reason to stop a cluster.
+/// Prints a line and ignores errors, so that a closed pipe (`up | head`) does not stop the cluster.
 macro_rules! say {
     ($($arg:tt)*) => {{
         use std::io::Write as _;
@@ -48,7 +48,7 @@ use tercet_core::quote::word;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
-/// Prints what a command has to say.
+/// Prints a command's output, and ignores a closed pipe.
 pub fn say(text: &str) {
     say!("{text}");
 }
@@ -59,12 +59,12 @@ pub async fn refresh_folder(config: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What `tercetd up` was asked for.
+/// The options of `tercetd up`.
 pub struct Options {
     pub config: Option<PathBuf>,
     pub data_dir: PathBuf,
     pub nodes_per_cloud: Option<usize>,
-    /// Empty means all.
+    /// The clouds to run. An empty list means all of them.
     pub clouds: Vec<CloudId>,
     pub restart: bool,
     /// The log filter of the nodes.
@@ -115,8 +115,8 @@ pub async fn up(options: Options) -> Result<()> {
     outcome
 }
 
-/// How a user calls one of our programs: by its name if a shell finds it there, else by its path
-/// beside this program.
+/// Returns the command that runs one of Tercet's programs: its name if it is on `PATH`, or else its path beside this
+/// program.
 fn program(name: &str) -> String {
     let own = std::env::current_exe().ok();
     let Some(folder) = own.as_deref().and_then(Path::parent) else { return name.to_owned() };

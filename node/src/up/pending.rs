@@ -10,9 +10,10 @@ use tercet_api::members::LISTS_FILE;
 use tercet_core::epochs::Opening;
 use tercet_core::ids::CloudId;
 
-/// In a renewed node's directory: the epochs that it may know of.
+/// The file in a renewed node's directory that lists the epochs it may know of.
 pub(super) const OPENINGS_FILE: &str = "openings.json";
-/// What a renewal changes in a node's directory. Its new certificates are as good as the old ones.
+/// The files that a renewal replaces in a node's directory. Certificates are left out, because the new ones also work
+/// after a cancellation.
 const REPLACED: [&str; 6] =
     [keys::SIGNING_KEY, keys::NEXT_SEED, keys::SIGNER_SET, keys::SEALING_KEYS, LISTS_FILE, OPENINGS_FILE];
 
@@ -34,7 +35,8 @@ pub(super) fn cancelled(root: &Path, cloud: &CloudId) -> Result<Vec<Opening>> {
     read(&folder(root, cloud).with_extension("cancelled.json"))
 }
 
-/// The epochs for a node of `cloud`. Whoever holds another cloud's new epoch could shut that cloud out with it.
+/// Returns the epochs to give to a node of `cloud`. Other clouds' pending epochs are withheld, because their holder
+/// could use them to lock those clouds out.
 pub(super) fn openings_for(root: &Path, cloud: &CloudId, all: &[Opening]) -> Result<Vec<Opening>> {
     let mut shared = Vec::new();
     for opening in all {

@@ -14,7 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tercet_core::ids::{CloudId, NodeId};
 
-/// Nodes of each cloud if nobody says how many.
+/// The default number of nodes in each cloud.
 const DEFAULT_NODES_PER_CLOUD: usize = 3;
 
 /// A cluster that is ready to be started.
@@ -24,10 +24,10 @@ pub struct Cluster {
     /// The clouds to run here, sorted.
     pub running: Vec<CloudId>,
     made: bool,
-    /// Nodes whose folders are gone, and their keys with them.
+    /// The nodes whose data folders, and therefore keys, are missing.
     lost: Vec<NodeId>,
-    /// Held as long as the nodes run: one a cloud, so that the clouds of one cluster can run in
-    /// several terminals, each of them once.
+    /// One lock for each running cloud. The clouds of a cluster can run in separate terminals, but no cloud can run
+    /// twice.
     _locks: Vec<Flock<File>>,
 }
 
@@ -78,7 +78,7 @@ impl Cluster {
 pub fn prepare(options: &Options) -> Result<Cluster> {
     let dir = &options.data_dir;
     let path = dir.join("cluster.toml");
-    // What is wrong with the template must be said before a folder is made.
+    // The template is read first, so that an invalid one leaves no folder behind.
     let template = options.config.as_deref().map(ClusterFile::read).transpose()?;
     make_private_dir(dir)?;
     let making = lock(dir, "up.lock", FlockArg::LockExclusive)?;
@@ -116,7 +116,7 @@ fn lock(dir: &Path, name: &str, how: FlockArg) -> Result<Flock<File>> {
     Flock::lock(file, how).map_err(|(_, e)| anyhow::Error::new(e).context(format!("cannot lock {}", path.display())))
 }
 
-/// Held by whoever runs this cloud's nodes with `tercetd up`.
+/// Takes the lock that `tercetd up` holds while it runs a cloud's nodes.
 pub(super) fn lock_cloud(dir: &Path, cloud: &CloudId) -> Result<Flock<File>> {
     lock(dir, &format!("up.{cloud}.lock"), FlockArg::LockExclusiveNonblock).map_err(|_| {
         anyhow::anyhow!(
@@ -137,7 +137,7 @@ fn check_names<'a>(wanted: &[CloudId], known: impl Iterator<Item = &'a CloudId>)
     Ok(())
 }
 
-/// A cluster that exists keeps its shape: what was asked for must fit it.
+/// Checks that the options and the template match the existing cluster, whose shape `up` never changes.
 fn check_same(file: &ClusterFile, template: Option<&ClusterFile>, options: &Options, dir: &Path) -> Result<()> {
     if let Some(asked) = options.nodes_per_cloud {
         for cloud in &file.clouds {
@@ -169,8 +169,8 @@ fn check_same(file: &ClusterFile, template: Option<&ClusterFile>, options: &Opti
     Ok(())
 }
 
-/// Checks what each node would check, and its ports, so that nothing starts half by mistake. A node whose disk is gone keeps no
-/// other from starting.
+/// Checks each node's configuration and ports first, so that a mistake does not leave the cluster half started. A node
+/// without a data folder is returned as lost, and does not block the others.
 fn check_nodes(file: &ClusterFile, path: &Path, running: &[CloudId]) -> Result<(Directory, Vec<NodeId>)> {
     let (mut directory, mut lost) = (None, Vec::new());
     for cloud in file.clouds.iter().filter(|cloud| running.contains(&cloud.name)) {

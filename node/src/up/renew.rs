@@ -28,12 +28,12 @@ pub(super) struct Renewal<'a> {
     file: &'a ClusterFile,
     section: &'a CloudSection,
     genesis: Genesis,
-    /// Without the new one.
+    /// The known openings, without the new one.
     openings: Vec<Opening>,
     opening: Opening,
-    /// Those of the backup. Earlier certificates need them.
+    /// The signer sets in the backup. They are needed to verify earlier certificates.
     signer_sets: Vec<Opening>,
-    /// In the order of the section's nodes.
+    /// The nodes' new signing keys, in the order of the section's nodes.
     keys: Vec<SigningKey>,
     root_key: SigningKey,
     sealing: keys::SealingFile,
@@ -45,7 +45,7 @@ pub fn renew(config: &Path, cloud: &CloudId, entropy: &dyn Entropy) -> Result<St
     Renewal::prepare(config, &file, cloud, None, entropy)?.start_empty()
 }
 
-/// The same, but the cloud's nodes start with the state in a backup.
+/// Like `renew`, but the cloud's nodes start with the state in a backup.
 pub async fn renew_from_backup(
     config: &Path,
     cloud: &CloudId,
@@ -59,7 +59,7 @@ pub async fn renew_from_backup(
 const AFTERWARDS: &str = "Then give the new trust.json to everyone who verifies certificates. Keep openings.json: the next renewal needs it.";
 
 impl<'a> Renewal<'a> {
-    /// Checks everything, and writes nothing: the keys that are there may still be needed.
+    /// Validates the renewal and signs the new epoch. It writes nothing, because the existing keys may still be needed.
     pub fn prepare(
         config: &'a Path,
         file: &'a ClusterFile,
@@ -143,7 +143,7 @@ impl<'a> Renewal<'a> {
         ))
     }
 
-    /// The same, but the nodes start with the state in the backup that the renewal was prepared with.
+    /// Writes the new epoch, and gives the nodes the state in the backup that the renewal was prepared with.
     pub async fn restore(self, backup: &Backup) -> Result<String> {
         let (config, file, cloud) = (self.config, self.file, &self.section.name);
         let folders: Vec<_> = self.section.nodes.iter().map(|node| file.data_dir(node)).collect();
@@ -194,7 +194,7 @@ impl<'a> Renewal<'a> {
         }
         super::renewed_members::write(file, section, number, &fed, &root_key)?;
         write_trust(root, genesis, &openings, signer_sets)?;
-        // Last, since this is what makes the epoch known.
+        // The openings are written last, because this write publishes the epoch.
         write_json(&root.join(&file.federation.openings), &openings)?;
         Ok(match section.nodes.iter().all(is_local) {
             true => starting(config, file, section),
@@ -215,7 +215,8 @@ pub(super) fn write_trust(root: &Path, genesis: Genesis, epochs: &[Opening], mor
     write_json(&root.join("trust.json"), &trust)
 }
 
-/// A missing or damaged trust bundle is written anew. One that is too large to read may hold signer sets, which would be lost.
+/// Returns the openings in `trust.json`, or none if it is missing or damaged. A file that is too large to read is an
+/// error, because overwriting it could lose signer sets.
 fn former_openings(root: &Path) -> Result<Vec<Opening>> {
     match read_json::<TrustBundle>(&root.join("trust.json"), "a trust bundle") {
         Err(error @ ConfigError::Keys(KeyError::Malformed { .. })) => Err(error.into()),
@@ -223,10 +224,10 @@ fn former_openings(root: &Path) -> Result<Vec<Opening>> {
     }
 }
 
-/// How nodes that only this machine can reach start again.
+/// Returns instructions for starting the renewed nodes on this machine.
 fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
     let (tercetd, config, dir) = (program("tercetd"), word(config), word(file.root()));
-    // A `tercetd up` whose nodes have ended still holds their cloud.
+    // A running `tercetd up` keeps the cloud's lock even after the cloud's nodes have exited.
     if lock_cloud(file.root(), &cloud.name).is_err() {
         let run = |id| format!("\n  {tercetd} run --config {config} --node {id}");
         let commands: String = cloud.nodes.iter().map(|node| run(node.id.get_ref())).collect();
@@ -242,7 +243,8 @@ fn starting(config: &Path, file: &ClusterFile, cloud: &CloudSection) -> String {
     format!("To start them:\n\n  {tercetd} up --data-dir {dir}{alone}")
 }
 
-/// How new files get to nodes on other machines. State goes through `join export`, which refuses it once it is out of date.
+/// Returns instructions for copying the new files to nodes on other machines. Restored state goes through `join
+/// export`, which refuses it once it is out of date.
 fn bringing(config: &Path, root: &Path, cloud: &CloudSection, has_state: bool) -> String {
     let command = |node| if has_state { exporting(config, node) } else { copying(root, node, true) };
     let commands: Vec<String> = cloud.nodes.iter().map(command).collect();

@@ -43,7 +43,7 @@ pub struct Renew {
 }
 
 impl Renew {
-    /// Returns what to tell the operator.
+    /// Runs the command, and returns the message for the operator.
     pub async fn run(&self, entropy: &dyn Entropy) -> Result<String> {
         let file = ClusterFile::read_current(&self.config)?;
         section_of(&self.config, &file, &self.cloud)?;

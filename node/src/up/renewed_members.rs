@@ -9,7 +9,8 @@ use tercet_core::ids::FedId;
 use tercet_core::members::{ListedNode, MemberList};
 use tercet_core::signature::SigningKey;
 
-/// Gives the nodes of a new epoch the member lists, if any cloud's members have changed. Their directories exist.
+/// Writes the member lists for the nodes of a new epoch, if any cloud's members have changed. The nodes' directories
+/// must exist.
 pub(super) fn write(
     file: &ClusterFile,
     cloud: &CloudSection,
@@ -32,7 +33,7 @@ pub(super) fn write(
     for node in &cloud.nodes {
         let dir = file.data_dir(node);
         write_private(&dir.join(LISTS_FILE), &lists.to_file())?;
-        // Only nodes that cluster.toml names have a position in it.
+        // An empty span means that the node joined later, and cluster.toml does not name it.
         if node.id.span().is_empty() {
             let (peer_addr, client_addr) = (*node.peer_addr.get_ref(), *node.client_addr.get_ref());
             write_json(

@@ -1,4 +1,4 @@
-//! Asks all nodes, through the API, what a command in the cluster folder must know before it acts, and brings the folder up to date.
+//! Queries all nodes through the API before a command in the cluster folder acts, and brings the folder up to date.
 //! Only epochs and member lists are stored, and those carry root signatures.
 
 use super::create::write_json;
@@ -20,11 +20,11 @@ use tercet_core::ids::{CloudId, NodeId};
 
 pub(super) enum Report {
     Silent,
-    /// Its certificate is from an authority that this folder lacks.
+    /// The node's certificate is from an authority that this folder lacks.
     OtherAuthority,
-    /// It does not accept this folder's token.
+    /// The node does not accept this folder's token.
     OtherToken,
-    /// It runs, and gives no status: it is starting, its certificate has expired, or the folder has no token.
+    /// The node runs but gives no status: it is starting, its certificate has expired, or the folder has no token.
     Answering,
     Running {
         status: Box<Status>,
@@ -39,7 +39,8 @@ pub(super) const OUTDATED: &str = "the nodes have another authority than this fo
 pub(super) struct Reports(Vec<(CloudId, NodeId, Report)>);
 
 impl Reports {
-    /// Also stores the epochs and member lists that the folder lacks, and asks the nodes that it has learned of.
+    /// Queries all nodes, and stores the epochs and member lists that the folder lacks. Newly discovered nodes are
+    /// queried too.
     pub async fn refresh(config: &Path) -> Result<Self> {
         let file = ClusterFile::read_current(config)?;
         let reports = Self::ask(&file).await?;
@@ -81,7 +82,7 @@ impl Reports {
         self.0.iter().any(|(.., report)| is(report))
     }
 
-    /// Changes nothing in the folder.
+    /// Queries all nodes without changing the folder.
     pub async fn ask(file: &ClusterFile) -> Result<Self> {
         // A folder without the token can still renew a cloud.
         let (client, token) = (https_client(file.root())?, load_token(&file.root().join(ADMIN_TOKEN)).ok());
@@ -141,7 +142,7 @@ async fn report(client: &Client, node: &NodeSection, token: Option<String>) -> R
         Err(_) => return Report::Silent,
     };
     let Ok(status) = status else { return Report::Answering };
-    // Its replacement may use its address.
+    // Another node answered: a replacement may reuse the address of the node that it replaced.
     if status.node != *node.id.get_ref() {
         return Report::Silent;
     }

@@ -19,13 +19,13 @@ use tokio::time::Instant;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// More than it takes to recognise a backup.
+/// How many bytes are read to recognise a backup.
 const START_BYTES: u64 = 64;
 
 /// A backup that was verified.
 pub struct Backup {
     path: PathBuf,
-    /// The backup, or a copy of what a pipe gave.
+    /// The backup file, or a temporary copy if it came from a pipe.
     file: File,
     passphrase: Option<Passphrase>,
     pub(super) summary: Summary,
@@ -36,9 +36,10 @@ impl Backup {
         Self::verify_in(path, passphrase_file, &std::env::temp_dir())
     }
 
-    /// A backup is read once for each node, so a pipe is first copied to a private file without a name in `scratch`.
+    /// Opens and verifies a backup. It is read once for each node, so a pipe is first copied to a private, unnamed file
+    /// in `scratch`.
     pub(super) fn verify_in(path: &Path, passphrase_file: Option<&Path>, scratch: &Path) -> Result<Self> {
-        // The permissions of a pipe say nothing.
+        // Permissions are checked only for a regular file, since those of a pipe are meaningless.
         if let Some(file) = passphrase_file.filter(|file| file.is_file()) {
             crate::keys::files::expect_private(file)?;
         }
@@ -101,7 +102,7 @@ impl Backup {
     }
 }
 
-/// Removes what an interrupted restore left in a node's folder. It holds payloads and secrets.
+/// Removes the remains of an interrupted restore from a node's folder, since they hold payloads and secrets.
 pub(super) fn remove_draft(folder: &Path) -> Result<()> {
     let draft = folder.join(RESTORE_DIR);
     if draft.exists() {
@@ -128,7 +129,7 @@ impl Drafts {
 
 impl Drop for Drafts {
     fn drop(&mut self) {
-        // What cannot be removed now is removed by the next run.
+        // If a removal fails, the next run retries it.
         self.0.iter().for_each(|draft| drop(fs::remove_dir_all(draft)));
     }
 }
@@ -143,7 +144,7 @@ fn seekable(path: &Path, scratch: &Path) -> Result<File> {
         return Ok(File::open(path)?);
     }
     let (_, mut input) = super::join::open_input(path)?;
-    // Whatever is no backup, such as an endless device, is refused by its first bytes.
+    // The first bytes are checked before the copy, so that an endless input such as a device cannot fill the disk.
     let (mut copy, mut start) = (tempfile::tempfile_in(scratch)?, Vec::new());
     input.by_ref().take(START_BYTES).read_to_end(&mut start)?;
     copy.write_all(&start)?;
@@ -175,7 +176,7 @@ impl Read for Progress {
         self.read += count as u64;
         if self.told.elapsed() >= PROGRESS_EVERY {
             self.told = Instant::now();
-            // Nobody may be reading.
+            // A closed stderr must not fail the restore.
             let _ = writeln!(io::stderr(), "{}: {} %", self.what, self.read * 100 / self.total.max(1));
         }
         Ok(count)
