@@ -1,6 +1,6 @@
-//! Splits work on many events into pages, so that no entry needs memory for a whole ledger. The command that causes the
-//! work does the first page, and the node proposes empty [`Ingest`](crate::finality::mirrors::Command::Ingest) commands
-//! until the backlog is empty.
+//! Splits work on many events into pages, so that no Raft entry needs memory for all events. The command that causes
+//! the work does the first page, and the node proposes empty [`Ingest`](crate::finality::mirrors::Command::Ingest)
+//! commands until the backlog is empty.
 
 use crate::base::ids::{CloudId, EpochId, TenantId};
 use crate::base::records::Broken;
@@ -27,7 +27,8 @@ pub(crate) struct Backlog {
 }
 
 impl Ledger {
-    /// Whether an empty [`Ingest`](crate::finality::mirrors::Command::Ingest) would do some of what is left.
+    /// Whether deferred work remains, which the node advances by proposing an empty
+    /// [`Ingest`](crate::finality::mirrors::Command::Ingest).
     pub fn has_backlog(&self) -> bool {
         self.memory.backlog != Backlog::default() || self.lists_more_missing()
     }

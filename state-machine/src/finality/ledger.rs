@@ -19,13 +19,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// How many note changes are remembered for followers that sign a little later.
+/// The number of recent versions of this cloud's note that are kept, so that a follower can still sign a slightly older
+/// one.
 pub const MAX_NOTES: usize = 4096;
 
-/// How many events' records are kept decoded, about 1 KiB each. When there are more, all are dropped and read again.
+/// The maximum number of decoded event records in the cache, about 1 KiB each. A full cache is cleared entirely.
 const MAX_RECENT: usize = 16_384;
 
-/// The maximum number of events for which other clouds are asked at once to show a forked cloud's votes.
+/// The maximum number of events for which this cloud asks the others at one time how a convicted cloud voted.
 pub const MAX_TESTIMONY: usize = 1024;
 
 #[derive(Clone)]
@@ -38,7 +39,7 @@ pub struct Ledger {
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
     /// The ids of the epochs in `memory.openings`, in the same order. Stored records name an epoch by its index here.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
-    /// The signer sets of all clouds that came after their epochs' openings, as their table holds them.
+    /// An in-memory copy of the table of signer sets: the node keys that each cloud certified after an epoch's opening.
     pub(crate) signer_sets: Vec<Opening>,
     /// A cache of the decoded records of events that are not SEALED. Each changes several times within a second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
@@ -62,9 +63,9 @@ pub(crate) struct InMemory {
     pub logs: BTreeMap<(CloudId, EpochId), Log>,
     /// This cloud's closings: its promises to accept no more of other clouds' old epochs.
     pub closings: Vec<Closing>,
-    /// The promises of others about this cloud's lost epoch, while it recovers.
+    /// Set while this cloud recovers from lost state. It collects the other clouds' closings of the lost epoch.
     pub recovery: Option<Recovery>,
-    /// Tags with votes and without a body.
+    /// The tags of events that a cloud voted on, but whose body this cloud still has to fetch.
     pub missing: BTreeSet<Tag>,
     /// For each log, the leaf from which to rescan for missing bodies, because `missing` was full.
     pub unlisted: BTreeMap<(CloudId, EpochId), u64>,
@@ -86,11 +87,11 @@ pub(crate) struct Tx<'a> {
     pub ledger: &'a mut Ledger,
     pub records: &'a mut dyn RecordsMut,
     pub facts: Vec<Fact>,
-    /// Events whose level must be looked at again when the command is done. One may be named several times.
+    /// Events whose level must be recomputed at the end of the command. The list may contain duplicates.
     pub touched: Vec<Tag>,
     /// Events that this command changed, and has not written yet.
     pub changed: ByTag<Box<EventRecord>>,
-    /// Erased events of which this command carried a payload.
+    /// Erased events whose payload this command contained again, so that the Raft log now holds a copy of it.
     pub erased_copies: Vec<Tag>,
 }
 
@@ -105,7 +106,7 @@ pub enum Fact {
         content_hash: Hash,
         origin_cloud: CloudId,
     },
-    /// This cloud voted.
+    /// This cloud voted on an event.
     Voted {
         tenant: TenantId,
         key: EventKey,
@@ -118,20 +119,21 @@ pub enum Fact {
         level: Level,
         marks: Marks,
     },
-    /// A mirror grew, or an audit of it did.
+    /// This cloud mirrored more leaves of another cloud's log, or accepted a newer note of it.
     MirrorAdvanced {
         cloud: CloudId,
         size: u64,
         audited: u64,
     },
-    /// The own log grew or an audit changed: a new note is due.
+    /// This cloud's log, audits or closings changed, so its nodes must sign a new note (checkpoint).
     NoteDue,
-    /// A cloud is proven to have lied.
+    /// Evidence proved that a cloud signed contradictory statements.
     Convicted {
         cloud: CloudId,
         evidence: Hash,
     },
-    /// An epoch became known: an own one, which may have to wait before it votes, or another cloud's.
+    /// This cloud learned of a new epoch, its own or another cloud's. It may have to recover before it votes in its
+    /// own.
     EpochIntroduced {
         cloud: CloudId,
         epoch: EpochId,
@@ -195,7 +197,8 @@ impl Ledger {
         }
     }
 
-    /// A cheap fingerprint that changes when a new note is due. Sizes suffice, since logs and audits only grow.
+    /// A cheap fingerprint of this cloud's note (checkpoint), which changes when a new note must be signed. Sizes
+    /// suffice, since logs and audits only grow.
     pub(crate) fn note_signature(&self) -> (u64, u64, usize) {
         let own = self.own_log().map_or(0, Log::size);
         let audits = self.memory.logs.values().filter_map(|log| log.audits.get(&self.me)).map(|(size, _)| size).sum();
@@ -274,8 +277,8 @@ impl Ledger {
         })
     }
 
-    /// The note as it stood after applying that log index, while it is remembered (the last
-    /// [`MAX_NOTES`] changes since this process started).
+    /// This cloud's note as it was after the Raft entry `index` was applied. Only the last [`MAX_NOTES`] versions since
+    /// this process started are available.
     pub fn note_body_at(&self, index: u64) -> Option<&NoteBody> {
         self.notes.iter().rev().find(|(at, _)| *at <= index).map(|(_, body)| body)
     }
@@ -293,7 +296,7 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Recomputes the level of every touched event, and tells what changed.
+    /// Recomputes the level of every event that this command touched, and emits a fact for each change.
     pub fn settle(&mut self) -> Result<(), Broken> {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
@@ -336,8 +339,9 @@ impl<'a> Tx<'a> {
         Ok(())
     }
 
-    /// Writes a tenant's record at once, while it is in the processor's cache. Tercet's own records wait for the end of the command: until
-    /// then, the register reads some of them as the previous command left them, and replaying old entries must give the same links.
+    /// Saves an event's record after its level was recomputed. A user tenant's record is written at once, while it is
+    /// in the CPU cache. A reserved tenant's record waits for the end of the command: until then the register reads
+    /// some of them as the previous command left them, and replaying old entries must give the same links.
     fn put_settled(&mut self, record: Box<EventRecord>) {
         match &record.key {
             Some((tenant, _)) if !tenant.is_reserved() => self.write(record),
@@ -404,7 +408,7 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// The votes of an event with who audited them, as far as this cloud knows.
+    /// Converts an event's votes to the input of the finality rule, each with the clouds known to have audited it.
     fn vote_facts(&self, record: &EventRecord) -> PerVote<events::VoteFact> {
         record.votes.iter().filter_map(|vote| self.ledger.vote_fact(vote)).collect()
     }

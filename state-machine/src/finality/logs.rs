@@ -7,23 +7,26 @@ use crate::base::transparency::{Audit, Frontier, Leaf, Nodes, SignedNote, leaf_h
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most notes kept of one epoch that do not fit its mirror.
+/// The maximum number of notes (signed checkpoints) kept per epoch that do not match the mirror of its log.
 pub(crate) const MAX_STRAYS: usize = 4;
 
-/// One epoch of one cloud's log: the own one, or a mirror.
+/// The state of one cloud's log in one epoch: either this cloud's own log, or its mirror of another cloud's.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Log {
     pub frontier: Frontier,
-    /// The latest note of its own cloud that this mirror has reached; unused for the own log.
+    /// The latest note (signed checkpoint) of this log for which all leaves are mirrored here. A cloud does not use
+    /// this field for its own current log.
     pub note: Option<SignedNote>,
-    /// How far each other cloud audited this log, confirmed against the leaves held here: (size, root).
+    /// For each auditing cloud, the (size, root) up to which it audited this log. Each root matches the leaves stored
+    /// here.
     pub audits: BTreeMap<CloudId, (u64, Hash)>,
-    /// Audits that other clouds reported, but that are ahead of the leaves held here or contradict them.
+    /// Audits that other clouds reported, but that are ahead of the leaves stored here or contradict them.
     pub claims: BTreeMap<CloudId, (u64, Hash)>,
-    /// Notes by the log's cloud that do not match this mirror. Their audits count once that cloud is convicted of a
-    /// fork.
+    /// Notes that this log's cloud signed, but that do not match this mirror or arrived after the epoch was frozen. The
+    /// audits in them count once that cloud is convicted.
     pub strays: Vec<SignedNote>,
-    /// Set once the epoch is closed: no leaf is taken any more.
+    /// Whether a later epoch has replaced this one. A closed log accepts no leaves beyond the head that the later epoch
+    /// continues from.
     pub closed: bool,
 }
 
@@ -32,15 +35,15 @@ impl Log {
         self.frontier.size()
     }
 
-    /// Whether this note of the log's own cloud signs the leaves held here.
+    /// Whether the note's root equals the root of the leaves stored here, at the note's size.
     pub fn fits(&self, nodes: &StoredNodes<'_>, note: &SignedNote) -> Result<bool, Broken> {
         let (size, root) = (note.body.size, note.body.root);
         Ok(size <= self.size() && nodes.root(&self.frontier, size)? == root)
     }
 
-    /// Keeps a note in `strays`, unless a kept one covers as much of every log. Notes of different branches cannot
-    /// replace each other, so `alike` says for each kept note whether it matches the mirror just as this one does or
-    /// does not.
+    /// Adds a note to `strays`, unless a kept note already covers as much of every log, and drops the kept notes that
+    /// the new one covers. Notes of different branches of a fork must not replace each other, so `alike` marks the
+    /// comparable ones: those that match the mirror if and only if the new note does.
     pub fn keep_stray(&mut self, note: &SignedNote, alike: &[bool]) {
         let says_all_of = |more: &SignedNote, less: &SignedNote| {
             let audits = less.body.audits.iter().all(|audit| {
@@ -66,9 +69,8 @@ impl Log {
     }
 }
 
-/// How many leaves, or hashes of one level, a row holds: a tile, as C2SP's tlog-tiles has them with 256. A leaf then costs
-/// a sixteenth of a row, and of the hashes above the leaves only every fourth level is stored; the others follow from one
-/// tile each.
+/// Leaves and Merkle hashes are stored in tiles of 2^4 = 16 per row, as C2SP's tlog-tiles does with 256. Only every
+/// fourth level of the tree is stored, because each node in between can be computed from one tile.
 const TILE_HEIGHT: u8 = 4;
 const TILE: u64 = 1 << TILE_HEIGHT;
 
@@ -116,7 +118,7 @@ impl Nodes for StoredNodes<'_> {
 }
 
 impl StoredNodes<'_> {
-    /// The root at an earlier size of a log that has `frontier` now.
+    /// The root that the log had at `size` leaves. `frontier` is the log's current Merkle frontier.
     pub fn root(&self, frontier: &Frontier, size: u64) -> Result<Hash, Broken> {
         if size == frontier.size() { Ok(frontier.root()) } else { root_at(self, size) }
     }
@@ -125,7 +127,7 @@ impl StoredNodes<'_> {
         Ok(self.leaves(index, index + 1)?.pop())
     }
 
-    /// The leaves of a run, as far as they are here.
+    /// Reads the leaves with indexes in `from..to`. Returns fewer if the stored log ends earlier.
     pub fn leaves(&self, from: u64, to: u64) -> Result<Vec<Leaf>, Broken> {
         let mut leaves = Vec::new();
         for tile in from / TILE..to.div_ceil(TILE) {
@@ -144,7 +146,7 @@ impl StoredNodes<'_> {
         Ok(self.records.get(&keys::leaves(self.cloud, self.epoch, tile))?.unwrap_or_default())
     }
 
-    /// The leaves in a tile, each after its length.
+    /// Splits a tile into its leaves, each of which is stored after a 4-byte length.
     fn split<'r>(tile: u64, mut row: &'r [u8]) -> impl Iterator<Item = Result<&'r [u8], Broken>> + use<'r> {
         std::iter::from_fn(move || {
             if row.is_empty() {
@@ -163,13 +165,14 @@ impl StoredNodes<'_> {
     }
 }
 
-/// Leaves that go to the end of a log: hashed once, for the check of their root and for being stored.
+/// A batch of leaves to append to a log. They are hashed only once, both to verify the resulting root and to store
+/// them.
 pub(crate) struct Run {
     first: u64,
     /// The log's Merkle frontier after these leaves.
     frontier: Frontier,
     leaves: Vec<Vec<u8>>,
-    /// The nodes to be stored that they complete: level, index, hash.
+    /// The Merkle nodes that these leaves complete and that must be stored, as (level, index, hash).
     nodes: Vec<(u8, u64, Hash)>,
 }
 
@@ -193,7 +196,7 @@ impl Run {
         &self.frontier
     }
 
-    /// Writes them, tile by tile.
+    /// Writes the leaves and their Merkle nodes tile by tile, and returns the log's new frontier.
     pub fn store(self, records: &mut dyn RecordsMut, cloud: &CloudId, epoch: &EpochId) -> Result<Frontier, Broken> {
         for (level, at, hash) in self.nodes {
             extend(records, keys::hashes(cloud, epoch, level, at / TILE), at, &hash.0)?;
@@ -214,7 +217,7 @@ impl Run {
     }
 }
 
-/// Writes a leaf at the end of a log, and the nodes that it completes. Returns its index.
+/// Appends a leaf to a log, with the Merkle nodes that it completes. Returns the leaf's index.
 pub(crate) fn append(
     records: &mut dyn RecordsMut,
     cloud: &CloudId,
@@ -227,10 +230,11 @@ pub(crate) fn append(
     Ok(index)
 }
 
-/// Bytes of an event in a listing: its position in this cloud's list of all events, and its tag.
+/// The size of one entry in a tenant's event list: the event's position (8 bytes) and its tag (32 bytes).
 const LISTED_BYTES: usize = 40;
 
-/// Lists an event of a tenant. Positions count the events of all tenants, so a tile holds those of one tenant among sixteen.
+/// Appends an event to its tenant's event list. Positions are shared by all tenants, so a tile holds only this tenant's
+/// events among 16 consecutive positions.
 pub(crate) fn list(records: &mut dyn RecordsMut, tenant: &TenantId, seq: u64, tag: &Tag) -> Result<(), Broken> {
     let mut listed = [0; LISTED_BYTES];
     listed[..8].copy_from_slice(&seq.to_be_bytes());
@@ -238,7 +242,7 @@ pub(crate) fn list(records: &mut dyn RecordsMut, tenant: &TenantId, seq: u64, ta
     extend(records, keys::listed(tenant, seq), seq, &listed)
 }
 
-/// Events of a tenant from a position on, at most `limit`.
+/// Reads the positions and tags of at most `limit` of a tenant's events, starting at position `from`.
 pub(crate) fn listed(
     records: &dyn Records,
     tenant: &TenantId,
@@ -287,14 +291,14 @@ pub(crate) mod keys {
         key
     }
 
-    /// One tile of leaves: each with its length before it, 4 bytes.
+    /// The key of one tile of a log's leaves. In the row, each leaf follows its 4-byte length.
     pub fn leaves(cloud: &CloudId, epoch: &EpochId, tile: u64) -> Vec<u8> {
         let mut key = log(b'l', cloud, epoch);
         key.extend_from_slice(&tile.to_be_bytes());
         key
     }
 
-    /// One tile of hashes of a level.
+    /// The key of one tile of hashes at one level of a log's Merkle tree.
     pub fn hashes(cloud: &CloudId, epoch: &EpochId, level: u8, tile: u64) -> Vec<u8> {
         let mut key = log(b'n', cloud, epoch);
         key.push(level);
@@ -309,8 +313,8 @@ pub(crate) mod keys {
         key
     }
 
-    /// A body, by the position of its event in this cloud's list and its own among that event's contents: bodies are
-    /// written in the order of their keys, so that no engine has to sort them again.
+    /// The key of an event's body: the event's position in this cloud's list, then the body's index among the event's
+    /// contents. Bodies are thus written in ascending key order, which saves the storage engine from sorting them.
     pub fn body(seq: u64, at: usize) -> Vec<u8> {
         let mut key = Vec::with_capacity(10);
         key.push(b'b');
@@ -319,7 +323,7 @@ pub(crate) mod keys {
         key
     }
 
-    /// One tile of a tenant's events in order of acceptance, by the position of any of them: see [`list`].
+    /// The key of the tile of a tenant's event list that covers position `seq`. See [`list`].
     pub fn listed(tenant: &TenantId, seq: u64) -> Vec<u8> {
         let name = tenant.as_bytes();
         [b"s".as_slice(), &[name.len() as u8], name, &(seq / TILE).to_be_bytes()].concat()

@@ -13,8 +13,8 @@ use crate::finality::evidence::{EVIDENCE, Evidence};
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{self, keys};
 
-/// The position up to which a tenant's events after `after` are all SEALED. Scans at most `limit` events. The records
-/// may be stale, because SEALED is permanent.
+/// Returns the position up to which all of a tenant's events after position `after` are SEALED. Scans at most `limit`
+/// events. A stale view of the records is safe here, because SEALED is permanent.
 pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: usize) -> Result<u64, Broken> {
     let mut upto = after;
     for (seq, tag) in logs::listed(records, tenant, after.saturating_add(1), limit)? {
@@ -27,7 +27,7 @@ pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: 
     Ok(upto)
 }
 
-/// A log as this cloud knows it.
+/// The size and Merkle root of one cloud's log, as stored at this cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     pub cloud: CloudId,
@@ -40,7 +40,7 @@ pub struct Head {
 #[derive(Debug, Clone)]
 pub struct EventView {
     pub record: EventRecord,
-    /// In the order of `record.contents`.
+    /// The event's bodies, in the order of `record.contents`.
     pub bodies: Vec<Body>,
 }
 
@@ -53,46 +53,48 @@ impl Ledger {
         &self.me
     }
 
-    /// The latest logged time.
+    /// The state machine's current time: the latest timestamp that it has applied from the Raft log.
     pub fn now(&self) -> Millis {
         self.memory.now
     }
 
-    /// Every epoch known, own and others'.
+    /// The openings (certified node keys) of all known epochs, of this cloud and of the others.
     pub fn openings(&self) -> Vec<Opening> {
         self.memory.openings.clone()
     }
 
-    /// The current epoch of a cloud.
+    /// The opening (certified node keys) of a cloud's current epoch.
     pub fn opening(&self, cloud: &CloudId) -> Option<&Opening> {
         let epoch = self.memory.current.get(cloud)?;
         self.opening_of(epoch)
     }
 
-    /// Any epoch known, by its id.
+    /// The opening of the epoch with this id, whether that epoch is current or closed.
     pub fn opening_of(&self, epoch: &EpochId) -> Option<&Opening> {
         let at = self.epochs.iter().position(|(_, known)| known == epoch)?;
         self.memory.openings.get(at)
     }
 
-    /// Whether this cloud waits for the others to close its lost epoch.
+    /// Whether this cloud was renewed and cannot vote yet, because it still needs its old logs or the other clouds'
+    /// closings of its lost epoch.
     pub fn is_recovering(&self) -> bool {
         self.memory.recovery.is_some()
     }
 
-    /// The own log, or the mirror of another cloud's.
+    /// The size and root of a cloud's current log. For another cloud, they describe the mirror stored here.
     pub fn head(&self, cloud: &CloudId) -> Option<Head> {
         let epoch = *self.memory.current.get(cloud)?;
         let log = self.log(cloud)?;
         Some(Head { cloud: cloud.clone(), epoch, size: log.size(), root: log.frontier.root() })
     }
 
-    /// The latest note of another cloud that this cloud's mirror has reached.
+    /// Another cloud's latest note (signed checkpoint) for which this cloud has mirrored all leaves.
     pub fn note(&self, cloud: &CloudId) -> Option<&SignedNote> {
         self.log(cloud)?.note.as_ref()
     }
 
-    /// How far a cloud's log is audited by another, as confirmed here: the size.
+    /// The number of leaves of `cloud`'s current log that cloud `by` has audited. Only audits that match the leaves
+    /// stored here count.
     pub fn audited(&self, cloud: &CloudId, by: &CloudId) -> u64 {
         self.log(cloud).map_or(0, |log| log.audited(by))
     }
@@ -105,12 +107,12 @@ impl Ledger {
         self.memory.evidence.contains(id)
     }
 
-    /// Ids of the evidence held, oldest first.
+    /// The ids of all stored evidence against Byzantine clouds, oldest first.
     pub fn evidence_ids(&self) -> &[Hash] {
         &self.memory.evidence
     }
 
-    /// Evidence held, oldest first.
+    /// All stored evidence against Byzantine clouds, oldest first.
     pub fn evidence(&self, records: &dyn Records) -> Result<Vec<Evidence>, Broken> {
         let mut held = Vec::new();
         for id in &self.memory.evidence {
@@ -128,7 +130,8 @@ impl Ledger {
         self.tenants.values().map(|tenant| &**tenant).filter(|tenant| !tenant.id.is_reserved()).collect()
     }
 
-    /// Event counts by level. PENDING links and motions are excluded, because abandoned ones stay PENDING forever.
+    /// Event counts by level. The register's PENDING links and motions are excluded, because abandoned ones stay
+    /// PENDING forever.
     pub fn counts(&self) -> Counts {
         let is_own = |tenant: &TenantId| self.tenants.get(tenant).is_some_and(|tenant| tenant.is_written_by_clouds());
         let own: u64 =
@@ -142,17 +145,18 @@ impl Ledger {
         self.memory.next_seq
     }
 
-    /// The votes and level of an event, whether or not its body is here.
+    /// The votes and level of an event, even if its body has not arrived at this cloud.
     pub fn record_of(&self, records: &dyn Records, tag: &Tag) -> Result<Option<EventRecord>, Broken> {
         self.record(records, tag)
     }
 
-    /// The tag of a key; `None` if the tenant is unknown here.
+    /// The tag (salted hash) that identifies an event key in the logs, or `None` if this cloud does not know the
+    /// tenant.
     pub fn tag(&self, tenant: &TenantId, key: &EventKey) -> Option<Tag> {
         Some(self.tenants.get(tenant)?.secret.tag(&self.fed, tenant, key))
     }
 
-    /// The body of one of a record's contents.
+    /// Reads the encoded body of the content at index `at` of `record.contents`.
     pub(crate) fn packed(&self, records: &dyn Records, record: &EventRecord, at: usize) -> Result<PackedBody, Broken> {
         let bytes = match record.seq {
             Some(seq) => records.get(&keys::body(seq, at))?,
@@ -166,7 +170,7 @@ impl Ledger {
         Ok(self.packed(records, record, at)?.unpack()?)
     }
 
-    /// An event whose body is held here.
+    /// Looks up an event by its key. Returns `None` unless this cloud stores a body of it.
     pub fn event(&self, records: &dyn Records, tenant: &TenantId, key: &EventKey) -> Result<Option<EventView>, Broken> {
         let Some(tag) = self.tag(tenant, key) else { return Ok(None) };
         let Some(record) = self.record(records, &tag)?.filter(|record| record.key.is_some()) else { return Ok(None) };
@@ -174,7 +178,8 @@ impl Ledger {
         Ok(Some(EventView { record, bodies }))
     }
 
-    /// Whether clouds that form a quorum have voted on exactly this content, to confirm or to reject it. Its body need not be here.
+    /// Whether a quorum of clouds has voted on exactly this content, to confirm or to reject it. The content's body
+    /// need not be stored here.
     pub fn quorum_voted_on(&self, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
         let Some(tenant) = self.tenants.get(&content.tenant) else { return Ok(false) };
         let tag = tenant.secret.tag(&self.fed, &tenant.id, &content.key);
@@ -184,13 +189,13 @@ impl Ledger {
         Ok(self.genesis.is_quorum(self.genesis.set(voters)))
     }
 
-    /// Only the level, for waiting on many events.
+    /// Looks up an event's level without reading its bodies, which makes polling many events cheap.
     pub fn level(&self, records: &dyn Records, tenant: &TenantId, key: &EventKey) -> Result<Option<Level>, Broken> {
         self.tag(tenant, key).map_or(Ok(None), |tag| self.level_of(records, &tag, None))
     }
 
-    /// An event's level by its tag. With `content`, the level of that content: QUARANTINED if the clouds settled on
-    /// another.
+    /// Looks up an event's level by its tag. If `content` is given, returns the level of that content, which is
+    /// QUARANTINED if the clouds settled on a different one.
     pub fn level_of(&self, records: &dyn Records, tag: &Tag, content: Option<&Hash>) -> Result<Option<Level>, Broken> {
         let Some(record) = self.seen(records, tag)? else { return Ok(None) };
         let Some((tenant, _)) = &record.key else { return Ok(None) };
@@ -200,8 +205,9 @@ impl Ledger {
         }))
     }
 
-    /// Events of one tenant in this cloud's order of acceptance: positions after `after`, at most
-    /// `limit`. The position of the last row resumes the listing. An erased event keeps its row, without a key.
+    /// Lists at most `limit` of a tenant's events after position `after`, in the order in which this cloud accepted
+    /// them. Pass the last row's position as `after` to get the next page. An erased event keeps its row, without a
+    /// key.
     pub fn events(
         &self,
         records: &dyn Records,

@@ -33,10 +33,10 @@ impl Disclosed {
 }
 
 impl Certificate {
-    /// The certificate of the highest level that follows, `None` if none does. `notes` have their
-    /// signatures verified; where there are several of a cloud, the first is taken that covers the votes and agrees with the others.
-    /// `votes` are the confirming votes for this content, with a proof for every head that a note names, as far as there is one.
-    /// What is not needed is left out.
+    /// Builds the smallest certificate of the highest level that the notes and votes prove, or `None` if they prove
+    /// neither FINAL nor SEALED. The caller must have verified the notes' signatures. Of a cloud's notes, the first
+    /// that covers the votes and agrees with the other notes is used. `votes` must confirm this content, and carry
+    /// every available proof for the heads that the notes name.
     pub fn build(genesis: &Genesis, disclosed: &Disclosed, notes: &[SignedNote], votes: &[ProvenVote]) -> Option<Self> {
         for level in [Level::Sealed, Level::Final] {
             for chosen in subsets(votes) {
@@ -68,7 +68,8 @@ fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[
     Certificate { level, content, envelope, key_salt, content_salt, envelope_salt, notes, votes }
 }
 
-/// Picks one note per cloud, by backtracking, such that all agree. Returns whether it succeeded.
+/// Picks one note per cloud by backtracking, such that no two name different roots for the same size of a vote's log.
+/// Returns whether it succeeded.
 fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &mut Vec<&'n SignedNote>) -> bool {
     let Some((notes, others)) = by_cloud.split_first() else { return true };
     for note in notes {
@@ -92,15 +93,15 @@ fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     }
 }
 
-/// The vote with only the proofs for heads that these notes name.
+/// Copies a vote, keeping only the inclusion proofs for the log heads that these notes name.
 fn trim(vote: &ProvenVote, notes: &[SignedNote]) -> ProvenVote {
     let heads: BTreeSet<(u64, Hash)> = notes.iter().filter_map(|note| head_in(note, vote)).collect();
     let proofs = heads.into_iter().filter_map(|head| vote.proof_under(head)).cloned().collect();
     ProvenVote { proofs, ..vote.clone() }
 }
 
-/// Every choice of two or more votes, small ones first. A lying cloud may have two votes for one
-/// content; more than a few cannot help, since only one epoch's can be in its latest note.
+/// Lists every subset of two or three votes, smallest first. A Byzantine cloud may have several votes for one content,
+/// so only the first six votes are considered, to bound the search.
 fn subsets(votes: &[ProvenVote]) -> Vec<Vec<&ProvenVote>> {
     const MAX_VOTES: usize = 2 * CLOUDS;
     let votes = &votes[..votes.len().min(MAX_VOTES)];

@@ -12,7 +12,7 @@ use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_NOTE_BYTES, MAX_PATH, 
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use crate::finality::events::Level;
 
-/// The largest certificate that is read, in bytes: the largest payload and three full notes fit.
+/// The maximum size of a certificate in bytes. It leaves room for the largest payload and three notes of maximum size.
 pub const MAX_CERTIFICATE_BYTES: usize = 1 << 20;
 
 const FINAL: u8 = 1;
@@ -23,7 +23,7 @@ impl Certificate {
         let level = match self.level {
             Level::Final => FINAL,
             Level::Sealed => SEALED,
-            // No certificate has these levels; the decoder refuses this byte.
+            // A certificate is never PENDING or QUARANTINED. The decoder refuses level 0.
             Level::Pending | Level::Quarantined => 0,
         };
         let mut out = Writer::new(domain::CERTIFICATE).u8(level);

@@ -13,8 +13,8 @@ use crate::finality::logs::{Log, StoredNodes};
 use std::collections::BTreeSet;
 
 impl Ledger {
-    /// The certificate of an event that is FINAL or better, under this cloud's latest signed note and
-    /// all that are held of the others. `None` while the notes that prove it are not all here.
+    /// Builds the certificate of a FINAL or SEALED event from `own`, this cloud's latest signed note, and the stored
+    /// notes of the other clouds. Returns `None` until all the notes that it needs have arrived.
     pub fn certificate(
         &self,
         records: &dyn Records,
@@ -26,8 +26,8 @@ impl Ledger {
         self.certify(records, own, tenant, &view.record, &view.bodies, &[])
     }
 
-    /// Like `certificate`, but also tries other clouds' bodies: this cloud's envelope may be one that no counted vote
-    /// names.
+    /// Like `certificate`, but also tries bodies fetched from other clouds. A certificate needs an envelope that one of
+    /// its votes names, and the envelope stored here may be a different one.
     pub fn certificate_with(
         &self,
         records: &dyn Records,
@@ -85,8 +85,8 @@ impl Ledger {
         Ok(Certificate::build(&self.genesis, &disclosed, &notes, &votes))
     }
 
-    /// Whether clouds that confirmed a FINAL event were renewed since, so that those which still vote in
-    /// the same epoch are no quorum: no note that is still to come will prove more than those of today.
+    /// Whether so many of a FINAL event's voters were renewed that those still in the same epoch form no quorum. No
+    /// future note can then complete a certificate that the stored notes do not already allow.
     pub fn certificate_is_gone(
         &self,
         records: &dyn Records,
@@ -103,8 +103,8 @@ impl Ledger {
         Ok(weight < u64::from(self.genesis.quorum))
     }
 
-    /// The notes that may prove these votes: the latest of each cloud first, then the last ones of the logs that hold a vote, and
-    /// those under which others showed one.
+    /// Collects the candidate notes for a certificate, in order of preference: each cloud's latest note, the stored
+    /// notes of the logs that contain the votes, and the notes in `shown`.
     fn notes_about<'v>(
         &self,
         own: &SignedNote,
@@ -123,7 +123,8 @@ impl Ledger {
         notes
     }
 
-    /// A vote with its proofs at every size that the notes name.
+    /// Attaches inclusion proofs to a vote, one for each size of its log that the notes name and the stored leaves
+    /// reach.
     fn proven(&self, records: &dyn Records, vote: &RecordedVote, notes: &[SignedNote]) -> Result<ProvenVote, Broken> {
         let mut sizes = BTreeSet::new();
         for SignedNote { body, .. } in notes {
@@ -144,7 +145,7 @@ impl Ledger {
     }
 }
 
-/// Adds a vote that another cloud showed, or its proof if the vote is there.
+/// Adds the vote in `statement` to `votes`. If the vote is already listed, adds only the statement's inclusion proof.
 fn add(votes: &mut Vec<ProvenVote>, statement: Statement) {
     let Statement { note: SignedNote { body, .. }, index, leaf: Leaf::Vote(vote), proof: path } = statement else {
         return;
@@ -158,7 +159,7 @@ fn add(votes: &mut Vec<ProvenVote>, statement: Statement) {
     }
 }
 
-/// The votes for the settled content.
+/// An event's votes that confirm the content on which the clouds settled.
 fn confirmations(record: &EventRecord) -> impl Iterator<Item = &RecordedVote> {
     record.votes.iter().filter(|vote| record.settled.is_some_and(|settled| confirms(&vote.vote, settled)))
 }

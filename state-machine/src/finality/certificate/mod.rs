@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 /// The HTTP media type of a certificate.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.certificate";
 
-/// A confirming vote of a cloud: its leaf and the proofs that put it into checkpoints.
+/// A cloud's vote to confirm an event, with the proofs that its leaf is in that cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvenVote {
     pub cloud: CloudId,
@@ -30,14 +30,15 @@ pub struct ProvenVote {
     pub proofs: Vec<InclusionProof>,
 }
 
-/// Inclusion of the vote's leaf in its cloud's log at one size.
+/// A Merkle proof that a vote's leaf is among the first `size` leaves of its cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InclusionProof {
     pub size: u64,
     pub path: Vec<Hash>,
 }
 
-/// Sorted: notes by cloud, votes by cloud, proofs by size. Nothing that is not used.
+/// An offline proof that an event is FINAL or SEALED (PROTOCOL.md section 11). Notes and votes are sorted by cloud, and
+/// proofs by size. Any superfluous part makes the certificate invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     pub level: Level,
@@ -46,7 +47,7 @@ pub struct Certificate {
     pub key_salt: Hash,
     pub content_salt: Hash,
     pub envelope_salt: Hash,
-    /// At most one note a cloud: its checkpoint and its audits.
+    /// At most one note per cloud. Each signs that cloud's log and its audits of the other logs.
     pub notes: Vec<SignedNote>,
     pub votes: Vec<ProvenVote>,
 }
@@ -70,7 +71,8 @@ pub struct Verified {
 pub struct Refused(pub String);
 
 impl Certificate {
-    /// Decodes and verifies. The level that is written must be exactly the level that is proven.
+    /// Decodes and verifies a certificate. The level that it states must equal the level that it proves (PROTOCOL.md
+    /// section 11, step 8), or a FINAL event could pass as SEALED.
     pub fn verify(bytes: &[u8], trust: &TrustBundle) -> Result<Verified, Refused> {
         trust.check()?;
         let certificate = Self::decode(bytes).map_err(|error| Refused(format!("not a certificate: {error}")))?;

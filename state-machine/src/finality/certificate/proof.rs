@@ -9,7 +9,7 @@ use crate::base::transparency::{Leaf, SignedNote, Verdict, leaf_hash, root_from_
 use crate::finality::events::Level;
 use std::collections::BTreeSet;
 
-/// The only configuration so far: the genesis.
+/// The configuration number that every vote must carry. The genesis, number 0, is the only configuration.
 const CONFIG: u32 = 0;
 
 pub(super) struct Proven {
@@ -141,13 +141,13 @@ impl Certificate {
 }
 
 impl ProvenVote {
-    /// Whether the vote is in the checkpoint of its log that the note signs or audited.
+    /// Whether one of this vote's proofs leads to the head that the note signs or audits for the vote's log.
     pub(super) fn is_covered_by(&self, note: &SignedNote) -> bool {
         head_in(note, self).is_some_and(|head| self.proof_under(head).is_some())
     }
 
-    /// The proof that leads to this head. While a certificate is built there may be several of one size: a lying cloud's log has
-    /// branches, and the vote may stand at the same place in each.
+    /// Finds this vote's inclusion proof for a log head. While a certificate is being built, there may be several
+    /// proofs of one size, because the vote may be at the same index in several branches of a forked log.
     pub(super) fn proof_under(&self, (size, root): (u64, Hash)) -> Option<&InclusionProof> {
         let leaf = leaf_hash(&Leaf::Vote(self.vote.clone()).bytes());
         let leads = |proof: &&InclusionProof| root_from_inclusion(leaf, self.index, size, &proof.path) == Some(root);

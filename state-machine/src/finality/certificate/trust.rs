@@ -11,11 +11,11 @@ pub const TRUST_VERSION: u32 = 1;
 /// The version of a trust bundle with at least one signer set.
 pub const TRUST_VERSION_WITH_SIGNER_SETS: u32 = 2;
 
-/// The most epochs of one bundle.
+/// The maximum number of epoch openings in a trust bundle.
 pub const MAX_OPENINGS: usize = 1024;
 
-/// The public keys of a federation: its genesis, and the epochs and signer sets known so far. Its hash of the
-/// genesis is what a user pins.
+/// The public keys of a federation: its genesis, and the epochs and signer sets known so far. Users pin the hash of the
+/// genesis, which authenticates the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
 pub struct TrustBundle {
@@ -48,7 +48,8 @@ impl TrustBundle {
         has_grown
     }
 
-    /// The weights are sound, and each epoch and signer set is signed by its cloud's root key.
+    /// Checks that the genesis is valid, and that each epoch and signer set is signed by its cloud's root key
+    /// (PROTOCOL.md section 10). Otherwise anyone could add node keys and forge certificates.
     pub fn check(&self) -> Result<(), Refused> {
         if !(TRUST_VERSION..=TRUST_VERSION_WITH_SIGNER_SETS).contains(&self.version) {
             return Err(Refused(format!(
@@ -75,7 +76,7 @@ impl TrustBundle {
     }
 }
 
-/// The JSON form, which lists epochs and signer sets apart.
+/// The JSON form of a trust bundle, which has separate lists of epochs and signer sets.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename = "TrustBundle")]
 struct Written {

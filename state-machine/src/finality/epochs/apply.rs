@@ -20,7 +20,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     }
 }
 
-/// Refuses an invalid opening, and a signer set in the form of one.
+/// Refuses an opening that is invalid (PROTOCOL.md section 3), or that is really a signer set.
 fn check(ledger: &Ledger, opening: &Opening) -> Answer {
     let checked =
         if opening.is_epoch() { opening.check(&ledger.genesis) } else { Err(OpeningError::TooMany(opening.number)) };
@@ -37,8 +37,8 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if current == Some(id) {
         return Ok(());
     }
-    // An epoch number must not be reused, even one known only from other clouds: the votes cast in that epoch still
-    // stand.
+    // An epoch number must not be reused, even one known only from other clouds, because the votes cast in that epoch
+    // are still valid.
     if let Some(latest) = latest_beside(tx.ledger, opening).filter(|latest| opening.number <= *latest) {
         let why = format!("epoch number {} was already used; the next is {}", opening.number, latest + 1);
         return Err(Rejection::BadEpoch(why).into());
@@ -58,7 +58,7 @@ fn open_own(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     Ok(())
 }
 
-/// The highest number of all other epochs that are known of its cloud.
+/// The highest number among the known epochs of this opening's cloud, not counting the opening itself.
 pub(super) fn latest_beside(ledger: &Ledger, opening: &Opening) -> Option<u32> {
     let others = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud && *known != opening);
     others.map(|known| known.number).max()
@@ -80,7 +80,7 @@ fn learn(tx: &mut Tx<'_>, opening: &Opening, id: EpochId) {
     tx.facts.push(Fact::EpochIntroduced { cloud, epoch: id });
 }
 
-/// Writes leaf 0: from here on this cloud votes.
+/// Writes leaf 0 of this cloud's new epoch, after which the cloud may vote.
 pub(super) fn open(
     tx: &mut Tx<'_>,
     opening: &Opening,
@@ -97,8 +97,9 @@ pub(super) fn open(
     logs::append(tx.records, &opening.cloud, &id, &mut log.frontier, &leaf).map(|_| ())
 }
 
-/// Learns an epoch of another cloud. A later one closes the one before, for good: this cloud
-/// promises in its next note what it holds of it, and takes no more than what the next epoch adopts.
+/// Learns an epoch of another cloud, and permanently closes that cloud's previous epoch. This cloud's next note states
+/// how much of the old log it holds, and it accepts no leaves beyond the head that the new epoch continues from
+/// (PROTOCOL.md section 9).
 pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     check(tx.ledger, opening)?;
     let (id, cloud) = (opening.id(&tx.ledger.fed), opening.cloud.clone());
@@ -110,8 +111,8 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
         return Err(Rejection::BadEpoch("only this cloud can open its own epochs".into()).into());
     }
-    // A renewed cloud learns an epoch of its own that it had forgotten, even under a duplicate number. That keeps it
-    // from voting.
+    // A renewed cloud accepts a forgotten epoch of its own even if the number duplicates its new epoch's. The duplicate
+    // then blocks the recovery, so that the cloud cannot contradict its forgotten votes.
     let is_lacking = is_own && current.is_none_or(|current| opening.number >= current);
     let same_number = |known: &Opening| known.cloud == cloud && known.number == opening.number;
     if !is_lacking && tx.ledger.memory.openings.iter().any(same_number) {
@@ -184,7 +185,8 @@ pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
     Ok(head.is_some_and(|head| note.size < head.size || (note.size, note.root) == (head.size, head.root)))
 }
 
-/// The head of a closed epoch that a later epoch of its cloud names in leaf 0, if that leaf is here.
+/// The head at which a later epoch continues from this closed epoch. Returns `None` unless a stored leaf 0 names this
+/// epoch.
 pub(crate) fn adopted(
     ledger: &Ledger,
     records: &dyn Records,
@@ -201,8 +203,8 @@ pub(crate) fn adopted(
     Ok(None)
 }
 
-/// Whether a leaf still stands: each epoch goes on from a head of an earlier one, and what it left out is void. `None` while
-/// this cloud has not seen how the later epochs of its cloud begin.
+/// Whether a leaf is still valid. Each epoch continues from a head of an earlier one, and the leaves beyond that head
+/// are void (PROTOCOL.md section 7). Returns `None` until this cloud has the leaf 0 of a later epoch that decides it.
 pub(crate) fn stands(
     ledger: &Ledger,
     records: &dyn Records,

@@ -17,7 +17,7 @@ pub(crate) use signers::load_signer_sets;
 
 use serde::{Deserialize, Serialize};
 
-/// The register rules that introduced signer sets.
+/// The version of the register rules that introduced signer sets.
 pub const SIGNER_SETS_SINCE: u32 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

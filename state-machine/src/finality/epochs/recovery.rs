@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     pub opening: Opening,
-    /// By voter and epoch: what it promised that it holds of this cloud's logs.
+    /// The closings of this cloud's earlier logs, by closing cloud and epoch. Each states how much of that log the
+    /// closing cloud holds.
     pub closings: BTreeMap<(CloudId, EpochId), Closing>,
 }
 
@@ -25,15 +26,16 @@ pub struct Recovery {
 enum Past {
     /// This epoch still lacks leaves or closings.
     Lacks(EpochId),
-    /// An epoch is not known yet, also one that others say they audited, or its voters hold two logs of it: this cloud
-    /// forked before it was lost. It stays silent; an operator must decide.
+    /// Recovery cannot proceed: an earlier epoch is still unknown here, the new epoch's number was already used, or the
+    /// other clouds hold different branches of an old log. This cloud does not vote, and an operator may have to
+    /// intervene.
     Unclear,
-    /// All of it: the heads of the own epochs, the newest first. What is beyond them is void.
+    /// All earlier logs are recovered. These are their heads, newest epoch first. Leaves beyond them are void.
     Whole(Vec<Predecessor>),
 }
 
-/// Takes the promises of another cloud about this cloud's epochs. A cloud that was renewed itself
-/// may promise less than it did before: the larger promise counts.
+/// Records another cloud's closings of this cloud's earlier epochs. A cloud that was itself renewed may report a
+/// shorter closing than before, in which case the longer one is kept.
 pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing]) {
     let me = tx.ledger.me.clone();
     let Some(recovery) = &mut tx.ledger.memory.recovery else { return };
@@ -51,7 +53,7 @@ pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing])
     }
 }
 
-/// Opens the new epoch once every other voter has closed the one before and the own past is whole.
+/// Opens the new epoch once every other cloud has closed the previous one and all earlier logs are recovered.
 pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let Some(recovery) = tx.ledger.memory.recovery.clone() else { return Ok(()) };
     let Past::Whole(heads) = past(tx.ledger, tx.records, &recovery)? else { return Ok(()) };
@@ -70,7 +72,7 @@ pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
 }
 
 impl Ledger {
-    /// The own epoch that this cloud asks the others for, while it recovers.
+    /// The earlier epoch of this cloud whose leaves or closings it must fetch next during a recovery.
     pub fn lost_epoch(&self, records: &dyn Records) -> Result<Option<EpochId>, Broken> {
         let Some(recovery) = &self.memory.recovery else { return Ok(None) };
         Ok(match past(self, records, recovery)? {
@@ -129,8 +131,8 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     Ok(Past::Whole(heads))
 }
 
-/// Whether every other cloud's latest closing of this epoch is at most `held`. Any longer closing was lost with its
-/// cloud's state.
+/// Whether the latest note of every other cloud closes this epoch at `held` leaves or fewer. If so, the leaves of any
+/// longer closing were lost with that cloud's state, and waiting for them would block the recovery forever.
 fn is_lost_beyond(ledger: &Ledger, epoch: &EpochId, held: u64) -> bool {
     let mut others = ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me);
     others.all(|cloud| {

@@ -1,9 +1,10 @@
-//! Continues from a backup. A restore is a renewal that starts with old state instead of none: the backup's note counts as one more
-//! closing of the old epoch, and the cloud serves that log under it. Whatever the other clouds hold beyond it is fetched as in any
-//! recovery.
+//! Restores a cloud from a backup. A restore is a renewal that starts with old state instead of none: the backup's note
+//! counts as one more closing of the old epoch, and the cloud serves that log under it. Leaves that the other clouds
+//! hold beyond the backup are fetched as in any recovery.
 //!
-//! A backup from before an earlier renewal may hold votes which that renewal discarded. They would contradict later votes of honest
-//! clouds, so the node compares it with the other clouds' [`Continuation`]s before it takes or serves any leaf.
+//! A backup from before an earlier renewal may hold votes which that renewal discarded. They would contradict later
+//! votes of honest clouds, so the node compares the backup with the other clouds' [`Continuation`]s before it accepts
+//! or serves any leaf.
 
 use super::apply::{apply, predecessor};
 use super::{Closing, Command, Opening};
@@ -15,18 +16,21 @@ use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::Log;
 use serde::{Deserialize, Serialize};
 
-/// Where an epoch continues its cloud's history, as its first leaf says. Epochs are named by number.
+/// The point in a cloud's earlier logs from which an epoch continues, as stated in the epoch's leaf 0. Epochs are
+/// identified by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Continuation {
     pub cloud: CloudId,
     pub epoch: u32,
-    /// The earlier epoch, and how many of its leaves stand. The rest of it is void, and so are the epochs in between.
+    /// The earlier epoch, whose first `size` leaves stay valid. Its later leaves are void, and so are all epochs in
+    /// between.
     pub previous: u32,
     pub size: u64,
 }
 
-/// Begins the recovery of a cloud whose state is a backup with this note.
+/// Starts the recovery into the new epoch `opening`, from state that was loaded from a backup. `note` is the backup's
+/// signed checkpoint.
 pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> Answer {
     if tx.ledger.note_body().as_ref() != Some(&note.body) || !tx.ledger.may_vote() {
         return Err(Rejection::BadEpoch("the backup's signed checkpoint does not describe its state".into()).into());
@@ -34,7 +38,7 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     let (me, epoch) = (tx.ledger.me.clone(), note.body.origin.epoch);
     let memory = &mut tx.ledger.memory;
     memory.logs.get_mut(&(me.clone(), epoch)).expect("it may vote").note = Some(note.clone());
-    // The new epoch has promised nothing yet, so it may promise less than the old one.
+    // The new epoch has signed no closing yet, so it may safely shorten the closings inherited from the backup.
     for closing in &mut memory.closings {
         if let Some(log) = memory.logs.get(&(closing.cloud.clone(), closing.epoch)) {
             limit_to_note(closing, log);
@@ -52,8 +56,8 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     Ok(())
 }
 
-/// A backup may be the only copy of a log, and leaves can be passed on only under a note. A closing beyond the last one would make
-/// that log's cloud wait forever.
+/// Shortens a closing to the size of the log's latest note. A backup may be the only copy of that log, and leaves can
+/// be sent only with a note that covers them. The log's cloud would wait forever for leaves beyond the note.
 pub(super) fn limit_to_note(closing: &mut Closing, log: &Log) {
     let (size, root) = log.note.as_ref().map_or((0, empty_root()), |note| (note.body.size, note.body.root));
     if size < closing.size {
@@ -67,7 +71,8 @@ impl Ledger {
         self.memory.recovery.as_ref().is_some_and(|recovery| recovery.closings.keys().any(|(by, _)| *by == self.me))
     }
 
-    /// Whether another cloud has shown that it holds any history. Three clouds without one must not start over.
+    /// Whether another cloud's latest note contains an audit, which shows that this cloud's peers still have state. A
+    /// cluster in which all three clouds lost their state must not silently start with empty logs.
     pub fn has_heard_of_history(&self) -> bool {
         let mut notes = self.genesis.clouds().filter(|cloud| **cloud != self.me).filter_map(|cloud| self.note(cloud));
         notes.any(|note| !note.body.audits.is_empty())
@@ -88,7 +93,7 @@ impl Ledger {
         Ok(false)
     }
 
-    /// The continuation of every epoch whose first leaf is here.
+    /// Lists, for every epoch whose leaf 0 is stored here, the point in the earlier logs from which it continues.
     pub fn continuations(&self, records: &dyn Records) -> Result<Vec<Continuation>, Broken> {
         let mut found = Vec::new();
         for (opening, (cloud, epoch)) in self.memory.openings.iter().zip(&self.epochs) {
@@ -100,7 +105,8 @@ impl Ledger {
         Ok(found)
     }
 
-    /// The first of another cloud's continuations that is new here and discards signed leaves which this state holds.
+    /// Finds a continuation reported by another cloud that is unknown here and voids signed leaves in this state. If
+    /// there is one, the backup predates a renewal that discarded some of its votes (PROTOCOL.md section 7).
     pub fn discarding<'c>(
         &self,
         records: &dyn Records,

@@ -8,7 +8,7 @@ use crate::base::transparency::SignedNote;
 use crate::base::{genesis::CLOUDS, ids::CloudId};
 use crate::finality::ledger::{Fact, Ledger, Tx};
 
-/// By the order in which they became known.
+/// All signer sets, keyed by the order in which this cloud learned them.
 const SETS: Table<SignerSet> = Table::new(b'x');
 
 impl Record for SignerSet {}
@@ -17,7 +17,7 @@ pub(crate) fn load_signer_sets(records: &dyn Records) -> Result<Vec<Opening>, Br
     Ok(SETS.all(records, CLOUDS * MAX_SIGNER_SETS as usize)?.into_iter().map(Opening::from).collect())
 }
 
-/// Makes a set this cloud's current one.
+/// Makes a signer set this cloud's current one. It must have the next serial in the current epoch.
 pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     if is_known(tx.ledger, set)? {
         return Ok(());
@@ -45,8 +45,8 @@ pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     store(tx, set)
 }
 
-/// Learns a set of another cloud, or of an earlier epoch of this one. Two sets may have the same serial, because an operator may sign
-/// one and then commit another.
+/// Stores a signer set of another cloud, or of an earlier epoch of this one. Two sets may have the same serial, because
+/// an operator may sign one and then commit another.
 pub(super) fn learn(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     if is_known(tx.ledger, set)? {
         return Ok(());
@@ -110,17 +110,17 @@ impl Ledger {
         opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
     }
 
-    /// The serial of the set that signed another cloud's latest note here.
+    /// The serial of the signer set that signed another cloud's latest mirrored note.
     pub fn serial_in_use(&self, cloud: &CloudId) -> Option<u32> {
         self.note(cloud).map(|note| self.serial_of(note))
     }
 
-    /// The serial of the set that signed a verified note.
+    /// The serial of the signer set that signed a note. The caller must have verified the note.
     pub fn serial_of(&self, note: &SignedNote) -> u32 {
         if self.signer_sets.is_empty() { 0 } else { self.signers_of(note).map_or(0, Opening::serial) }
     }
 
-    /// Whether another cloud may introduce this set.
+    /// Whether this cloud may accept a signer set from a peer. It must commit the sets of its own current epoch itself.
     pub fn may_learn(&self, set: &SignerSet) -> bool {
         set.cloud != self.me || self.opening(&self.me).is_some_and(|current| set.epoch < current.number)
     }

@@ -17,7 +17,7 @@ use crate::finality::logs::{self, Log, StoredNodes, keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most different contents of one key whose bodies are kept: one a cloud, and one to spare.
+/// The maximum number of different contents stored for one event key: one per cloud, plus one spare.
 pub const MAX_CONTENTS: usize = 4;
 /// The maximum number of events listed as having votes but no body. Beyond it, only the leaf to rescan from is
 /// recorded.
@@ -97,7 +97,7 @@ fn known_receipt(tx: &Tx<'_>, tenant: &Tenant, record: &EventRecord, at: usize) 
 
 /// Stores a body that another cloud sent. A body of an unknown tenant is dropped, and requested again later.
 pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken> {
-    // The proposing leader has unpacked it before.
+    // The proposing leader has already decoded this body, so a failure is not expected here.
     let Ok(remote) = packed.unpack() else { return Ok(()) };
     let Some(tenant) = tx.ledger.tenants.get(&remote.content.tenant).cloned() else { return Ok(()) };
     if remote.content.check().is_err() || !remote.envelope.is_within_limits() {
@@ -119,8 +119,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
         }
         known => known.map(|(record, _)| record),
     };
-    // Links and motions have no tenant signature, so they are accepted only with a cloud's vote (PROTOCOL.md
-    // section 18). Otherwise a cloud could inject ones that nobody answers for.
+    // Links and motions have no tenant signature, so they are accepted only with a cloud's vote (PROTOCOL.md section
+    // 18). Otherwise a cloud could inject ones that cannot be attributed to it.
     if tenant.is_written_by_clouds() {
         let salted = tenant.secret.salted_content(&content_hash);
         let stands_for = |vote: &RecordedVote| vote.vote.content == salted;
@@ -136,7 +136,8 @@ pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken
     Ok(())
 }
 
-/// Writes an event in this cloud's own name, and votes for it at once: that vote is its signature.
+/// Creates an event that this cloud authors itself, and votes for it at once. The vote takes the place of a tenant
+/// signature.
 pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -> Result<(), Broken> {
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).cloned() else { return Ok(()) };
     let content_hash = content.hash();
@@ -198,7 +199,8 @@ fn new_envelope(tx: &mut Tx<'_>, created_at: WallMillis) -> Envelope {
     }
 }
 
-/// Stores a new body, lists the event if it is its first, and votes if that is to be at once.
+/// Stores a new body of an event, and adds the event to its tenant's list if this is its first body. With `at_once`,
+/// this cloud also votes for the body, unless it has voted on the event already.
 fn accept(
     tx: &mut Tx<'_>,
     tenant: &Tenant,
@@ -317,7 +319,7 @@ impl Ledger {
 }
 
 impl Tx<'_> {
-    /// Whether some cloud confirmed a content of this event whose body is not here.
+    /// Whether some cloud voted on a content of this event whose body this cloud still has to fetch.
     pub fn lacks_body(&self, record: &mut EventRecord) -> bool {
         let Some(tenant) = record.key.as_ref().and_then(|(tenant, _)| self.ledger.tenants.get(tenant)) else {
             return !record.is_erased();
@@ -342,6 +344,7 @@ fn decide(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Has
     let Some(at) = record.place_of(content_hash) else {
         return Err(Rejection::UnknownContent(*content_hash).into());
     };
+    // A cloud votes once per key (PROTOCOL.md section 7). A second, different vote would convict this cloud.
     if let Some(own) = record.vote_of(&tx.ledger.me).filter(|_| !mutant!(VotesTwice)) {
         let same = own.verdict() == verdict && own.vote.content == tenant.secret.salted_content(content_hash);
         return if same { Ok(()) } else { Err(Rejection::AlreadyVoted(key.clone()).into()) };
@@ -368,12 +371,12 @@ impl EventRecord {
         }
     }
 
-    /// The place of a content among those held.
+    /// The index of a content hash in `contents`.
     fn place_of(&self, content: &Hash) -> Option<usize> {
         self.contents.iter().position(|held| held == content)
     }
 
-    /// The first vote of a cloud; a lying cloud has more.
+    /// A cloud's first recorded vote on this event. A Byzantine cloud may have more than one.
     pub fn vote_of(&self, cloud: &crate::base::ids::CloudId) -> Option<&RecordedVote> {
         self.votes.iter().find(|vote| vote.cloud == *cloud)
     }

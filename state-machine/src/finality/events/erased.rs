@@ -11,7 +11,8 @@ use crate::finality::logs::keys;
 pub(super) const ERASED_SEQ: Option<u64> = Some(0);
 
 impl EventRecord {
-    /// Whether this cloud has erased the event. It then has neither a key nor contents, and takes none again.
+    /// Whether this cloud has erased the event. An erased record has no key or contents, and never accepts a body
+    /// again.
     pub fn is_erased(&self) -> bool {
         self.key.is_none() && self.seq == ERASED_SEQ && !mutant!(ErasedEventsReturn)
     }

@@ -20,15 +20,16 @@ pub enum Level {
 pub struct Marks {
     /// The level would be lower without the votes and audits of a convicted cloud.
     pub review: bool,
-    /// Two contents are FINAL; an operator decides.
+    /// Two different contents of this event are FINAL. An operator must resolve the conflict.
     pub conflict: bool,
-    /// The vote of a cloud not proven to lie differs from the settled content; the level stands.
+    /// An unconvicted cloud rejected the settled content or voted for another. This does not lower the level.
     pub dissent: bool,
-    /// Every cloud's vote is known and audited by both others: a quarantine that can be acted on.
+    /// The event is QUARANTINED, and every cloud's vote on it is known and audited by both others, so it is safe to act
+    /// on the quarantine.
     pub actionable: bool,
 }
 
-/// One vote and who audited a checkpoint that holds it.
+/// The input of the finality rule: one vote, and the clouds that audited a checkpoint containing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoteFact {
     /// The position of the voter in the genesis.
@@ -46,7 +47,7 @@ pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
 pub struct Judgement {
     pub level: Level,
     pub marks: Marks,
-    /// The content that the level is about.
+    /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,
 }
 
@@ -83,8 +84,8 @@ impl VoteFact {
     }
 }
 
-/// The highest level of any content, that content (the smallest hash if two are equal), and whether
-/// two contents are FINAL.
+/// Returns the highest level of any content, that content (the smallest hash on a tie), and whether two contents are
+/// FINAL.
 fn level(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> (Level, Option<Hash>, bool) {
     let confirmed = votes.iter().filter(|vote| vote.verdict == Verdict::Confirm);
     let mut contents: PerVote<Hash> = confirmed.map(|vote| vote.content).collect();
@@ -112,11 +113,11 @@ fn level(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> (Level, Op
     (if open { Level::Pending } else { Level::Quarantined }, None, false)
 }
 
-/// FINAL or SEALED if a set of voters for this content proves it, else PENDING. Clouds in `waived`
-/// are not asked for audits.
+/// The level that the votes for one content prove: SEALED, FINAL, or else PENDING. The clouds in `waived` count as
+/// having audited every vote.
 fn content_level(genesis: &Genesis, votes: &[VoteFact], content: Hash, waived: CloudSet) -> Level {
-    // A lying cloud may have several votes for one content (in two branches of its log); together
-    // they were audited by whoever audited any of them.
+    // A Byzantine cloud may have voted for one content in several branches of its log. An audit of any of those votes
+    // counts as an audit of that cloud's vote.
     let (mut audits, mut voters) = ([waived; CLOUDS], CloudSet::default());
     for vote in votes.iter().filter(|vote| vote.confirms(content)) {
         audits[vote.cloud] = audits[vote.cloud].with(vote.cloud).union(vote.audited_by);

@@ -22,14 +22,14 @@ use crate::base::transparency::Verdict;
 use crate::domains::tenants::TenantSignature;
 use serde::{Deserialize, Serialize};
 
-/// The most events of one submit command.
+/// The maximum number of events in one `Submit` command.
 pub const MAX_SUBMIT: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Contents whose tenant signatures the proposing leader has verified.
+    /// Submits new events from clients. The proposing leader has verified their tenant signatures.
     Submit { created_at: WallMillis, items: Vec<Submission> },
-    /// An operator's decision of this cloud, for tenants with manual confirmation.
+    /// Casts this cloud's vote as an operator decided, for a tenant whose events are confirmed manually.
     Decide { tenant: TenantId, key: EventKey, content: Hash, verdict: Verdict },
 }
 
@@ -39,21 +39,21 @@ pub struct Submission {
     pub signature: Option<TenantSignature>,
 }
 
-/// The answer to one submission.
+/// The reply to the submission of one event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     pub tag: Tag,
     pub content_hash: Hash,
-    /// False if the same content was there already: then this retry changed nothing.
+    /// False if this cloud already had the same content, in which case the submission changed nothing.
     pub new: bool,
     pub origin_cloud: CloudId,
     /// The hash over content and envelope.
     pub hash: Hash,
-    /// Of this content: QUARANTINED if the clouds settled on another one under its key.
+    /// The level of the submitted content. It is QUARANTINED if the clouds settled on a different content for this key.
     pub level: Level,
 }
 
-/// Events in this cloud's state by level.
+/// The number of events that this cloud stores, in total and at each level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub events: u64,

@@ -9,19 +9,20 @@ use crate::domains::tenants::TenantSignature;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A vote as found in a cloud's log.
+/// A cloud's vote on an event, with its position in that cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedVote {
     pub cloud: CloudId,
     pub epoch: EpochId,
-    /// Index of the leaf in that epoch's log.
+    /// The index of the vote's leaf in that epoch's log.
     pub index: u64,
     pub vote: Vote,
-    /// Set for a vote known only from what another cloud showed: the forked branch that holds it.
+    /// The branch of a forked log that contains this vote. It is set only if the vote is known from evidence or from
+    /// another cloud, and not from the mirror stored here.
     pub branch: Option<Branch>,
 }
 
-/// The head of a branch that this cloud does not mirror.
+/// The head of one branch of a forked log, other than the branch that this cloud mirrors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Branch {
     pub size: u64,
@@ -31,7 +32,7 @@ pub struct Branch {
 }
 
 impl RecordedVote {
-    /// Two votes say the same when verdict and content agree; envelopes may differ.
+    /// Whether two votes have the same verdict and content. Their envelopes may differ (PROTOCOL.md section 7).
     pub fn says_the_same(&self, other: &Self) -> bool {
         self.vote.verdict == other.vote.verdict && self.vote.content == other.vote.content
     }
@@ -52,34 +53,37 @@ impl RecordedVote {
 const MAX_MIRRORED: usize = 2;
 const MAX_BRANCHED: usize = 2;
 
-/// Everything known about one tag. It may exist before any body: then `key` is `None`.
+/// This cloud's record of one event: its votes, contents and level. Votes may arrive before any body, and until then
+/// `key` is `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventRecord {
     pub tag: Tag,
     pub key: Option<(TenantId, EventKey)>,
-    /// Position in this cloud's list of events, set when the first body arrived.
+    /// The event's position in this cloud's list of events, assigned when the first body arrives.
     pub seq: Option<u64>,
-    /// First votes first; a lying cloud has two.
+    /// The votes on this event, in order of arrival. A Byzantine cloud may have more than one.
     pub votes: Vec<RecordedVote>,
-    /// Plain content hashes of the bodies held, in order of arrival; each is stored apart.
+    /// The unsalted content hashes of the stored bodies, in order of arrival. Each body is stored in its own row.
     pub contents: Vec<Hash>,
-    /// A cache of the salted hashes of `contents`, as votes name them. It is filled on demand and not stored.
+    /// A cache of the salted hashes of `contents`, which is the form that votes contain. It is filled on demand and not
+    /// stored.
     pub salted: Vec<Hash>,
     pub level: Level,
     pub marks: Marks,
-    /// The content that reached the level, if one did (salted).
+    /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,
 }
 
 impl EventRecord {
-    /// The contents held, as votes name them.
+    /// The salted hashes of this event's stored contents, for comparison with votes.
     pub(crate) fn salted_contents(&mut self, secret: &TenantSecret) -> &[Hash] {
         let new = self.contents[self.salted.len()..].iter().map(|content| secret.salted_content(content));
         self.salted.extend(new);
         &self.salted
     }
 
-    /// The level of one content under this key: once the clouds settled on another, it reaches none, unless both are FINAL.
+    /// The level of one of this event's contents. If the clouds settled on a different content, this one is
+    /// QUARANTINED, or FINAL if the event is marked CONFLICT.
     pub(crate) fn level_of(&self, content: &Hash, secret: &TenantSecret) -> Level {
         let Some(settled) = self.settled else { return self.level };
         let known = self.contents.iter().zip(&self.salted).find(|(held, _)| *held == content);
@@ -91,12 +95,12 @@ impl EventRecord {
         }
     }
 
-    /// The votes of a cloud that stand in its logs as mirrored here.
+    /// A cloud's votes on this event that come from the logs stored here, without those from other branches of a fork.
     pub(crate) fn mirrored_votes_of(&self, cloud: &CloudId) -> impl Iterator<Item = &RecordedVote> {
         self.votes.iter().filter(move |vote| vote.cloud == *cloud && vote.branch.is_none())
     }
 
-    /// Adds a vote that stands in the log of its cloud as mirrored here.
+    /// Adds a vote from a mirrored log, unless its cloud already has `MAX_MIRRORED` votes on this event in that epoch.
     pub(crate) fn add_vote(&mut self, found: RecordedVote) {
         let in_epoch = self.mirrored_votes_of(&found.cloud).filter(|vote| vote.epoch == found.epoch);
         if in_epoch.count() < MAX_MIRRORED {
@@ -119,17 +123,17 @@ impl EventRecord {
     }
 }
 
-/// One content of a key, with the first envelope seen for it.
+/// The data of an event: one content, its tenant signature, and the first envelope that this cloud saw for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Body {
-    /// First, so that the origin is found without decoding the rest.
+    /// This field comes first, so that the origin cloud can be read without decoding the rest.
     pub envelope: Envelope,
     pub content: Content,
     pub signature: Option<TenantSignature>,
 }
 
-/// A [`Body`] in the bytes in which it is stored: clouds send these to each other, and whoever passes one on need not
-/// decode it.
+/// A [`Body`] in its storage encoding. Clouds send bodies in this form, so that they can forward one without decoding
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedBody(Vec<u8>);
 
@@ -155,7 +159,7 @@ impl PackedBody {
         crate::base::codec::decode(&self.0)
     }
 
-    /// The cloud where it was submitted.
+    /// The cloud to which the event was submitted.
     pub(crate) fn origin(&self) -> Result<CloudId, CodecError> {
         crate::base::codec::decode_first(&self.0)
     }
@@ -173,7 +177,7 @@ impl<'de> Deserialize<'de> for PackedBody {
     }
 }
 
-/// A [`Body`] to be written: the same bytes, without a copy of what the command holds.
+/// A borrowed [`Body`]. It encodes to the same bytes, and avoids copying the command's payload.
 #[derive(Serialize)]
 pub(crate) struct BodyRef<'a> {
     pub envelope: &'a Envelope,

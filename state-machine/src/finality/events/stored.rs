@@ -10,10 +10,10 @@ use crate::base::ids::{CloudId, EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::transparency::{Verdict, Vote};
 use std::collections::BTreeSet;
 
-/// The first byte of an erased event's record, which is otherwise like one without a body.
+/// The version byte that marks an erased event's record. The rest is encoded like a record without a body.
 const ERASED: u8 = VERSION + 1;
 
-/// Bits of the byte after the version. The level is in the lowest two.
+/// Flags in the second byte of an event's record. The lowest two bits of that byte hold the level.
 const REVIEW: u8 = 1 << 2;
 const CONFLICT: u8 = 1 << 3;
 const DISSENT: u8 = 1 << 4;
@@ -21,13 +21,14 @@ const ACTIONABLE: u8 = 1 << 5;
 const LISTED: u8 = 1 << 6;
 const SETTLED: u8 = 1 << 7;
 
-/// Bits of a vote.
+/// Flags in the first byte of each stored vote.
 const REJECTS: u8 = 1;
 const BRANCHED: u8 = 2;
 
 const LEVELS: [Level; 4] = [Level::Pending, Level::Quarantined, Level::Final, Level::Sealed];
 
-/// The epochs that a state knows, in the order in which it learned them: it is the same at every replica.
+/// The known epochs, in the order in which this cloud learned them. The order is the same at every replica, so records
+/// can name an epoch by its index.
 pub(crate) type Epochs = [(CloudId, EpochId)];
 
 pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
@@ -159,7 +160,7 @@ pub(crate) fn decode(tag: Tag, bytes: &[u8], epochs: &Epochs) -> Result<EventRec
     if from.0.is_empty() { Ok(record) } else { Err(CodecError(format!("{} bytes left over", from.0.len()))) }
 }
 
-/// Only the level of a record.
+/// Reads the level from an encoded event record without decoding the rest.
 pub(crate) fn level_in(bytes: &[u8]) -> Result<Level, CodecError> {
     match bytes {
         [VERSION | ERASED, bits, ..] => Ok(LEVELS[usize::from(bits & 3)]),
@@ -171,7 +172,7 @@ fn bad(error: impl std::fmt::Display) -> CodecError {
     CodecError(error.to_string())
 }
 
-/// A number in as few bytes as it needs: seven bits each, the lowest first (LEB128).
+/// Appends a number as a LEB128 varint: seven bits per byte, the lowest first.
 fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

@@ -14,7 +14,8 @@ use crate::finality::logs::StoredNodes;
 use crate::finality::mirrors::{keep_forked_note, take_forked_notes, touch};
 use std::collections::BTreeSet;
 
-/// The maximum number of proofs kept. The first proof against each epoch is kept even beyond it.
+/// The maximum number of pieces of evidence stored. The first piece against each epoch is stored even beyond this
+/// limit.
 pub const MAX_EVIDENCE: usize = 256;
 
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
@@ -74,7 +75,7 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
         .map_err(|e| Rejection::BadEvidence(e.to_string()))?;
     let Leaf::Vote(vote) = &statement.leaf else { return Ok(()) };
     let record = tx.record(&vote.tag)?;
-    // Only what the mirror here holds can be proven from here.
+    // New evidence needs an inclusion proof, which this cloud can build only for votes in its own mirror.
     let mirrored = record.iter().flat_map(|record| record.mirrored_votes_of(&origin.cloud));
     let contradicting = mirrored.filter(|own| (own.vote.verdict, own.vote.content) != (vote.verdict, vote.content));
     let own = contradicting.filter_map(|own| tx.ledger.statement(tx.records, own).transpose()).next().transpose()?;
@@ -125,7 +126,8 @@ pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote])
     votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)).try_for_each(|evidence| convict(tx, evidence))
 }
 
-/// Looks again at every event whose level may rest on what this lying cloud says, here or elsewhere.
+/// Marks for re-evaluation every event whose level may depend on a convicted cloud: those in its logs, and all events
+/// below FINAL.
 pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Broken> {
     let logs: Vec<_> = tx.ledger.memory.logs.iter().map(|(at, log)| (at.clone(), log.size())).collect();
     let mut room = PAGE as u64;
@@ -143,8 +145,8 @@ pub(crate) fn touch_below_final(tx: &mut Tx<'_>, tenants: Places) -> Result<(), 
     Ok(())
 }
 
-/// A vote that only the evidence shows, because it stands in a branch that this cloud does not
-/// mirror, counts for whoever audited that branch.
+/// Records a vote from a branch of a forked log that this cloud does not mirror. The vote counts as audited by the
+/// clouds that audited that branch.
 fn take_branch_vote(tx: &mut Tx<'_>, statement: &Statement) -> Result<(), Broken> {
     let Leaf::Vote(vote) = &statement.leaf else { return Ok(()) };
     let body = &statement.note.body;
@@ -166,7 +168,8 @@ fn take_branch_vote(tx: &mut Tx<'_>, statement: &Statement) -> Result<(), Broken
     Ok(())
 }
 
-/// A certificate may rest on this vote: its latest proof stays as long as the vote does.
+/// Stores the latest inclusion proof of each of an event's votes from unmirrored branches, because a certificate may
+/// need it. Proofs of votes that the record no longer lists are dropped.
 fn keep_proof(tx: &mut Tx<'_>, record: &EventRecord, latest: &Statement) -> Result<(), Broken> {
     let mut shown = tx.ledger.shown(tx.records, &record.tag)?;
     shown.insert(0, latest.clone());
@@ -184,7 +187,7 @@ impl Ledger {
 }
 
 impl Evidence {
-    /// The epochs that the lie was told in.
+    /// The epochs in which the two contradictory statements were signed.
     pub fn epochs(&self) -> Vec<EpochId> {
         let notes = self.notes().into_iter().map(|note| note.body.origin.epoch);
         notes.chain(self.lease_votes().into_iter().map(|signed| signed.vote.epoch)).collect()

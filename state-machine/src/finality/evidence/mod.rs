@@ -19,7 +19,7 @@ pub(crate) const EVIDENCE: Table<Evidence> = Table::new(b'v');
 
 impl Record for Evidence {}
 
-/// By the tag of an event.
+/// Proofs of votes from unmirrored branches of forked logs, keyed by the event's tag.
 const SHOWN: Table<Shown> = Table::new(b'w');
 
 /// Proofs of convicted clouds' votes from branches that are not mirrored here, and so cannot be rebuilt from a mirror.
@@ -31,7 +31,8 @@ impl Record for Shown {}
 /// The HTTP media type of evidence.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.evidence";
 
-/// "This leaf stands at this index of the log that this note signs."
+/// A proof that a leaf is at a given index of a cloud's log: the cloud's note (signed checkpoint), and a Merkle
+/// inclusion proof against the note's root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
     pub note: SignedNote,
@@ -40,17 +41,18 @@ pub struct Statement {
     pub proof: Vec<Hash>,
 }
 
-/// The lie. The two parts are ordered by their bytes, so that each lie has one form.
+/// Two contradictory statements signed by one cloud (PROTOCOL.md section 12). They are sorted by their bytes, so that
+/// each contradiction has one encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lie {
-    /// Two different votes for one tag, at two places: in any epochs, at any indexes.
+    /// Two votes on one event with different verdicts or contents, at different indexes or in different epochs.
     DoubleVote(Box<Statement>, Box<Statement>),
-    /// Two notes of one epoch with the same size and another root.
+    /// Two notes of one epoch with the same size and different roots.
     ForkAtSize(Box<SignedNote>, Box<SignedNote>),
-    /// Two leaves at one index of one epoch.
+    /// Two different leaves at the same index of one epoch's log.
     ForkAtIndex(Box<Statement>, Box<Statement>),
-    /// Two notes of one epoch, neither of which grew from the other: each says less than the other of
-    /// something that only grows.
+    /// Two notes of one epoch, neither of which extends the other. An honest cloud's log, audits and closings only
+    /// grow, so one of its notes always extends the other.
     DivergingNotes(Box<SignedNote>, Box<SignedNote>),
     /// Two votes on a lease with one key (lease, token, renewal) for different claims.
     DoubleLeaseVote(Box<SignedVote>, Box<SignedVote>),
@@ -67,8 +69,8 @@ pub struct Evidence {
 pub struct NotEvidence(pub String);
 
 impl Evidence {
-    /// Two votes of one cloud for one tag. If they claim the same place of one log, the lie is a
-    /// fork at that index: each lie has one form.
+    /// Builds evidence from two contradictory votes of one cloud on one event. If both are at the same index of one
+    /// log, the result is a fork at that index, so that each contradiction has one encoding.
     pub fn double_vote(a: Statement, b: Statement) -> Self {
         if a.place() == b.place() {
             return Self::fork_at_index(a, b);
@@ -118,13 +120,13 @@ impl Evidence {
         Self { cloud, lie: Lie::ForkAtIndex(Box::new(a), Box::new(b)) }
     }
 
-    /// Names the evidence: a hash of its bytes.
+    /// The id of the evidence: the SHA-256 of its encoding.
     pub fn id(&self) -> Hash {
         crate::base::wire::sha256(&self.bytes())
     }
 
-    /// Checks every signature, proof and the contradiction itself. `openings` are the epochs that
-    /// the verifier knows, each checked against the genesis.
+    /// Verifies the signatures, the inclusion proofs and the contradiction itself (PROTOCOL.md section 12). Without
+    /// these checks an honest cloud could be convicted. The caller must have checked `openings` against the genesis.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
         for note in self.notes() {
             note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
@@ -186,24 +188,25 @@ impl Evidence {
 }
 
 impl Statement {
-    /// The log and the index: what a cloud may fill once.
+    /// The log and index of this leaf. An honest cloud signs only one leaf for each such position.
     fn place(&self) -> (&crate::base::transparency::Origin, u64) {
         (&self.note.body.origin, self.index)
     }
 
-    /// Whether the leaf stands where the statement says.
+    /// Whether the inclusion proof leads from the leaf and its index to the note's root.
     fn is_proven(&self) -> bool {
         let leaf = leaf_hash(&self.leaf.bytes());
         root_from_inclusion(leaf, self.index, self.note.body.size, &self.proof) == Some(self.note.body.root)
     }
 
-    /// Checks the note's signatures and the proof.
+    /// Verifies the note's signatures and the leaf's inclusion proof.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
         self.note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
         if self.is_proven() { Ok(()) } else { refuse("the leaf is not in the log that its note signs".into()) }
     }
 
-    /// Whether it shows this vote, under the very head that the vote is known under.
+    /// Whether this statement proves a vote from a forked branch, against exactly the branch head recorded with the
+    /// vote.
     fn proves(&self, vote: &RecordedVote) -> bool {
         let body = &self.note.body;
         let head = |branch: &Branch| (branch.size, branch.root) == (body.size, body.root);
@@ -236,7 +239,8 @@ fn verify_double_vote(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     verify_proofs(a, b)
 }
 
-/// Bodies are compared, never signatures: other signers or other audits are no contradiction.
+/// Checks that two notes of one log have the same size and different roots (PROTOCOL.md section 12, kind 2). Signers
+/// and audits are not compared, because they may differ between an honest cloud's notes.
 fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
         return refuse("the notes are from different epochs".into());
@@ -250,6 +254,8 @@ fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence
     Ok(())
 }
 
+/// Checks that neither of two notes of one log extends the other (PROTOCOL.md section 12, kind 4). Otherwise an honest
+/// cloud's earlier and later note could convict it.
 fn verify_diverging_notes(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
         return refuse("the notes are from different epochs".into());
@@ -263,6 +269,7 @@ fn verify_diverging_notes(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvide
     Ok(())
 }
 
+/// Checks that one log has two different, proven leaves at the same index (PROTOCOL.md section 12, kind 3).
 fn verify_fork_at_index(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     if a.note.body.origin != b.note.body.origin {
         return refuse("the leaves are from different epochs".into());
@@ -310,8 +317,8 @@ fn ordered<T>(a: T, b: T, bytes: impl Fn(&T) -> Vec<u8>) -> (T, T) {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Evidence whose signatures the proposing leader has verified.
+    /// Convicts a cloud with evidence that it signed contradictory statements.
     Accuse(Box<Evidence>),
-    /// A vote of a flagged cloud from a branch of its log that this cloud does not mirror.
+    /// Records a convicted cloud's vote from a branch of its log that this cloud does not mirror.
     Testify(Box<Statement>),
 }

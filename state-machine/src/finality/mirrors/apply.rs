@@ -119,7 +119,8 @@ fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
         && !mutant!(RetiredSignersAccepted)
 }
 
-/// Whether the note's root follows from the log with the chunk's leaves.
+/// Whether the note's root matches the mirror after the chunk's leaves are appended, directly or through the chunk's
+/// consistency proof.
 fn leads_to_note(frontier: &Frontier, chunk: &LogChunk) -> bool {
     let note = &chunk.note.body;
     if frontier.size() == note.size {
@@ -128,7 +129,8 @@ fn leads_to_note(frontier: &Frontier, chunk: &LogChunk) -> bool {
     verify_consistency(frontier.size(), note.size, &frontier.root(), &note.root, &chunk.consistency)
 }
 
-/// Leaf 0, and only leaf 0, opens the epoch, under the keys and rules that everybody knows.
+/// Whether leaf 0, and no other leaf, is a valid opening of the epoch (PROTOCOL.md section 7). Otherwise a cloud could
+/// misstate which earlier leaves its epoch continues from.
 fn openings_fit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), have: u64, fresh: &[Leaf]) -> bool {
     fresh.iter().zip(have..).all(|(leaf, index)| match leaf {
         Leaf::Vote(_) | Leaf::Held { .. } => index > 0,
@@ -163,8 +165,8 @@ fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Ru
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let tag: Tag = found.vote.tag;
     let (mut record, changed) = tx.take_record(&tag)?.unwrap_or_else(|| (Box::new(EventRecord::new(tag)), false));
-    // No note may ever cover the last votes of a closed epoch. Such a vote is unprovable, so a repeat in a later epoch
-    // is kept.
+    // The last votes of a closed epoch may never be covered by a note, and then cannot be proven. So an identical vote
+    // in a later epoch is recorded too, and not dropped as a duplicate.
     let covered = |vote: &RecordedVote| {
         tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
     };
@@ -188,14 +190,15 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Handles a note that the mirror has reached: audits it unless its epoch is frozen, and records its audits of other
-/// logs.
+/// Handles a note once all of its leaves are mirrored: audits it unless its cloud was convicted in that epoch, and
+/// records the note's audits of other logs.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
     prove_double_votes(tx, at)?;
     if tx.ledger.memory.frozen.contains(at) && !mutant!(FlaggedStillAudited) {
-        // The note kept stays the one that was audited, so that proofs to others are about it.
+        // A convicted cloud is no longer audited. Keep its last audited note, because the proofs that this cloud gives
+        // to others must match the head that it audited.
         tx.ledger.memory.logs.get_mut(at).expect("the caller found it").note = audited;
         return keep_forked_note(tx, note);
     }
@@ -357,7 +360,8 @@ fn advance(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, H
     touch(tx, at, (before, head.0), &mut { PAGE as u64 })
 }
 
-/// Marks the events of a run of leaves for another look: as many as there is room for now, the rest later.
+/// Marks the events in a range of leaves for re-evaluation of their level. At most `room` leaves are handled now, and
+/// the rest go to the backlog.
 pub(crate) fn touch(
     tx: &mut Tx<'_>,
     at: &(CloudId, EpochId),
@@ -389,7 +393,7 @@ fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> R
             proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
         }
         let mut pairs = proven.iter().flat_map(|first| proven.iter().map(move |second| (first, second)));
-        // The proof freezes the epochs of the two votes, so it must be about these.
+        // A conviction freezes the epochs of the two votes in the evidence, so pick votes from the suspected epochs.
         let lie = pairs.find(|((first, _), (second, _))| {
             second.epoch == of.2 && (first.epoch == of.1 || of.1 == of.2) && !first.says_the_same(second)
         });

@@ -13,25 +13,26 @@ use crate::finality::epochs::Opening;
 use crate::finality::events::PackedBody;
 use serde::{Deserialize, Serialize};
 
-/// The most leaves and body bytes of one chunk.
+/// The maximum number of leaves in one chunk, and the size in bytes at which a chunk is cut off.
 pub const MAX_CHUNK_LEAVES: usize = 2048;
 pub const MAX_CHUNK_BYTES: usize = 4 << 20;
-/// The most chunks and loose bodies of one command.
+/// The maximum number of chunks in one command, and of bodies in one chunk or list.
 pub const MAX_CHUNKS: usize = 8;
 pub const MAX_BODIES: usize = 2048;
 
-/// A run of leaves of one log, verifiable against the note that comes with it: the leaves lead from
-/// the receiver's root to the root at the run's end, and `consistency` from there to the note's.
+/// Consecutive leaves of one log, with the note (signed checkpoint) that authenticates them. The receiver appends the
+/// leaves to its mirror, and checks with `consistency` that the note's root extends the resulting root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogChunk {
     pub cloud: CloudId,
     pub epoch: EpochId,
     pub first_index: u64,
-    /// May be empty: then only the note is news.
+    /// The leaves from `first_index` on. The list is empty if the chunk only delivers a newer note.
     #[serde(deserialize_with = "crate::base::codec::list::<MAX_CHUNK_LEAVES, _, _>")]
     pub leaves: Vec<Leaf>,
     pub note: SignedNote,
-    /// Consistency proof from the run's end to the note's size; empty if they are equal.
+    /// The Merkle consistency proof from the end of these leaves to the note's size. It is empty if both sizes are
+    /// equal.
     pub consistency: Vec<Hash>,
     /// Bodies of the events among the leaves that were submitted at this log's own cloud.
     #[serde(deserialize_with = "crate::base::codec::list::<MAX_BODIES, _, _>")]
@@ -40,10 +41,10 @@ pub struct LogChunk {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Chunks whose note signatures, and bodies whose tenant signatures, the proposing leader has
-    /// verified. Apply recomputes every root itself.
+    /// Adds log chunks and event bodies from other clouds. The proposing leader has verified the signatures of notes
+    /// and tenants. Every replica recomputes the Merkle roots itself.
     Ingest { chunks: Vec<LogChunk>, bodies: Vec<PackedBody> },
-    /// An epoch of another cloud, certified by its root key (verified again by apply).
+    /// Learns an epoch of another cloud. Every replica verifies the root key's signature on the opening.
     Introduce(Opening),
 }
 
@@ -56,7 +57,7 @@ pub enum ChunkOutcome {
     Known,
     /// The chunk starts beyond the mirror's end; fetch from `have` instead.
     Gap { have: u64 },
-    /// The leaves do not lead to the note's root: drop it and ask another cloud.
+    /// The leaves do not hash to the note's root. The caller should drop the chunk and ask another cloud.
     Mismatch,
     /// The epoch is unknown, closed or not yet open for this cloud.
     WrongEpoch,

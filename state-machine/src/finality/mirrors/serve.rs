@@ -12,7 +12,7 @@ use crate::finality::logs::{Log, StoredNodes};
 /// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
 
-/// Another cloud said that it audited a head which the leaves held here contradict.
+/// A head of `cloud`'s log that cloud `by` reports to have audited, but that contradicts the leaves stored here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dispute {
     pub cloud: CloudId,
@@ -23,8 +23,9 @@ pub struct Dispute {
 }
 
 impl Ledger {
-    /// A run of a log from `from` on, to be served under `note` (this cloud's latest signed note
-    /// for the own log, the received one for a mirror). `None` if the log does not reach so far.
+    /// Builds a chunk of a log's leaves for another cloud, starting at index `from`. `note` authenticates the chunk: it
+    /// is this cloud's latest signed note for its own log, or the received note for a mirror. Returns `None` if the
+    /// stored log is shorter than the note, or `from` is beyond the note's size.
     pub fn log_chunk(
         &self,
         records: &dyn Records,
@@ -64,13 +65,14 @@ impl Ledger {
         Ok(Some(LogChunk { cloud, epoch, first_index: from, leaves, note: note.clone(), consistency, bodies }))
     }
 
-    /// Every epoch of every cloud whose log is held here, with its size and whether it is closed.
+    /// Lists every stored log as (cloud, epoch, size, whether the epoch is closed).
     pub fn logs(&self) -> Vec<(CloudId, EpochId, u64, bool)> {
         let row = |((cloud, epoch), log): (&(CloudId, EpochId), &Log)| (cloud.clone(), *epoch, log.size(), log.closed);
         self.memory.logs.iter().map(row).collect()
     }
 
-    /// A closed epoch of another cloud of which a later epoch adopted more than is held here.
+    /// Finds a closed epoch of another cloud whose mirror is incomplete: a later epoch continues from more leaves than
+    /// are stored here.
     pub fn unfinished_past(&self, records: &dyn Records, cloud: &CloudId) -> Result<Option<EpochId>, Broken> {
         let past = self.memory.logs.iter().filter(|((of, _), log)| of == cloud && log.closed);
         for ((_, epoch), log) in past.filter(|_| *cloud != self.me) {
@@ -82,13 +84,13 @@ impl Ledger {
         Ok(None)
     }
 
-    /// The latest note that the mirror of one epoch's log has reached.
+    /// The latest note (signed checkpoint) of one epoch's log for which all leaves are mirrored here.
     pub fn note_in(&self, cloud: &CloudId, epoch: &EpochId) -> Option<&SignedNote> {
         self.memory.logs.get(&(cloud.clone(), *epoch))?.note.as_ref()
     }
 
-    /// Notes of a convicted cloud: the one that the mirror held here reached, and those that do not fit
-    /// it. Another honest cloud takes them as chunks without leaves.
+    /// All stored notes of the epochs in which a cloud equivocated, including notes that do not match the mirror. They
+    /// are returned as chunks without leaves, so that another honest cloud can ingest them.
     pub fn stray_notes(&self) -> Vec<LogChunk> {
         let convicted = self.memory.logs.iter().filter(|(at, _)| self.memory.frozen.contains(at));
         let chunk = |(cloud, epoch): &(CloudId, EpochId), note: &SignedNote| LogChunk {
@@ -103,8 +105,8 @@ impl Ledger {
         convicted.flat_map(|(at, log)| log.strays.iter().chain(&log.note).map(move |note| chunk(at, note))).collect()
     }
 
-    /// Events of a forked cloud on which honest clouds may disagree until they show each other what
-    /// it told each of them, at most `limit`.
+    /// The tags of at most `limit` events for which this cloud should ask the others how a convicted cloud voted. Until
+    /// the honest clouds exchange those votes, they may compute different levels.
     pub fn wanted_testimony(&self, limit: usize) -> Vec<Tag> {
         self.memory.testimony.iter().take(limit).copied().collect()
     }
@@ -141,17 +143,17 @@ impl Ledger {
         Ok(statements)
     }
 
-    /// How many leaves of one epoch's log are held here; `None` if that epoch is unknown.
+    /// The number of stored leaves of one epoch's log, or `None` if that epoch is unknown.
     pub fn log_size(&self, cloud: &CloudId, epoch: &EpochId) -> Option<u64> {
         self.memory.logs.get(&(cloud.clone(), *epoch)).map(Log::size)
     }
 
-    /// Tags that clouds voted on and whose bodies are not here, at most `limit`.
+    /// The tags of at most `limit` events that a cloud voted on, but whose body this cloud still has to fetch.
     pub fn missing_bodies(&self, limit: usize) -> Vec<Tag> {
         self.memory.missing.iter().take(limit).copied().collect()
     }
 
-    /// The bodies of these tags, as far as held.
+    /// All stored bodies of the events with these tags. Unknown tags are skipped.
     pub fn bodies(&self, records: &dyn Records, tags: &[Tag]) -> Result<Vec<PackedBody>, Broken> {
         let mut bodies = Vec::new();
         for tag in tags {
@@ -165,7 +167,8 @@ impl Ledger {
         (0..record.contents.len()).map(|at| self.packed(records, &record, at)).collect()
     }
 
-    /// Audits said by others that contradict this cloud's mirrors: somebody lied.
+    /// The audits reported by other clouds that contradict the logs stored here. In each case, either the auditor or
+    /// the log's cloud is Byzantine.
     pub fn disputes(&self) -> Vec<Dispute> {
         let mut disputes = Vec::new();
         for ((cloud, epoch), log) in &self.memory.logs {
@@ -176,7 +179,7 @@ impl Ledger {
         disputes
     }
 
-    /// The root of a cloud's current log at an earlier size; `None` beyond its end.
+    /// The root that a cloud's current log had at `size` leaves, or `None` if fewer leaves are stored.
     pub fn root_at(&self, records: &dyn Records, cloud: &CloudId, size: u64) -> Result<Option<Hash>, Broken> {
         let Some((epoch, log)) = self.current_log(cloud).filter(|(_, log)| size <= log.size()) else { return Ok(None) };
         StoredNodes { records, cloud, epoch: &epoch }.root(&log.frontier, size).map(Some)
@@ -187,7 +190,8 @@ impl Ledger {
         StoredNodes { records, cloud, epoch: &epoch }.leaf(index)
     }
 
-    /// Proof that a leaf is in the current log at a size; `None` if either is beyond its end.
+    /// The Merkle inclusion proof of leaf `index` in the first `size` leaves of a cloud's current log. Returns `None`
+    /// unless `index` is below `size` and that many leaves are stored.
     pub fn proof(
         &self,
         records: &dyn Records,
@@ -200,7 +204,8 @@ impl Ledger {
         inclusion_proof(&StoredNodes { records, cloud, epoch: &epoch }, index, size).map(Some)
     }
 
-    /// A proof that a cloud's log holds this vote, under the latest note that the mirror reached.
+    /// Proves that a vote is in its cloud's log, against the mirror's latest note. Returns `None` if that note does not
+    /// cover the vote yet.
     pub(crate) fn statement(&self, records: &dyn Records, vote: &RecordedVote) -> Result<Option<Statement>, Broken> {
         let note = self.note_in(&vote.cloud, &vote.epoch).filter(|note| note.body.size > vote.index);
         let nodes = StoredNodes { records, cloud: &vote.cloud, epoch: &vote.epoch };
@@ -213,7 +218,7 @@ impl Ledger {
 }
 
 impl StoredNodes<'_> {
-    /// Shows a vote in this log under a note that covers it.
+    /// Builds the inclusion proof of a vote in this log, against a note that covers the vote.
     fn statement(&self, vote: &RecordedVote, note: &SignedNote) -> Result<Statement, Broken> {
         let proof = inclusion_proof(self, vote.index, note.body.size)?;
         Ok(Statement { note: note.clone(), index: vote.index, leaf: Leaf::Vote(vote.vote.clone()), proof })
