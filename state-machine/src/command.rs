@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The leader's logged time; never earlier than the entry before.
+    /// The leader's timestamp for this entry. It is never earlier than the previous entry's.
     pub at: Millis,
-    /// A retry carries the same id, and gets the same answer.
+    /// The client's idempotency key. A retry with the same id gets the cached reply of the first attempt.
     pub request_id: Option<RequestId>,
     pub command: Command,
 }

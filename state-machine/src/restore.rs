@@ -1,5 +1,5 @@
-//! Turns the state in a backup into the first state of a renewed cloud. This runs once, offline, before any node has that state, so it
-//! is no Raft command: a node must never run the old epoch again.
+//! Turns the state in a backup into the initial state of a renewed cloud. This is not a Raft command: it runs once,
+//! offline, before any node starts with that state, because a node must never run the old epoch again.
 
 use crate::base::records::RecordsMut;
 use crate::base::rejection::{Rejection, reply};
@@ -11,13 +11,15 @@ use crate::records::Broken;
 use crate::state::State;
 
 impl State {
-    /// Whether [`State::load`] needs the row with this key to show the logs' heads, the counts of events and the register's height.
+    /// Whether [`State::load`] needs the row with this key for a summary of a backup: the logs' heads, the event counts
+    /// and the register's height.
     pub fn is_summary_key(key: &[u8]) -> bool {
         matches!(key, b"h" | b"g")
     }
 
-    /// Begins `opening` with this state, for which `note` was signed. The caller has verified the note's signatures, and stores
-    /// [`State::hot_rows`] afterwards. After a refusal the state must be discarded.
+    /// Moves the state loaded from a backup into the new epoch `opening`. `note` is the backup's signed checkpoint. The
+    /// caller must verify its signatures first, and store [`State::hot_rows`] afterwards. After a refusal the state
+    /// must be discarded.
     pub fn restore(
         &mut self,
         records: &mut dyn RecordsMut,
