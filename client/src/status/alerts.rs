@@ -9,11 +9,11 @@ use std::cmp::Reverse;
 use tercet_api::alerts::{Alert, Alerts};
 use tercet_core::ids::CloudId;
 
-/// What the clouds answered.
+/// The alerts that the clouds reported.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClusterAlerts {
-    /// The most severe first. An alert that clouds agree on is listed once.
+    /// All alerts, the most severe first. An alert that clouds agree on is listed once.
     pub alerts: Vec<Alert>,
     /// Clouds that gave no answer: their local alerts are missing.
     pub unanswered: Vec<CloudId>,
@@ -54,7 +54,8 @@ impl Client {
     }
 }
 
-/// Where clouds differ, because one is behind, the latest version counts.
+/// Removes duplicate alerts and sorts them by severity. If a lagging cloud has an older version of an alert, the latest
+/// wins.
 fn merge(mut alerts: Vec<Alert>) -> Vec<Alert> {
     alerts.sort_by_cached_key(|alert| (alert.name.clone(), alert.node.clone(), Reverse(alert.version)));
     alerts.dedup_by(|later, first| later.name == first.name && later.node == first.node);

@@ -5,33 +5,34 @@ use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tercet_core::time::WallMillis;
 
-/// Clocks that differ by less do no harm to who reads times.
+/// Clock skew below this limit is not reported, because it does not mislead a reader of timestamps.
 const TOLERANCE_MS: u64 = 1_000;
-/// Of fewer clocks nobody can say which one is wrong.
+/// The fewest clocks among which a wrong one can be identified.
 const CLOCKS_MIN: usize = 3;
 
-/// A clock beside another one.
+/// The offset of a clock from a reference clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Clock {
-    /// Negative if it is behind.
+    /// How far the clock is ahead of the reference. It is negative if the clock is behind.
     pub ahead_ms: i64,
-    /// By how much this may be wrong.
+    /// The uncertainty of the measured offset.
     pub error_ms: u64,
 }
 
 impl Clock {
-    /// The clock of this machine beside itself.
+    /// The offset of this machine's clock from itself.
     pub const OWN: Self = Self { ahead_ms: 0, error_ms: 0 };
 
-    /// A node's beside this machine's: what it said, when it was asked, and how long the answer took.
+    /// Estimates a node's offset from this machine's clock, given the time that the node reported, the time of the
+    /// request, and the round-trip time.
     pub fn read(said: &str, asked: SystemTime, took: Duration) -> Option<Self> {
         let said = i64::try_from(WallMillis::from_rfc3339(said)?.0).ok()?;
         let middle = (asked + took / 2).duration_since(UNIX_EPOCH).ok()?.as_millis();
         Some(Self { ahead_ms: said - i64::try_from(middle).ok()?, error_ms: took.as_millis() as u64 / 2 + 1 })
     }
 
-    /// The same beside a third one.
+    /// Returns this clock's offset from `other`. Both must have the same reference.
     fn beside(self, other: Self) -> Self {
         Self { ahead_ms: self.ahead_ms - other.ahead_ms, error_ms: self.error_ms + other.error_ms }
     }
@@ -41,7 +42,8 @@ impl Clock {
     }
 }
 
-/// Puts all clocks beside the one in the middle, which is right if most are. With too few of them nothing is said.
+/// Makes all offsets relative to the median clock, which is right if most clocks are. With too few clocks, all offsets
+/// become `None`.
 pub fn compare(clocks: &mut [Option<Clock>]) {
     let mut known: Vec<Clock> = clocks.iter().flatten().copied().collect();
     known.sort_by_key(|clock| clock.ahead_ms);

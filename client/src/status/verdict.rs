@@ -1,4 +1,4 @@
-//! The state of each cloud, and the verdict on the whole cluster, from what the nodes have answered.
+//! The state of each cloud, and the verdict on the whole cluster, derived from the nodes' answers.
 
 use super::{CloudStatus, ClusterStatus};
 use crate::client::{Client, Patience, Route};
@@ -9,15 +9,15 @@ use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth, SystemStatus};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloudState {
     Healthy,
-    /// It works, without some of its nodes.
+    /// The cloud works, but some of its nodes do not.
     Degraded,
     CutOff,
     NotReady,
-    /// Its nodes accept connections, and do not answer.
+    /// The cloud's nodes accept connections, but do not answer.
     Silent,
     Down,
     Convicted,
-    /// Its nodes refuse to tell their status.
+    /// The cloud's nodes refuse the status request.
     Unknown,
 }
 

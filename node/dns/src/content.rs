@@ -16,11 +16,11 @@ pub struct Content {
     pub apex: Name,
     pub ttl: u32,
     pub soa: RData,
-    /// With the names that exist only because there is one below them.
+    /// The zone's names, including empty non-terminals (names that exist only because a name below them does).
     pub nodes: BTreeMap<Name, Node>,
     /// The names that NS records delegate to other servers.
     delegated: BTreeSet<Name>,
-    /// The targets of those records. Only their addresses (glue) may be within a delegated name.
+    /// The targets of the delegating NS records. Only their addresses (glue) may be within a delegated name.
     delegates: BTreeSet<Name>,
     pub faults: Vec<String>,
     /// The address records that a host of the same name replaces.
@@ -30,14 +30,14 @@ pub struct Content {
 #[derive(Default)]
 pub struct Node {
     pub values: Vec<Value>,
-    /// Only a host has one.
+    /// The weighted answers, if this name is a host.
     pub pool: Option<Pool>,
     pub near: Vec<(Range, Pool)>,
 }
 
 pub struct Pool {
     pub values: Vec<Value>,
-    /// How often it was asked for anything, for IPv4 and for IPv6.
+    /// The rotation counters for queries of any type, for A queries and for AAAA queries.
     pub turns: [u64; 3],
 }
 
@@ -63,7 +63,8 @@ impl Content {
             servers.push(name(&format!("ns.{}", zone.name))?);
         }
         let (ttl, mailbox) = (zone.ttl.min(i32::MAX as u32), name(&format!("hostmaster.{}", zone.name))?);
-        // Serials of DNS wrap around. The three times are for secondaries, of which there are none.
+        // DNS serials wrap around, so truncation is safe. Refresh, retry and expire matter only to secondaries, and
+        // there are none.
         let soa = RData::SOA(SOA::new(servers[0].clone(), mailbox, zone.serial as u32, 3600, 600, 604_800, ttl));
         let own = servers.into_iter().map(|server| RData::NS(NS(server))).chain([soa.clone()]);
         let top = Node { values: own.map(|data| Value::new(data, "")).collect(), ..Node::default() };
@@ -130,7 +131,8 @@ impl Content {
                 Err(why) => self.faults.push(format!("host {}, endpoint {}: {why}", host.name, answer.endpoint)),
             }
         }
-        // Counting from 0, a zone that changes more often than it is asked would always give the same answer.
+        // The counters start at the serial. If they started at 0, a zone that changes more often than it is queried
+        // would always give the same answer.
         Pool { values, turns: [self.source.serial; 3] }
     }
 
@@ -160,7 +162,7 @@ impl Content {
         Ok(())
     }
 
-    /// Refuses a record that a delegation hides, and notes one that delegates.
+    /// Refuses a record that a delegation hides, and registers the delegation of an NS record.
     fn follow_delegations(&mut self, owner: &Name, value: &Value) -> Result<(), String> {
         let is_glue = value.data.ip_addr().is_some() && self.delegates.contains(owner);
         let is_visible = |delegated: &Name| is_glue || (delegated == owner && value.kind() == RecordType::NS);
@@ -204,7 +206,7 @@ impl Range {
         Self { first, bits: if first.is_ipv4() { 32 } else { 128 } }
     }
 
-    /// The first address, beginning at the highest bit in either family.
+    /// Returns the range's first address as a left-aligned 128-bit number, for IPv4 and IPv6 alike.
     pub fn number(self) -> u128 {
         match self.first {
             IpAddr::V4(first) => u128::from(first.to_bits()) << 96,
@@ -228,14 +230,14 @@ pub fn owner_name(text: &str) -> Result<Name, String> {
 pub fn name(text: &str) -> Result<Name, String> {
     let bare = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     let allowed = bare.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    // Digits alone are a mistyped address.
+    // A name of only digits and dots is refused as a mistyped IP address.
     let numeric = bare.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     Name::from_labels(bare.split('.').map(str::as_bytes)).ok().filter(|_| allowed && !numeric).ok_or_else(|| {
         format!("{text:?} is not a DNS name; write up to 63 letters, digits, - or _ between dots, like www.example.com")
     })
 }
 
-/// Without the final dot.
+/// Formats a name in lower case, without the final dot.
 pub fn plain(name: &Name) -> String {
     name.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(".").to_ascii_lowercase()
 }

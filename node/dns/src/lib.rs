@@ -18,22 +18,23 @@ pub use zones::zones_of;
 
 use std::net::IpAddr;
 
-/// All names in it are in lower case, absolute, and without the final dot.
+/// A DNS zone. All its names are in lower case, absolute, and without the final dot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Zone {
     pub name: String,
-    /// Grows with every change of the content, and is the same on all nodes.
+    /// The zone's version. It grows with every change of the content, and is the same on all nodes.
     pub serial: u64,
-    /// In seconds, for negative answers too.
+    /// The TTL in seconds, which also applies to negative answers.
     pub ttl: u32,
-    /// If empty, `ns.ZONE`. A name without a dot is relative to the zone.
+    /// The zone's name servers; `ns.ZONE` if the list is empty. A name without a dot is relative to the zone.
     pub name_servers: Vec<String>,
     pub records: Vec<Record>,
     pub hosts: Vec<Host>,
 }
 
 impl Zone {
-    /// Tells the first thing that would be left out when the zone is served or published, and what to write instead.
+    /// Fails if anything would be left out when the zone is served or published. The error names the first such item
+    /// and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         content::Content::of(self)?.faults.into_iter().next().map_or(Ok(()), Err)
     }
@@ -53,16 +54,17 @@ impl Zone {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// A first label of `*` makes it a wildcard.
+    /// The record's name. A first label of `*` makes it a wildcard.
     pub name: String,
     /// `A`, `AAAA`, `CAA`, `CNAME`, `HTTPS`, `MX`, `NS`, `SRV` or `TXT`.
     pub kind: String,
-    /// As in a zone file, but a name that contains a dot is always absolute, and a `TXT` value without quotes is plain text.
+    /// The record's value as in a zone file, except that a name with a dot is always absolute, and a `TXT` value
+    /// without quotes is plain text.
     pub value: String,
 }
 
-/// A name that gives its addresses together while their weights are equal, and otherwise one answer to each query, by weight. It hides
-/// the A, AAAA and CNAME records of its name, even while it has no answers.
+/// A name with weighted answers. If the weights are equal, a query gets the addresses together; otherwise it gets one
+/// answer, chosen by weight. A host hides the A, AAAA and CNAME records of its name, even while it has no answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     pub name: String,
@@ -70,7 +72,8 @@ pub struct Host {
     pub near: Vec<Near>,
 }
 
-/// Other answers for the clients in a range of addresses. The narrowest range that has an answer of the queried type counts.
+/// Alternative answers for the clients in an address range. The narrowest range that has an answer of the queried type
+/// wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Near {
     pub first: IpAddr,
@@ -83,6 +86,6 @@ pub struct Answer {
     pub endpoint: String,
     /// An IP address or, except at the apex, a host name.
     pub target: String,
-    /// More than 0.
+    /// The answer's relative share of queries. It must be greater than 0.
     pub weight: u32,
 }

@@ -30,7 +30,7 @@ pub struct RateLimit {
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// When its budget is full again, in microseconds since the start.
+    /// The time at which this slot's budget is full again, in microseconds since the limiter started.
     refilled_at_us: u64,
     truncated_last: bool,
 }
@@ -40,7 +40,8 @@ impl RateLimit {
         Self { slots: vec![Slot::default(); SLOTS], hasher: RandomState::new(), start: Instant::now() }
     }
 
-    /// `wildcard` is the one that the response's first answer was made from.
+    /// Decides whether a response is sent, truncated or dropped. `wildcard` is the wildcard name that produced its
+    /// first answer, if any.
     pub fn admit(&mut self, client: IpAddr, response: &Message, wildcard: Option<&Name>) -> Verdict {
         let network = match client.to_canonical() {
             IpAddr::V4(address) => (4, u128::from(address.to_bits() >> (32 - IPV4_PREFIX_BITS))),
@@ -58,8 +59,8 @@ impl RateLimit {
     }
 }
 
-/// Negative answers count by zone, those of a wildcard by that wildcard, and errors all together, so that varying the question gains
-/// nothing.
+/// Returns the key under which a response is rate-limited. Negative answers are grouped by zone, wildcard answers by
+/// wildcard, and all errors together, so that varying the question does not evade the limit.
 fn class(response: &Message, wildcard: Option<&Name>) -> Option<(Name, Option<RecordType>)> {
     match (response.answers.first(), response.authorities.first()) {
         (Some(answer), _) => Some((wildcard.unwrap_or(&answer.name).to_lowercase(), Some(answer.record_type()))),

@@ -10,11 +10,11 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use std::net::IpAddr;
 
-/// So many CNAMEs are followed inside a zone.
+/// The maximum number of CNAMEs that are followed inside a zone.
 const MAX_ALIASES: usize = 8;
-/// The most addresses of a host in one answer. So many fit into 512 bytes beside the longest question.
+/// The maximum number of a host's addresses in one answer. They fit into 512 bytes beside the longest question.
 const MAX_ADDRESSES: usize = 8;
-/// 2^64 over the golden ratio: any run of its multiples is spread evenly.
+/// 2^64 divided by the golden ratio. Consecutive multiples of it are spread evenly over the range of `u64`.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 pub enum Transport<'a> {
@@ -22,7 +22,7 @@ pub enum Transport<'a> {
     Tcp,
 }
 
-/// What is no query gets no reply: two servers would answer each other for ever.
+/// Builds the reply to a query. Any other message gets no reply, or two servers could answer each other for ever.
 pub fn reply(zones: &mut [Content], bytes: &[u8], from: IpAddr, over: Transport<'_>) -> Option<Vec<u8>> {
     let head = Header::from_bytes(bytes).ok().filter(|head| head.metadata.message_type == MessageType::Query)?.metadata;
     let Ok(request) = Message::from_vec(bytes) else {
@@ -86,7 +86,7 @@ fn resolve(reply: &mut Message, zones: &mut [Content], query: &Query, client: &m
     let Some(at) = zone_of(zones, &name) else { return ResponseCode::Refused };
     reply.metadata.authoritative = true;
     for _ in 0..MAX_ALIASES {
-        // The DS record of a delegated name is its parent's to answer.
+        // The parent zone answers for the DS record of a delegated name, so that query gets no referral.
         if let Some(delegated) = zones[at].delegation(&name).filter(|it| kind != RecordType::DS || **it != name) {
             refer(reply, &zones[at], delegated);
             break;
@@ -125,7 +125,7 @@ fn source(zones: &[Content], at: usize, name: &Name) -> Option<Name> {
     encloser.prepend_label(&b"*"[..]).ok().filter(|wildcard| nodes.contains_key(wildcard))
 }
 
-/// Names the servers of a delegated name, with the addresses that this zone has for them.
+/// Adds a referral to the reply: the NS records of a delegated name, and their glue addresses.
 fn refer(reply: &mut Message, zone: &Content, delegated: &Name) {
     let records = |owner: &Name| {
         let values = zone.nodes.get(owner).into_iter().flat_map(|node| &node.values);
@@ -143,7 +143,7 @@ fn refer(reply: &mut Message, zone: &Content, delegated: &Name) {
 fn look_up(node: &mut Node, mut kind: RecordType, client: &mut Client) -> Vec<RData> {
     let pool = client.nearest(&mut node.near, kind).or(node.pool.as_mut());
     if kind == RecordType::ANY {
-        // One kind is enough (RFC 8482).
+        // An ANY query may be answered with a single record type (RFC 8482).
         kind = pool.iter().flat_map(|pool| &pool.values).chain(&node.values).next().map_or(kind, Value::kind);
     }
     if let Some(answer) = pool.and_then(|pool| answer(pool, kind)) {
@@ -156,8 +156,8 @@ fn look_up(node: &mut Node, mut kind: RecordType, client: &mut Client) -> Vec<RD
         .collect()
 }
 
-/// A browser keeps an answer for a minute, whatever its TTL, and tries the next address when one refuses. So addresses of equal weight
-/// are answered together. Each comes first in its turn.
+/// Returns a host's answer to one query. Addresses of equal weight are returned together, in rotating order, because a
+/// browser caches an answer for a minute whatever its TTL, and tries the next address when one refuses.
 fn answer(pool: &mut Pool, kind: RecordType) -> Option<Vec<RData>> {
     let first = pick(pool, kind)?.data.clone();
     let peers = || pool.values.iter().filter(|value| value.kind() == first.record_type());
@@ -168,7 +168,8 @@ fn answer(pool: &mut Pool, kind: RecordType) -> Option<Vec<RData>> {
     Some(from_first.take(peers().count().min(MAX_ADDRESSES)).map(|value| value.data.clone()).collect())
 }
 
-/// A CNAME gets its share of every kind of query, and no more: a resolver uses it for all kinds once it has it.
+/// Picks a host's next answer by weight. A CNAME gets the same share of queries of every type, because a resolver that
+/// has cached it uses it for all types.
 fn pick(pool: &mut Pool, kind: RecordType) -> Option<&Value> {
     let [any, v4, v6] = &mut pool.turns;
     let of_kind = pool.values.iter().filter(move |value| value.kind() == kind);
@@ -193,9 +194,10 @@ fn by_weight<'a>(mut values: impl Iterator<Item = &'a Value> + Clone, turn: &mut
 
 struct Client {
     range: Range,
-    /// So many bits of its address decided the answer: a resolver gives the same to all who share them.
+    /// The number of leading bits of the client's address that decided the answer. A resolver reuses the answer for all
+    /// clients with that prefix.
     scope: u8,
-    /// The wildcard that answered its question.
+    /// The wildcard name that answered the client's question, if any.
     wildcard: Option<Name>,
 }
 
@@ -204,7 +206,7 @@ impl Client {
         let mut best = None;
         for (range, pool) in near.iter_mut().filter(|(range, _)| range.first.is_ipv4() == self.range.first.is_ipv4()) {
             let shared = (range.number() ^ self.range.number()).leading_zeros() as u8;
-            // A range that the client is not in counts too, up to the bit that tells them apart.
+            // A range that excludes the client also lengthens the scope, up to the first bit in which they differ.
             self.scope = self.scope.max(range.bits.min(shared + 1));
             // A near IPv6 endpoint is of no use to a client that asks for IPv4.
             let is_other_family = matches!(kind, RecordType::A | RecordType::AAAA)

@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-/// One more ends the oldest, so that idle ones keep nobody out.
+/// The maximum number of TCP connections. A further one closes the oldest, so idle connections cannot lock clients out.
 const MAX_CONNECTIONS: usize = 32;
-/// For a query to come over TCP and its reply to be taken.
+/// The time limit for receiving a query over TCP and sending its reply.
 const EXCHANGE_LIMIT: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
-/// The port that the system picks for TCP may be taken for UDP.
+/// How often binding is tried. The port that the system picks for TCP may be in use for UDP.
 const BIND_TRIES: usize = 16;
 
 /// An authoritative name server on UDP and TCP.
@@ -47,7 +47,7 @@ impl Server {
         self.address
     }
 
-    /// Serves until the future is dropped; if the sender goes before that, the last zones.
+    /// Serves until the future is dropped. If the sender is dropped first, it keeps serving the last zones.
     pub async fn run(self, zones: watch::Receiver<Arc<Vec<Zone>>>) {
         let served = Arc::new(Served { zones, read: Mutex::default() });
         tokio::join!(self.datagrams(&served), self.connections(&served));
@@ -61,7 +61,7 @@ impl Server {
                 continue;
             };
             if let Some(reply) = served.reply(&buffer[..length], ends.client.ip(), Transport::Udp(&mut limit)) {
-                // Whoever misses it asks again.
+                // A send error is ignored, because the client retries.
                 let _ = self.udp.reply(&reply, &ends).await;
             }
         }
@@ -89,7 +89,7 @@ impl Server {
 
 struct Served {
     zones: watch::Receiver<Arc<Vec<Zone>>>,
-    /// The zones that the last query saw, and what they say.
+    /// The zones as of the last query, and their parsed contents.
     read: Mutex<(Arc<Vec<Zone>>, Vec<Content>)>,
 }
 
@@ -98,7 +98,7 @@ impl Served {
         let (seen, contents) = &mut *self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let zones = Arc::clone(&self.zones.borrow());
         if !Arc::ptr_eq(seen, &zones) {
-            // A zone that stays as it was keeps counting its turns.
+            // An unchanged zone keeps its parsed content, and with it its rotation counters.
             contents.retain(|content| zones.contains(&content.source));
             contents.extend(zones.iter().filter(|zone| !seen.contains(zone)).filter_map(read));
             *seen = zones;

@@ -14,7 +14,7 @@ use tokio::net::UdpSocket;
 #[derive(Debug)]
 pub struct Socket(UdpSocket);
 
-/// The two ends of a datagram.
+/// The client's address and the local address of a datagram.
 pub struct Ends {
     pub client: SocketAddr,
     local: Option<Local>,

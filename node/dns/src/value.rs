@@ -9,18 +9,18 @@ use hickory_proto::rr::{self, Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinEncodable};
 use std::net::IpAddr;
 
-/// What fits into a message beside the longest question.
+/// The largest record value that fits into a message beside the longest question.
 const MAX_VALUE_BYTES: usize = 64_000;
 const TXT_STRING_BYTES: usize = 255;
-/// RFC 8659, section 4.1.
+/// The maximum length of a CAA tag (RFC 8659, section 4.1).
 const MAX_CAA_TAG_BYTES: usize = 15;
 
 #[derive(Clone, PartialEq)]
 pub struct Value {
     pub data: RData,
-    /// As it was written, with an absolute target.
+    /// The value as it was written, with its target made absolute.
     pub text: String,
-    /// Empty, and without weight, unless this is an answer of a host.
+    /// The endpoint's name if this value is an answer of a host. Otherwise it is empty, and `weight` is 0.
     pub endpoint: String,
     pub weight: u64,
 }
@@ -100,11 +100,11 @@ pub fn are_equal_addresses<'a>(values: impl IntoIterator<Item = &'a Value>) -> b
     values.into_iter().all(|value| !value.is_alias() && *weight.get_or_insert(value.weight) == value.weight)
 }
 
-/// `@` is the zone, and a name without any dot is relative to it.
+/// Makes a target absolute. `@` is the zone's apex, and a name without any dot is relative to it.
 pub fn absolute(target: &str, apex: &Name) -> String {
     match target {
         "@" => plain(apex),
-        // An IPv6 address or a number stays as it is, to be refused.
+        // An IPv6 address or a number is left unchanged, so that it is refused later.
         _ if target.contains('.') || name(target).is_err() => target.to_owned(),
         _ => format!("{target}.{}", plain(apex)),
     }
@@ -116,14 +116,15 @@ fn with_absolute_target(text: &str, position: usize, apex: &Name) -> String {
     [&text[..start], &absolute(target, apex), &text[start + target.len()..]].concat()
 }
 
-/// The target `.` says that the name takes no mail (RFC 7505).
+/// Parses an MX value. The target `.` says that the name accepts no mail (RFC 7505).
 fn mail_exchange(text: &str) -> Option<RData> {
     let [preference, target] = Vec::from_iter(text.split_whitespace())[..] else { return None };
     let target = if target == "." { Name::root() } else { name(target).ok()? };
     Some(RData::MX(MX::new(preference.parse().ok()?, target)))
 }
 
-/// The quotes around the value are optional. Route 53 needs them, so the text gets them.
+/// Parses a CAA value. Quotes around the value are optional in the input, and are added to the text because Route 53
+/// needs them.
 fn caa(written: &str) -> Result<Value, String> {
     let parsed = || {
         let (flags, rest) = written.split_once(char::is_whitespace)?;
@@ -141,7 +142,7 @@ fn caa(written: &str) -> Result<Value, String> {
     parsed().ok_or_else(|| format!("cannot parse {written:?}; write {example}"))
 }
 
-/// Strings that are too long for the wire are split.
+/// Builds a TXT record, and splits strings that are too long for the wire format.
 fn txt(strings: &[Vec<u8>]) -> Option<RData> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for string in strings {
@@ -186,7 +187,8 @@ fn service(kind: RecordType, text: &str) -> Option<RData> {
     if let RData::HTTPS(https) = &mut data {
         https.0.svc_params.sort_by_key(|(key, _)| u16::from(*key));
     }
-    // Not all that parses can be sent. On the way there and back, names also become absolute.
+    // Encode and decode the record, because some values parse but cannot be sent. The round trip also makes names
+    // absolute.
     let bytes = rr::Record::from_rdata(Name::root(), 0, data).to_bytes().ok()?;
     Some(rr::Record::from_bytes(&bytes).ok()?.data)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs, UdpSocket};
 
-/// The largest message that no path has to cut into fragments.
+/// The largest UDP message that avoids IP fragmentation.
 pub const UDP_BYTES: u16 = 1232;
 
 /// The IPv4 addresses of a host, else those of IPv6, or the target of its CNAME. Empty if the name has none of them; an error if it

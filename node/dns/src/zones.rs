@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_core::services::Range;
 use tercet_core::traffic::Traffic;
 
-/// `height` is that of the latest link that changed any object of `traffic`. It becomes the serial.
+/// Builds all zones. `height` is the height of the latest link that changed any object of `traffic`, and becomes their
+/// serial.
 pub fn zones_of(traffic: &Traffic, height: u64) -> Vec<Zone> {
     let mut zones = BTreeMap::new();
     for (name, spec) in &traffic.zones {

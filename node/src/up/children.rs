@@ -22,7 +22,7 @@ const PARENT_VARIABLE: &str = "TERCETD_PARENT";
 /// How long nodes may take to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The backoff before a node is restarted. It doubles from `RESTART_MIN` up to `RESTART_MAX`, and is reset once the
-/// node has run for the third duration.
+/// node has run for `RESTART_CALM`.
 const RESTART_MIN: Duration = Duration::from_secs(1);
 const RESTART_MAX: Duration = Duration::from_secs(30);
 const RESTART_CALM: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Number;
 use std::net::IpAddr;
 
-/// Every look-up asks each of them.
+/// The maximum number of databases. Every lookup queries all of them.
 pub const MAX_DATABASES: usize = 16;
 /// The most address ranges, with or without data, that are searched for a known field when a database is added.
 const MAX_SAMPLED_RANGES: usize = 4096;
@@ -21,9 +21,10 @@ const COUNTRY_PERMILLE: u16 = 950;
 const SITE_PERMILLE: u16 = 500;
 const USER_TYPE_PERMILLE: u16 = 800;
 const CONNECTION_TYPE_PERMILLE: u16 = 600;
-/// The most for a fact that another database contradicts: too little for any level that asks for confidence.
+/// The confidence cap for a fact that another database contradicts. It is too low for any level that requires
+/// confidence.
 const DISPUTED_PERMILLE: u16 = 500;
-/// The most for the place of an address that says little about where its machine stands.
+/// The confidence cap for the location of an address that says little about where its machine is.
 const PLACELESS_PERMILLE: u16 = 300;
 const PLACELESS_FLAGS: [&str; 8] = [
     "is_anycast",
@@ -44,16 +45,17 @@ pub struct Databases {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding<T> {
     pub value: T,
-    /// In permille.
+    /// The confidence in the value, in permille.
     pub confidence: u16,
-    /// The type of the database. Its date and the name of its file differ from cloud to cloud, and are left out.
+    /// The type of the database that gave the value. The database's date and file name are left out, because they
+    /// differ between clouds.
     pub source: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Found {
     pub asn: Option<Finding<u32>>,
-    /// ISO 3166-1: `US`.
+    /// The ISO 3166-1 country code, such as `US`.
     pub country: Option<Finding<String>>,
     /// The ISO 3166-2 code without the country (`NY`), or the English name if the database has no code. It comes from the same
     /// database as the country, and its confidence is never higher.
@@ -61,12 +63,12 @@ pub struct Found {
     pub provider: Option<Finding<String>>,
     /// The city, from the same database as the country.
     pub site: Option<Finding<String>>,
-    /// `data-centre`, `edge` or `home`.
+    /// The kind of network: `data-centre`, `edge` or `home`.
     pub kind: Option<Finding<String>>,
 }
 
 impl Databases {
-    /// Takes the content of an `.mmdb` file.
+    /// Adds a database, given the content of its `.mmdb` file.
     pub fn add(&mut self, bytes: Vec<u8>) -> Result<(), String> {
         if self.readers.len() >= MAX_DATABASES {
             return Err(format!(
@@ -85,7 +87,7 @@ impl Databases {
         Ok(())
     }
 
-    /// What cannot be read is not known.
+    /// Looks up an address in all databases. A record or field that cannot be read counts as unknown.
     pub fn look_up(&self, address: IpAddr) -> Found {
         let records: Vec<Record<'_>> = self.readers.iter().filter_map(|reader| Record::of(reader, address)).collect();
         let asns: Vec<Claim<u32>> = records.iter().filter_map(Record::asn).collect();
@@ -96,7 +98,7 @@ impl Databases {
         let kinds: Vec<Claim<String>> = records.iter().filter_map(Record::kind).collect();
         Found {
             asn,
-            // Names are spelled in many ways, so a different one is no dispute.
+            // Providers' names are spelled in many ways, so a different name does not lower the confidence.
             provider: provider.map(|best| best.among([])),
             kind: kinds.iter().max().map(|best| best.among(&kinds)),
             ..place(&records).unwrap_or_default()
@@ -104,7 +106,8 @@ impl Databases {
     }
 }
 
-/// Judged by the first records, and false if there are none.
+/// Whether a database has none of the fields that this module reads, judged by its first records. Returns false if it
+/// has no records.
 fn has_only_unknown_fields(reader: &Reader<Vec<u8>>) -> bool {
     let ranges = reader.networks(WithinOptions::default().include_networks_without_data()).into_iter().flatten();
     let records = ranges.take(MAX_SAMPLED_RANGES).flatten().filter(LookupResult::has_data);
@@ -112,7 +115,8 @@ fn has_only_unknown_fields(reader: &Reader<Vec<u8>>) -> bool {
     records.peek().is_some() && !records.any(|record| record.has_known_field())
 }
 
-/// The surest country, as told by the database that knows most about the place in it.
+/// Returns the location: the country with the highest confidence, and the details from the best database that agrees on
+/// that country.
 fn place(records: &[Record<'_>]) -> Option<Found> {
     let places: Vec<Place> = records.iter().filter_map(Record::place).collect();
     let countries = || places.iter().map(|place| &place.country);
@@ -137,7 +141,8 @@ fn place(records: &[Record<'_>]) -> Option<Found> {
     Some(Found { country: Some(country), state, site, ..Found::default() })
 }
 
-/// What one database says. The greatest wins, and every field takes part so that the order of the databases decides nothing.
+/// One database's value for a field. The greatest claim wins. The ordering uses every field, so the order of the
+/// databases does not affect the result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Claim<T> {
     stated: bool,
@@ -163,7 +168,8 @@ struct Place {
     state_name: Option<String>,
 }
 
-/// Read field by field, so that one of an unexpected type does not hide the others.
+/// One database's record for an address. It is read field by field, so that a field of an unexpected type does not hide
+/// the others.
 struct Record<'a> {
     fields: LookupResult<'a, Vec<u8>>,
     source: String,
@@ -218,7 +224,8 @@ impl<'a> Record<'a> {
         let state_name = self.text(&[Key("subdivisions"), Index(0), Key("names"), Key("en")], "region").and_then(name);
         let state = state_code.clone().or_else(|| state_name.clone());
         let state_percent = self.at(&[Key("subdivisions"), Index(0), Key("confidence")]);
-        // The wider the circle around the address, in kilometres, the likelier it reaches into the next state.
+        // The confidence in the state falls as the accuracy radius (in kilometres) grows, since it may reach into the
+        // next state.
         let state_permille = match self.at(&[Key("location"), Key("accuracy_radius")]).and_then(whole::<u32>) {
             Some(0..=100) => 900,
             Some(101..=250) | None => 800,
@@ -244,7 +251,8 @@ impl<'a> Record<'a> {
         Claim { stated: stated_percent.is_some(), confidence, source: self.source.clone(), value }
     }
 
-    /// A fact about the network: databases of places keep these under `traits`, the others at the top.
+    /// Reads a field about the network. Location databases keep such fields under `traits`, and the others at the top
+    /// level.
     fn about<T: Deserialize<'a>>(&self, field: &str) -> Option<T> {
         self.at(&[Key("traits"), Key(field)]).or_else(|| self.at(&[Key(field)]))
     }
@@ -254,7 +262,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Writers choose the width of an integer as they like, and the reader converts none into another.
+/// Converts a number to an integer of any width. Databases differ in the widths that they use, and the MMDB reader does
+/// not convert between them.
 fn whole<T: TryFrom<u64>>(number: Number) -> Option<T> {
     number.as_u64()?.try_into().ok()
 }

@@ -8,10 +8,10 @@
 pub mod addresses;
 pub mod hardware;
 
-/// The longest text from outside that an answer repeats.
+/// The maximum length of untrusted text that a result quotes.
 const MAX_NAME_BYTES: usize = 64;
 
-/// Text from outside, made fit to stand in one line.
+/// Shortens untrusted text and replaces its control characters, so that it fits on one line.
 fn short_name(text: &str) -> String {
     let fitting = text.trim().char_indices().take_while(|(at, char)| at + char.len_utf8() <= MAX_NAME_BYTES);
     fitting.map(|(_, char)| if char.is_control() { ' ' } else { char }).collect::<String>().trim().to_owned()

@@ -11,7 +11,8 @@ use toml::de::{DeTable, DeValue};
 
 type Entry = Result<Box<dyn Publisher>, String>;
 
-/// Reads the text of a `dns.toml`, whose paths are relative to `folder`. Tries the key files, and contacts nobody.
+/// Parses the text of a `dns.toml`, whose paths are relative to `folder`. It checks the key files, but contacts no
+/// server.
 pub fn publishers(text: &str, folder: &Path) -> Result<Vec<Box<dyn Publisher>>, String> {
     publisher_entries(text, folder)?.into_iter().collect()
 }
@@ -19,7 +20,7 @@ pub fn publishers(text: &str, folder: &Path) -> Result<Vec<Box<dyn Publisher>>, 
 /// Like [`publishers`], with a result for each entry. It fails as a whole only if the text is not TOML.
 pub fn publisher_entries(text: &str, folder: &Path) -> Result<Vec<Entry>, String> {
     let line = |offset: usize| text.bytes().take(offset).filter(|&byte| byte == b'\n').count() + 1;
-    // The whole error would quote the line, where a secret may have been put by mistake.
+    // Only the line number is reported. The full error would quote the line, which may contain a secret by mistake.
     let located = |error: toml::de::Error| {
         format!("line {}: {}", line(error.span().map_or(0, |span| span.start)), error.message())
     };

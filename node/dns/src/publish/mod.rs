@@ -19,12 +19,12 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-/// For one request to a server.
+/// The timeout of one request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_KEY_FILE_BYTES: u64 = 1 << 20;
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// One zone at one name server.
+/// Publishes one zone to one name server.
 pub trait Publisher: Send + Sync + Display {
     fn zone(&self) -> &str;
 
@@ -52,7 +52,7 @@ pub trait Publisher: Send + Sync + Display {
 enum Failure {
     /// Another publisher changed the marker.
     Overtaken,
-    /// Records that are not Tercet's are in the way of some of the update.
+    /// Records that Tercet does not own conflict with part of the update.
     Conflict,
     /// The update exceeds a limit of the protocol, and was not sent.
     TooLarge(String),

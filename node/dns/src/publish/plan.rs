@@ -9,7 +9,8 @@ use crate::value::Value;
 use hickory_proto::rr::{Name, RecordType};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Even the longest words stay within the 4,000 characters of Route 53, and 1,000 of them within the 100 records of BIND.
+/// The number of words in one TXT record of the marker. A record of the longest words stays within Route 53's 4,000
+/// characters, and 1,000 words stay within BIND's 100 records per set.
 const WORDS_PER_RECORD: usize = 12;
 
 /// Names a record set.
@@ -25,7 +26,7 @@ pub struct Plan {
 
 #[derive(Clone, Default, PartialEq)]
 pub struct Marker {
-    /// None where nothing was published yet.
+    /// The published serial, or `None` if nothing was published yet.
     pub serial: Option<u64>,
     pub owned: BTreeSet<Key>,
     pub partial: bool,
@@ -36,7 +37,8 @@ impl Plan {
         let Content { apex, ttl, nodes, .. } = Content::of(zone)?;
         let mut sets = BTreeMap::<Key, Vec<Value>>::new();
         for (owner, node) in nodes {
-            // No other server takes a CNAME beside addresses: the side with more weight stays.
+            // External servers do not allow a CNAME beside addresses, so only the kind with more total weight is
+            // published.
             let (aliases, addresses): (Vec<_>, Vec<_>) =
                 node.pool.into_iter().flat_map(|pool| pool.values).partition(Value::is_alias);
             let weight = |values: &[Value]| values.iter().map(|value| value.weight).sum::<u64>();
@@ -56,7 +58,7 @@ impl Plan {
         self.sets.get(key).is_some_and(|values| values.iter().any(|value| value.weight > 0))
     }
 
-    /// The marker that follows `old` once these sets are written or deleted.
+    /// Returns the marker that replaces `old` once the record sets in `keys` are written or deleted.
     pub fn marker_after(&self, old: &Marker, keys: &[Key], partial: bool) -> Marker {
         let mut owned = old.owned.clone();
         for key in keys {
@@ -69,7 +71,7 @@ impl Plan {
         Marker { serial: Some(self.serial), owned, partial }
     }
 
-    /// How the marker lists a set.
+    /// Returns the word that stands for a record set in the marker, such as `A:www`.
     pub fn word(&self, (owner, kind): &Key) -> String {
         format!("{kind}:{}", plain(owner).strip_suffix(&format!(".{}", plain(&self.apex))).unwrap_or("@"))
     }
@@ -83,7 +85,8 @@ impl Plan {
 }
 
 impl Marker {
-    /// Text without a serial, such as a wildcard gives, is no marker.
+    /// Parses a marker from its TXT records. Text without a serial, such as a wildcard's answer, yields an empty
+    /// marker.
     pub fn parse(texts: &[String], apex: &Name) -> Self {
         let words = || texts.iter().flat_map(|text| text.split(' '));
         let Some(serial) = words().find_map(|word| word.strip_prefix("serial=")?.parse().ok()) else {
@@ -95,7 +98,7 @@ impl Marker {
             let kind =
                 [A, AAAA, CAA, CNAME, HTTPS, MX, NS, SRV, TXT].into_iter().find(|known| known.to_string() == kind)?;
             match owner {
-                // The zone's own name servers are the server's.
+                // The NS records at the apex belong to the external server, so Tercet never owns them.
                 "@" => (kind != NS).then(|| (apex.clone(), kind)),
                 _ => Some((owner_name(&format!("{owner}.{}", plain(apex))).ok()?, kind)),
             }

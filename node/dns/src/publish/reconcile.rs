@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Each of the two other clouds may come first with a few updates.
+/// How often a publish is attempted. The publishers of the two other clouds may each win the race a few times.
 const MAX_TRIES: usize = 8;
-/// Their marker stays within the 100 records that BIND allows in a set.
+/// The maximum number of published record sets, so that the marker stays within BIND's 100 records per set.
 const MAX_SETS: usize = 1_150;
 /// An error names at most this many reasons, and this many sets for each.
 const MAX_NAMED: usize = 5;
@@ -24,10 +24,10 @@ const CONFLICT: &str = "records that are not Tercet's are in the way; remove the
 
 /// The requests of one protocol.
 pub trait Session {
-    /// An update carries the marker twice, and must still have room for a failover.
+    /// The size limit of the marker. An update carries the marker twice, and must still have room for a failover.
     const MAX_MARKER_BYTES: usize;
 
-    /// Starts an attempt.
+    /// Reads the marker from the server. Each attempt starts with this call.
     async fn read_marker(&mut self, plan: &Plan) -> Result<Marker, Failure>;
 
     async fn compare(&mut self, plan: &Plan, marker: &Marker, keys: Vec<Key>) -> Result<Compared, Failure>;
@@ -44,7 +44,7 @@ pub struct Compared {
     pub conflicting: Vec<Key>,
 }
 
-/// What a publisher remembers between calls. Without it, the whole zone is compared.
+/// The state that a publisher keeps between calls. Without it, the whole zone is compared.
 pub struct Reconciler {
     pub zone: String,
     pub interval: Duration,
@@ -67,7 +67,8 @@ impl Reconciler {
         self.memory().serial_found
     }
 
-    /// Changes nothing if the server's serial is higher than both the zone's and `over`.
+    /// Publishes a zone, and retries after a lost race. It changes nothing if the server's serial is higher than both
+    /// the zone's and `over`.
     pub async fn publish(&self, mut session: impl Session, zone: &Zone, over: u64) -> Result<(), String> {
         if zone.name != self.zone {
             return Err(format!("this publisher is for zone {}, not {}", self.zone, zone.name));
@@ -85,7 +86,7 @@ impl Reconciler {
         Err(format!("{marker} keeps changing, or has a record that is not Tercet's; check it at the server"))
     }
 
-    /// Returns the sets that were left out, with the reason.
+    /// Makes one attempt to publish a plan. Returns the record sets that were left out, each with the reason.
     async fn attempt<S: Session>(
         &self,
         session: &mut S,
@@ -120,7 +121,7 @@ impl Reconciler {
     }
 }
 
-/// The sets to look at: those of names that changed since the last plan, and the others.
+/// Splits the record sets to compare into those of names that changed since the last plan, and the rest.
 fn partition(plan: &Plan, marker: &Marker, last: Option<&Plan>) -> (Vec<Key>, Vec<Key>) {
     let planned = BTreeSet::from_iter(plan.sets.keys().cloned());
     // A serial that is completely published is only repaired, so that two versions of Tercet never undo each other's work.
@@ -135,7 +136,7 @@ fn partition(plan: &Plan, marker: &Marker, last: Option<&Plan>) -> (Vec<Key>, Ve
 struct Attempt<'a, S> {
     session: &'a mut S,
     plan: &'a Plan,
-    /// As it is at the server now.
+    /// The marker that the server currently has.
     marker: Marker,
     left_out: BTreeMap<Key, String>,
 }

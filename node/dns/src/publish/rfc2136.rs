@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use tokio::net::TcpStream;
 
-/// So far the clocks may be apart.
+/// The clock skew that a TSIG signature tolerates, in seconds.
 const FUDGE_S: u16 = 300;
-/// Leaves room for the signature in the 65,535 of a message.
+/// The largest update. It leaves room for the signature within the 65,535 bytes of a message.
 const MAX_UPDATE_BYTES: usize = 65_000;
 /// One request checks this many record sets. If any of them differs, all are written again.
 const SETS_PER_CHECK: usize = 100;
@@ -95,7 +95,8 @@ impl Entry {
         Ok(Connection { stream, signer, apex, marker_unchanged: Vec::new(), marker_ttl: None })
     }
 
-    /// Reads `key "NAME" { algorithm A; secret "BASE64"; };`, each time, so that a key can be changed without a restart.
+    /// Reads the TSIG key file, `key "NAME" { algorithm A; secret "BASE64"; };`. It is read on every use, so the key
+    /// can change without a restart.
     fn signer(&self) -> Result<TSigner, String> {
         let (text, file) = (read(&self.key_file)?, self.key_file.display());
         let bare = text.lines().flat_map(|line| {
@@ -132,7 +133,7 @@ struct Connection {
     apex: Name,
     /// The prerequisites that hold while the marker is the one that was last read or written.
     marker_unchanged: Vec<Record>,
-    /// Prerequisites cannot compare TTLs, so the marker's stands for those of all sets.
+    /// The marker's TTL at the server. Prerequisites cannot compare TTLs, so it stands for the TTL of all record sets.
     marker_ttl: Option<u32>,
 }
 
@@ -168,7 +169,8 @@ impl Session for Connection {
         let same_ttl = self.marker_ttl == Some(plan.ttl);
         let may_match = |key: &Key| same_ttl && marker.owned.contains(key) && plan.sets.contains_key(key);
         let (published, mut outdated): (Vec<Key>, Vec<Key>) = keys.into_iter().partition(may_match);
-        // An update without changes tests its prerequisites. A query would be answered by wildcards too.
+        // Records are compared by an update that has only prerequisites. A query would not do, because wildcards answer
+        // it too.
         for keys in published.chunks(SETS_PER_CHECK) {
             let equal = Vec::from_iter(keys.iter().flat_map(|key| records(key, &plan.sets[key], 0)));
             match self.send_update(equal, Vec::new()).await {
@@ -203,7 +205,7 @@ impl Session for Connection {
 }
 
 impl Connection {
-    /// Returns whether the prerequisites held.
+    /// Sends a dynamic update. Returns whether its prerequisites held.
     async fn send_update(&mut self, prerequisites: Vec<Record>, changes: Vec<Record>) -> Result<bool, Failure> {
         let mut update = Message::query();
         update.metadata.op_code = OpCode::Update;
@@ -255,12 +257,13 @@ fn marker_key(plan: &Plan) -> Key {
     (plan.marker_name.clone(), RecordType::TXT)
 }
 
-/// The conditions under which nobody else's records are in the way of a set. A server drops what clashes with a CNAME without a word.
+/// Returns the prerequisites that no foreign records conflict with a record set. They are needed because a server
+/// silently drops a record that clashes with a CNAME.
 fn free((owner, kind): &Key, old: &Marker) -> Vec<Record> {
     use RecordType::{A, AAAA, ANY, CAA, CNAME, HTTPS, MX, NAPTR, NS, PTR, SRV, SSHFP, SVCB, TLSA, TXT};
     let owned = |kind| old.owned.contains(&(owner.clone(), kind));
     let kinds = match *kind {
-        // No condition says "nothing but these", so the usual kinds are named.
+        // No prerequisite can say "no types except these", so the usual types are listed one by one.
         CNAME if old.owned.iter().any(|(other, _)| other == owner) => {
             vec![A, AAAA, CAA, CNAME, HTTPS, MX, NAPTR, NS, PTR, SRV, SSHFP, SVCB, TLSA, TXT]
         }
@@ -270,7 +273,7 @@ fn free((owner, kind): &Key, old: &Marker) -> Vec<Record> {
     kinds.into_iter().filter(|&kind| !owned(kind)).map(|kind| whole_set(owner, kind, DNSClass::NONE)).collect()
 }
 
-/// A name has only one CNAME, so the heaviest is taken.
+/// Builds the records of a set. A name can have only one CNAME, so the one with the highest weight is used.
 fn records((owner, kind): &Key, values: &[Value], ttl: u32) -> Vec<Record> {
     let values = match kind {
         RecordType::CNAME => Vec::from_iter(values.iter().rev().max_by_key(|value| value.weight)),
@@ -279,7 +282,8 @@ fn records((owner, kind): &Key, values: &[Value], ttl: u32) -> Vec<Record> {
     values.iter().map(|value| Record::from_rdata(owner.clone(), ttl, value.data.clone())).collect()
 }
 
-/// As a condition of class NONE: there is no such set. As a change of class ANY: delete it.
+/// Builds a record that refers to a whole record set. As a prerequisite of class NONE, it requires that the set does
+/// not exist. As a change of class ANY, it deletes the set.
 fn whole_set(owner: &Name, kind: RecordType, class: DNSClass) -> Record {
     let mut record = Record::update0(owner.clone(), 0, kind);
     record.dns_class = class;

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const MAX_WEIGHT: u64 = 255;
-/// Of an endpoint's name in the identifier of its set, which may have 128.
+/// How many characters of an endpoint's name go into a set identifier, which Route 53 limits to 128.
 const MAX_ENDPOINT_CHARS: usize = 100;
 const MAX_REPLY_BYTES: usize = 16 << 20;
 /// The quotas of one change batch. An UPSERT counts twice against both.
@@ -100,7 +100,7 @@ impl Route53 {
         Ok(route53)
     }
 
-    /// The sets from a name on, and the name with which the next page starts.
+    /// Lists one page of record sets. Returns them and the name with which the next page starts.
     async fn page(&self, query: &[(&str, &str)]) -> Result<(Vec<Listed>, Option<String>), Failure> {
         let xml = self.call(Method::GET, &sigv4::query(query), "").await?;
         let document = Document::parse(&xml).map_err(|error| format!("cannot parse the reply: {error}"))?;
@@ -180,17 +180,17 @@ impl Route53 {
         Ok(first.into_iter().find(|listed| listed.set.place.0 == name && listed.set.place.1 == "TXT"))
     }
 
-    /// Read each time, since those of a session are renewed.
+    /// Reads the AWS credentials. The file is read on every use, because session credentials are renewed.
     fn credentials(&self) -> Result<Credentials, String> {
         Credentials::read(&self.entry.credentials_file, self.entry.profile.as_deref().unwrap_or("default"))
     }
 }
 
-/// What one attempt has read of the hosted zone.
+/// The parts of the hosted zone that one attempt has read.
 struct HostedZone<'a> {
     api: &'a Route53,
     marker: Option<Listed>,
-    /// By name.
+    /// The record sets that were read, by name.
     listed: BTreeMap<String, Vec<Listed>>,
 }
 
@@ -288,13 +288,13 @@ impl HostedZone<'_> {
 
 struct Listed {
     set: Set,
-    /// To delete it with, whatever was added to it by hand.
+    /// The record set's XML as Route 53 listed it. A DELETE must match it exactly, including any manual additions.
     xml: String,
 }
 
 #[derive(PartialEq)]
 struct Set {
-    /// Name and kind.
+    /// The record set's name and type.
     place: (String, String),
     id: Option<String>,
     weight: u64,
@@ -316,7 +316,7 @@ impl Set {
         }
         let weighted = values.iter().map(|value| {
             let endpoint = value.endpoint.chars().filter(char::is_ascii_graphic).take(MAX_ENDPOINT_CHARS);
-            // An endpoint may have several targets.
+            // The identifier includes a hash of the value, because an endpoint may have several targets.
             let unique = sigv4::digest(&format!("{} {}", plain(&key.0), spelled(value)));
             Self {
                 id: Some(format!("{}-{}", String::from_iter(endpoint), &unique[..12])),
@@ -362,7 +362,7 @@ fn wanted(plan: &Plan, key: &Key) -> Vec<Set> {
     plan.sets.get(key).map_or_else(Vec::new, |values| Set::all(key, values, plan.ttl))
 }
 
-/// Route 53 lists a wildcard's `*` as an octal escape.
+/// Normalizes a name that Route 53 listed. Route 53 writes a wildcard's `*` as an octal escape.
 fn owner(listed: &str) -> String {
     listed.trim_end_matches('.').replace("\\052", "*").to_ascii_lowercase()
 }
@@ -376,14 +376,14 @@ fn sort_keys(name: &str) -> [String; 2] {
 
 fn error_text(status: StatusCode, xml: &str) -> String {
     let document = Document::parse(xml).ok();
-    // After its first line, a message about a signature repeats the request, with the session's token.
+    // Only the first line is kept. The rest of a signature error repeats the request, including the session token.
     let said = ["Code", "Message"].into_iter().filter_map(|tag| text(document.as_ref()?.root(), tag)?.lines().next());
     said.fold(format!("Route 53 answered {status}"), |why, said| format!("{why}: {said}"))
 }
 
 fn spelled(value: &Value) -> String {
     let RData::TXT(txt) = &value.data else { return value.text.clone() };
-    // Escapes are octal here, where those of a zone file are decimal.
+    // Route 53 uses octal escapes, whereas a zone file uses decimal ones.
     let escape = |&byte: &u8| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(byte)),
         b' '..=b'~' => char::from(byte).to_string(),
@@ -393,7 +393,7 @@ fn spelled(value: &Value) -> String {
     Vec::from_iter(strings).join(" ")
 }
 
-/// Enough for a marker, which has no escapes.
+/// Joins the quoted parts of a TXT value. It does not handle escapes, which a marker never has.
 fn unquoted(text: &str) -> String {
     text.split('"').skip(1).step_by(2).collect()
 }
@@ -402,7 +402,7 @@ fn text<'a>(within: Node<'a, '_>, tag: &str) -> Option<&'a str> {
     within.descendants().find(|node| node.has_tag_name(tag))?.text()
 }
 
-/// Whether nobody on the way can read what is sent there.
+/// Whether requests to this URL are safe from eavesdropping: it uses HTTPS, or HTTP on loopback.
 fn is_private(url: &Url) -> bool {
     let address = url.host_str().unwrap_or("").trim_matches(['[', ']']).parse::<IpAddr>();
     url.scheme() == "https" || (url.scheme() == "http" && address.is_ok_and(|address| address.is_loopback()))

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// How long a higher serial is left alone. If a quorum has just committed it, every connected cloud has it by then.
+/// How long a higher serial at the server is left alone. If a quorum has just committed it, every connected cloud has
+/// it by then.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 type Zones = watch::Receiver<Arc<Vec<Zone>>>;
@@ -84,13 +85,13 @@ pub async fn keep_published_confirmed<F: Future<Output = bool>>(
     }
 }
 
-/// False if the sender is dropped first.
+/// Waits until the zone's hosts change. Returns false if the sender is dropped first.
 async fn hosts_change(mut zones: Zones, zone: &Zone) -> bool {
     let differ = |all: &Arc<Vec<Zone>>| all.iter().any(|new| new.name == zone.name && new.hosts != zone.hosts);
     zones.wait_for(differ).await.is_ok()
 }
 
-/// Up to a quarter less, so that the leaders of the three clouds do not retry in step.
+/// Shortens a pause by up to a quarter at random, so that the leaders of the three clouds do not retry in step.
 fn with_jitter(pause: Duration) -> Duration {
     pause - pause / 1_024 * (RandomState::new().hash_one(0) % 256) as u32
 }

@@ -14,7 +14,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Of a file as `aws configure` writes it.
+    /// Reads a profile from a credentials file in the format of `aws configure`.
     pub fn read(file: &Path, profile: &str) -> Result<Self, String> {
         let (text, heading) = (super::read(file)?, format!("[{profile}]"));
         let lines = text.lines().map(str::trim).skip_while(|line| *line != heading).skip(1);
@@ -28,14 +28,15 @@ impl Credentials {
         })
     }
 
-    /// The headers to send. The query of the URL must be one made by [`query`].
+    /// Signs a request, and returns the headers to send. The URL's query must come from [`query`].
     pub fn sign(&self, region: &str, method: &Method, url: &Url, body: &str) -> Vec<(&'static str, String)> {
         let now = OffsetDateTime::now_utc();
         let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
         let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
         let mut headers = vec![("host", url.authority().to_owned()), ("x-amz-date", moment.clone())];
         if body.is_empty() {
-            // Optional at AWS. Without it, moto hashes the query in place of an empty body.
+            // AWS does not need this header, but without it the emulator moto hashes the query in place of an empty
+            // body.
             headers.insert(1, ("x-amz-content-sha256", digest(body)));
         }
         headers.extend(self.token.clone().map(|token| ("x-amz-security-token", token)));
@@ -52,7 +53,7 @@ impl Credentials {
     }
 }
 
-/// Sorted and escaped as the signature needs it.
+/// Builds a canonical query string, sorted and escaped as the signature requires.
 pub fn query(pairs: &[(&str, &str)]) -> String {
     let escape = |byte: u8| match byte {
         _ if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) => char::from(byte).to_string(),

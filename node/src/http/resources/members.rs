@@ -117,8 +117,8 @@ pub async fn transfer(
     Ok(Json(CloudLeader::new(Some(leader.ok_or(ProposeError::OutcomeUnknown)?))))
 }
 
-/// Adds the versions of this node's member lists to each response. A joining node redirects clients to other nodes with
-/// a retryable error, because it would answer from an empty state.
+/// Adds the versions of this node's member lists to each response. A joining node refuses requests with a retryable
+/// error, because it would answer from an empty state.
 pub async fn announce(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let mut response = if context.api.replica.is_joining() && request.uri().path() != "/livez" {
         let problem = Problem::new(Code::NoLeader, JOINING).with("node", context.api.node.as_str());

@@ -21,10 +21,11 @@ const REPORT_BYTES: usize = 0x4a0;
 const SIGNED_BYTES: usize = 0x2a0;
 const MIGRATION_ALLOWED: u64 = 1 << 18;
 const DEBUG_ALLOWED: u64 = 1 << 19;
-/// A guest has four privilege levels. A report that the host asked for has all bits set in their place.
+/// The highest of a guest's four privilege levels (VMPL). A report that the host requested has all bits of this field
+/// set.
 const LAST_VMPL: u32 = 3;
 
-/// Boot loader, TEE, SNP, microcode.
+/// The OIDs of the certificate extensions with the TCB versions: boot loader, TEE, SNP and microcode.
 const TCB_EXTENSIONS: [&str; 4] =
     ["1.3.6.1.4.1.3704.1.3.1", "1.3.6.1.4.1.3704.1.3.2", "1.3.6.1.4.1.3704.1.3.3", "1.3.6.1.4.1.3704.1.3.8"];
 const FMC_EXTENSION: &str = "1.3.6.1.4.1.3704.1.3.9";
@@ -72,7 +73,8 @@ pub(super) fn verify(
     Ok(verdict)
 }
 
-/// By name alone: the key of a built-in root is at hand only with a chain.
+/// Whether a revocation list names a built-in root as its issuer. Only the name is compared, because the root's key is
+/// available only with a chain.
 pub fn names_built_in_root(list: &RevocationList) -> bool {
     BUILT_IN_ROOTS.iter().any(|(name, _)| name.as_bytes() == list.signed.issuer_name())
 }
@@ -80,7 +82,7 @@ pub fn names_built_in_root(list: &RevocationList) -> bool {
 #[derive(PartialEq)]
 pub struct Report {
     signed: [u8; SIGNED_BYTES],
-    /// R and S, each little-endian in 72 bytes.
+    /// The ECDSA signature: R and S, each little-endian in 72 bytes.
     signature: [[u8; 72]; 2],
     version: u32,
     guest_policy: u64,
@@ -120,10 +122,11 @@ impl Report {
             && UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, &key.key).verify(&self.signed, &signature).is_ok()
     }
 
-    /// Old firmware that was broken into can write any version into a report, but has only the key of its own.
+    /// Returns the TCB versions, after checking that the report and the key's certificate agree on them. Compromised
+    /// old firmware can write any version into a report, but has only the key of its own version.
     fn certified_tcb(&self, key: &Certificate) -> Result<[u8; 4], String> {
         let certified = |id| key.extension(id).and_then(|der| u8::from_der(der).ok());
-        // From Turin on there is a fifth part, and it stands first.
+        // From the Turin generation on, the TCB has a fifth component (FMC), which comes first.
         let (fmc, tcb) = match (key.extension(FMC_EXTENSION), self.reported_tcb) {
             (Some(_), [fmc, loader, tee, snp, .., microcode]) => (Some(fmc), [loader, tee, snp, microcode]),
             (None, [loader, tee, .., snp, microcode]) => (None, [loader, tee, snp, microcode]),
@@ -135,12 +138,13 @@ impl Report {
         Ok(tcb)
     }
 
-    /// A VCEK names its chip even where the report masks it, so masking does not make two machines of one.
+    /// Returns the chip's id. A VCEK names its chip even if the report masks the id, so masking cannot make one machine
+    /// count as two.
     fn certified_chip(&self, key: &Certificate) -> Result<Option<Vec<u8>>, String> {
         let reported = (self.chip != [0; 64]).then(|| self.chip.to_vec());
         match (self.signing_key, key.signed.issuer_name().starts_with(b"SEV-VLEK"), key.extension(CHIP_EXTENSION)) {
             (0, false, Some(id)) if matches!(id.len(), 8 | 64) => {
-                // Turin's id has eight bytes, and its reports fill them up with zeros.
+                // Turin's chip id has eight bytes, and its reports pad it with zeros.
                 let mut chip = id.to_vec();
                 chip.resize(self.chip.len(), 0);
                 require(
@@ -164,7 +168,7 @@ struct Chain<'a> {
 }
 
 impl<'a> Chain<'a> {
-    /// The chain, and a verdict that so far names only its root.
+    /// Finds the certificate chain of a report. Also returns a verdict in which only the root is filled in.
     fn find(report: &Report, given: &'a Contents, pins: &'a [Pin<'_>], now_ms: u64) -> Result<(Self, Verdict), String> {
         let keys = || given.certificates.iter().filter(|certificate| !certificate.is_authority);
         let all = || pins.iter().flat_map(|pin| &pin.contents.certificates).chain(&given.certificates);
@@ -187,7 +191,7 @@ impl<'a> Chain<'a> {
         Ok((Self { key, signer, root }, verdict))
     }
 
-    /// Answers with the earliest end.
+    /// Checks that every certificate of the chain is valid now, and returns the earliest expiry.
     fn check_dates(&self, now_ms: u64) -> Result<u64, String> {
         let mut end_ms = u64::MAX;
         for (name, certificate) in [("VCEK or VLEK", self.key), ("ASK or ASVK", self.signer), ("ARK", self.root)] {
@@ -203,7 +207,8 @@ impl<'a> Chain<'a> {
         Ok(end_ms)
     }
 
-    /// Answers with the end of the freshest list. Every list revokes, so a device cannot undo the operator's by bringing another.
+    /// Checks that no certificate of the chain is revoked, and returns the expiry of the newest revocation list. All
+    /// lists apply, so a device cannot override the operator's list by supplying another.
     fn check_revocation(&self, given: &Contents, pins: &[Pin<'_>], now_ms: u64) -> Result<Option<u64>, String> {
         require(
             given.lists.iter().all(|list| self.root.issued(&list.signed)),
@@ -222,7 +227,8 @@ impl<'a> Chain<'a> {
                 }
             }
         }
-        // A serial number means something only under its issuer. Those of VCEKs are all zero: AMD withdraws them by a new TCB.
+        // Serial numbers are per issuer, so only certificates that the root issued are checked. VCEKs all have serial
+        // zero; AMD withdraws them by releasing a new TCB.
         let mut issued =
             [self.key, self.signer, self.root].into_iter().filter(|one| one.signed.issuer == self.root.subject);
         let revoked = issued.any(|one| lists.iter().any(|list| list.serials.contains(&one.serial)));
@@ -259,6 +265,6 @@ fn trust(root: &Certificate, pins: &[Pin<'_>]) -> Option<Verdict> {
         return Some(Verdict::under(&format!("AMD {name}"), Vendor::Amd));
     }
     let pin = pins.iter().find(|pin| pin.contents.certificates.contains(root))?;
-    // A root of Intel's kind vouches for Intel alone, or one vendor could pass for two.
+    // A P-256 root is accepted only for Intel. Otherwise one vendor could pass for two.
     (root.signed.algorithm != Algorithm::P256 && root.is_root()).then(|| pin.verdict(Vendor::Amd))
 }

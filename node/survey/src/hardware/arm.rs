@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 
 const MAX_TOKEN_BYTES: usize = 64 << 10;
 const MAX_NESTING: usize = 16;
-/// In one file. A key without ids is tried on every token.
+/// The maximum number of keys without ids in one file. Each such key is tried on every token.
 const MAX_BARE_KEYS: usize = 16;
 
 /// CBOR tag 399: each part is a byte string.
@@ -108,12 +108,12 @@ fn check_realm(realm: &Half, platform: &Half) -> Result<(), String> {
 /// The public key of a platform.
 pub struct Anchor {
     key: Vec<u8>,
-    /// The implementation and the instance that it may speak for, where it is tied to them.
+    /// The implementation id and instance id that this key is restricted to, if any.
     ids: Option<[Vec<u8>; 2]>,
 }
 
 impl Anchor {
-    /// Takes one or a list, each as Veraison keeps them or as a bare JWK.
+    /// Parses one anchor or a list of them, each in Veraison's format or as a bare JWK.
     pub fn read_all(json: &Json) -> Result<Vec<Self>, String> {
         let entries = json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice);
         let public = entries.iter().all(|entry| entry.get("pkey").unwrap_or(entry).get("d").is_none());
@@ -182,7 +182,7 @@ impl Map {
         cbor(bytes)?.into_map().ok().map(Self)
     }
 
-    /// A label that stands twice has no value: two readers could take different ones.
+    /// Returns the value of a label. A duplicate label yields `None`, because two parsers could pick different values.
     fn get(&self, label: i64) -> Option<&Value> {
         let mut values = self.0.iter().filter(|(key, _)| *key == Value::from(label)).map(|(_, value)| value);
         values.next().filter(|_| values.next().is_none())
@@ -208,13 +208,13 @@ impl Map {
     }
 }
 
-/// Zeros may follow, as they do where a whole buffer was saved.
+/// Parses one CBOR value. Trailing zeros are allowed, since some tools save a whole buffer.
 fn cbor(mut bytes: &[u8]) -> Option<Value> {
     let value = ciborium::de::from_reader_with_recursion_limit(&mut bytes, MAX_NESTING).ok()?;
     bytes.iter().all(|byte| *byte == 0).then_some(value)
 }
 
-/// Uncompressed, as SEC 1 writes it.
+/// Encodes an elliptic curve point in the uncompressed form of SEC 1.
 fn point(x: &[u8], y: &[u8]) -> Vec<u8> {
     [&[4], x, y].concat()
 }

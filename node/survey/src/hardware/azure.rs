@@ -18,7 +18,7 @@ const SEV_SNP: u32 = 2;
 const TDX: u32 = 4;
 
 pub struct HclReport {
-    /// `None` for TDX, whose report is not signed: the quote for it is a separate file.
+    /// The SEV-SNP report. It is `None` for TDX, whose report is not signed and whose quote is a separate file.
     pub snp: Option<amd::Report>,
     pub claims: Claims,
 }

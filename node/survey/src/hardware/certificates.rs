@@ -36,7 +36,8 @@ pub struct RevocationList {
     pub serials: Vec<Vec<u8>>,
 }
 
-/// The signed bytes as they came, never encoded again.
+/// The signed part of a certificate or revocation list, with its signature. It keeps the original bytes and never
+/// re-encodes them.
 #[derive(PartialEq)]
 pub struct Signed {
     pub issuer: Name,
@@ -47,11 +48,11 @@ pub struct Signed {
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Algorithm {
-    /// AMD's, with SHA-384.
+    /// RSA-PSS with SHA-384, which AMD uses.
     RsaPss,
-    /// For an operator's own chain in AMD's shape.
+    /// ECDSA P-384, for an operator's own chain that is structured like AMD's.
     P384,
-    /// Intel's.
+    /// ECDSA P-256, which Intel uses.
     P256,
 }
 
@@ -91,7 +92,7 @@ impl Certificate {
         self.issued(&self.signed)
     }
 
-    /// SHA-256, in hex.
+    /// The SHA-256 of the certificate, in hex.
     pub fn fingerprint(&self) -> String {
         hex::encode(Sha256::digest(&self.der))
     }

@@ -10,11 +10,13 @@ use dcap_qvl::QuoteCollateralV3;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Of one kind in one set of files. It bounds the signatures that the search for a chain checks.
+/// The maximum number of certificates, or of revocation lists, in one set of files. It bounds the signature checks in
+/// the search for a chain.
 const MAX_ITEMS: usize = 16;
-/// Enough for base64 around PEM, as in a Kubernetes secret.
+/// The maximum depth of nested encodings. It allows base64 around PEM, as in a Kubernetes secret.
 const MAX_WRAPPINGS: usize = 2;
-/// JSON that holds certificates is taken for PEM if other text comes before it.
+/// The error for unreadable PEM. It also mentions JSON, because JSON that holds certificates is taken for PEM if other
+/// text precedes it.
 const DAMAGED_PEM: &str = "is PEM that is damaged or cut short, or JSON with other text around it: fetch it again";
 /// JSON fields that hold a file, as Azure's metadata service and the attesters of Confidential Containers name them.
 const WRAPPER_FIELDS: [&str; 7] = ["report", "hcl_report", "quote", "td_quote", "vcek", "vcekCert", "certificateChain"];
@@ -43,7 +45,7 @@ impl Contents {
         if files.len() > MAX_FILES {
             return Err(format!("there are more than {MAX_FILES} files: leave out those that are not needed"));
         }
-        // Sorted, so that of two faults the same one is told whatever the order.
+        // The files are sorted, so that the reported error does not depend on their order.
         let mut files: Vec<&Vec<u8>> = files.iter().collect();
         files.sort();
         let mut contents = Self::default();
@@ -116,7 +118,8 @@ impl Contents {
                 Deserialize::deserialize(statement).map_err(|_| "is damaged test evidence: make it again")?;
             keep(&mut self.evidence, Evidence::Trial(statement))
         } else if WRAPPER_FIELDS.iter().any(|name| json.get(name).is_some()) {
-            // An object is the vTPM's quote. Each level of wrapping shrinks the bytes, which bounds the recursion.
+            // A field that is a JSON object holds the vTPM's quote, and is skipped. Each unwrapping shrinks the input,
+            // which bounds the recursion.
             let mut fields = WRAPPER_FIELDS.iter().filter_map(|name| json.get(name)).filter(|field| !field.is_object());
             fields.try_for_each(|field| {
                 self.add_wrapped(
@@ -144,7 +147,7 @@ pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     hex::decode(text.strip_prefix("0x").unwrap_or(text).split_whitespace().collect::<String>()).ok()
 }
 
-/// Either alphabet, padded or not. Lines may be quoted with `>`, as in a mail.
+/// Decodes standard or URL-safe base64, padded or not. Lines may be quoted with `>`, as in an email.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     let text = text.split_whitespace().collect::<String>().replace('>', "").replace('-', "+").replace('_', "/");
     BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok()
@@ -160,7 +163,7 @@ fn text(bytes: &[u8]) -> Option<String> {
     char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
 }
 
-/// Chains overlap, so what is given twice counts once.
+/// Adds an item unless it is a duplicate, which is common because chains overlap.
 fn keep<T: PartialEq>(items: &mut Vec<T>, item: T) -> Result<(), String> {
     if !items.contains(&item) {
         if items.len() >= MAX_ITEMS {

@@ -17,7 +17,8 @@ const EXPIRED: &str = "the TDX collateral or a certificate has expired: fetch th
 const DAMAGED: &str =
     "the TDX quote or its collateral is damaged or wrongly signed: fetch both again, and copy the quote in binary mode";
 
-/// Words of the library in lower case, and ours for them. The first that fits is told. Only the wording depends on this table.
+/// Maps lower-case phrases in the library's errors to Tercet's messages. The first match is used. The table affects
+/// only the wording, never the verdict.
 const REFUSALS: [(&[&str], &str); 8] = [
     (&["expired"], EXPIRED),
     (&["in the future", "notvalidyet"], "the TDX collateral is not valid yet: check the clock, or try again later"),
@@ -38,7 +39,7 @@ const REFUSALS: [(&[&str], &str); 8] = [
     ),
 ];
 
-/// A version, a kind of key, and the number that stands for TDX.
+/// Whether the bytes start like a TDX quote: a version, a key type, and the TEE type of TDX.
 pub fn is_quote(bytes: &[u8]) -> bool {
     matches!(bytes, [_, 0, _, 0, 0x81, 0, 0, 0, ..])
 }
@@ -55,7 +56,8 @@ pub(super) fn verify(quote: &[u8], given: &Contents, pins: &[Pin<'_>], policy: &
         None => (QuoteVerifier::new_prod(), Verdict::under(BUILT_IN_NAME, Vendor::Intel)),
     };
     let now_s = policy.now_ms / 1000;
-    // These three describe ordinary servers, and take nothing from who made the chip. They are remarked on.
+    // SMT, dynamic platforms and cached keys are normal on servers, and do not affect the proof of the chip's vendor.
+    // They are allowed, and noted in the remarks.
     let strict = QuotePolicy::strict(now_s).allow_smt(true).allow_dynamic_platform(true).allow_cached_keys(true);
     let claims = verifier
         .verify_with_policy(quote, collateral, now_s, &strict)

@@ -16,7 +16,7 @@ use certificates::Algorithm;
 use files::{Contents, Evidence};
 use sha2::{Digest, Sha256};
 
-/// Of one device, or of one root.
+/// The maximum number of files of one device, or of one root.
 pub const MAX_FILES: usize = 16;
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
@@ -37,15 +37,16 @@ impl Vendor {
     }
 }
 
-/// What an operator pins beside the built-in roots of AMD and Intel.
+/// A trust root that an operator pins in addition to the built-in roots of AMD and Intel.
 #[derive(Debug, Clone)]
 pub struct Root {
     pub name: String,
-    /// Root certificates or chains, AMD's revocation lists, Arm anchors, the public half of a test key.
+    /// The root's files: root certificates or chains, AMD's revocation lists, Arm anchors, or the public half of a test
+    /// key.
     pub files: Vec<Vec<u8>>,
     pub test: bool,
-    /// AMD's boot loader, TEE, SNP and microcode. It holds under each ARK whose certificate or revocation list is among the files,
-    /// and under all where there are no files.
+    /// The minimum versions of AMD's boot loader, TEE, SNP and microcode. They apply under each ARK whose certificate
+    /// or revocation list is in `files`, and under every ARK if `files` is empty.
     pub least_tcb: Option<[u8; 4]>,
 }
 
@@ -53,24 +54,27 @@ pub struct Root {
 pub struct Policy<'a> {
     pub roots: &'a [Root],
     pub now_ms: u64,
-    /// The 64 bytes of report data or challenge must be these and then zeros. Without it they are not compared.
+    /// The expected nonce. The 64 bytes of report data or challenge must be this nonce followed by zeros. `None` skips
+    /// the check.
     pub nonce: Option<[u8; 32]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub vendor: Vendor,
-    /// A hash of the chip's own id, unless nothing in the evidence tells it.
+    /// A hash of the chip's id, or `None` if the evidence does not identify the chip.
     pub hardware: Option<[u8; 32]>,
-    /// Such as `AMD ARK-Milan`, or the name of a [`Root`].
+    /// The root that the evidence verified under, such as `AMD ARK-Milan` or the name of a [`Root`].
     pub root: String,
     pub test: bool,
-    /// The earliest end of anything it rests on, or `u64::MAX`. From then on the same files are refused.
+    /// The earliest expiry of anything that the verdict depends on, or `u64::MAX`. After it, the same files are
+    /// refused.
     pub expires_ms: u64,
     pub remarks: Vec<String>,
 }
 
-/// Judges one report, quote or token with what goes with it. Files are recognised by their content, in any order.
+/// Verifies one report, quote or token with its certificates and collateral. Files are recognised by their content, in
+/// any order.
 pub fn verify(files: &[Vec<u8>], policy: &Policy<'_>) -> Result<Verdict, String> {
     let given = Contents::read(files)?;
     let mut pins: Vec<Pin<'_>> = policy.roots.iter().map(Pin::read).collect();
@@ -98,13 +102,14 @@ pub fn test_root(seed: &[u8; 32]) -> Vec<u8> {
     trial::root(seed)
 }
 
-/// Evidence under [`test_root`] of the same seed. Its verdict always says that it is a test.
+/// Creates test evidence that verifies under the [`test_root`] of the same seed. Its verdict is always marked as a
+/// test.
 pub fn test_evidence(seed: &[u8; 32], vendor: Vendor, machine: &str, nonce: &[u8; 32]) -> Vec<u8> {
     trial::evidence(seed, vendor, machine, nonce)
 }
 
 impl Root {
-    /// Whether every file is understood and of use in a root.
+    /// Checks that every file can be parsed and is of a kind that belongs in a root.
     pub fn check(&self) -> Result<(), String> {
         let Contents { evidence, collateral, claims, certificates, lists, .. } = Contents::read(&self.files)?;
         require(
@@ -148,7 +153,7 @@ impl Policy<'_> {
         )
     }
 
-    /// The nonce is in the signed report data or, on Azure, in the claims whose hash is there.
+    /// Checks the nonce. It is in the signed report data or, on Azure, in the claims whose hash is in the report data.
     fn check_report_data(&self, data: &[u8], given: &Contents) -> Result<(), String> {
         match given.claims.as_slice() {
             [] => self.check_nonce(data),
@@ -158,7 +163,7 @@ impl Policy<'_> {
     }
 }
 
-/// A root, read.
+/// A pinned root with its parsed files.
 struct Pin<'a> {
     root: &'a Root,
     contents: Contents,
@@ -166,7 +171,8 @@ struct Pin<'a> {
 }
 
 impl<'a> Pin<'a> {
-    /// One bad file must not take the verdicts of a whole fleet with it, so the others still count.
+    /// Parses a root's files and skips unreadable ones, so that one bad file does not invalidate the verdicts of a
+    /// whole fleet.
     fn read(root: &'a Root) -> Self {
         let mut contents = Contents::default();
         let read = root.files.iter().take(MAX_FILES).filter(|file| contents.add(file).is_ok()).count();
@@ -188,7 +194,7 @@ impl Verdict {
     }
 }
 
-/// Verdicts are kept, so this never changes.
+/// Derives a hardware id from a chip's id. Verdicts are stored, so the derivation must never change.
 fn hardware_id(maker: &str, id: &[u8]) -> [u8; 32] {
     Sha256::digest([b"tercet hardware\0", maker.as_bytes(), b"\0", id].concat()).into()
 }
