@@ -10,17 +10,18 @@ use crate::base::rejection::{Answer, Code, Rejection, reply};
 use crate::base::transparency::verify_consistency;
 use serde::{Deserialize, Serialize};
 
-/// The entries of a page, except the last one of a cut.
+/// The number of audit log entries in a page. Only the last page of a cut may have fewer.
 pub const MAX_PAGE: usize = 1_024;
 
-/// Consecutive entries of one cut. It need not be trusted, because the proof ties it to the cut's root.
+/// Consecutive audit log entries of one cut. A page may come from an untrusted source, because its proof ties it to the
+/// cut's agreed root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     pub cut: u64,
     pub first: u64,
-    /// Empty only in a cut that lists nothing.
+    /// The entries from position `first` on. The list is empty only if the cut adds no entries.
     pub entries: Vec<Entry>,
-    /// That the log up to the end of this page is a prefix of the log at the cut.
+    /// The Merkle consistency proof from the audit log at the end of this page to the cut's root.
     pub proof: Vec<Hash>,
 }
 
@@ -30,11 +31,11 @@ pub struct Page {
 pub struct Unlisted {
     pub before: Cut,
     pub cut: Cut,
-    /// Where its next page starts.
+    /// The audit log position at which the cut's next page starts.
     pub next: u64,
 }
 
-/// The cut that this cloud has to list next, if there is one.
+/// The next agreed cut whose entries this cloud still has to store, if there is one.
 pub fn unlisted(records: &dyn Records) -> Result<Option<Unlisted>, Broken> {
     let Some((stored, next)) = next_cut(records, &Progress::read(records)?)? else { return Ok(None) };
     Ok(Some(Unlisted { before: last_cut(records)?.map(|it| it.cut).unwrap_or_default(), cut: stored.cut, next }))
@@ -47,7 +48,8 @@ fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<(Stored
 }
 
 impl Page {
-    /// A page of a cut that is listed here, for a cloud that cannot derive it.
+    /// Reads a page of a fully stored cut, starting at position `first`, for a cloud that cannot derive the entries
+    /// itself.
     pub fn stored(records: &dyn Records, number: u64, first: u64) -> Result<Option<Self>, Broken> {
         let Some(stored) = cut(records, number)?.filter(|it| (it.first..=it.cut.size).contains(&first)) else {
             return Ok(None);
@@ -57,7 +59,7 @@ impl Page {
         Ok(Some(Self { cut: number, first, entries, proof }))
     }
 
-    /// Whether this cloud would append it now.
+    /// Whether this is the next page that the audit log stored here needs, and its proof is valid.
     pub fn fits(&self, records: &dyn Records) -> Result<bool, Broken> {
         Ok(reply(self.check(records, &Progress::read(records)?))?.is_ok())
     }
@@ -76,6 +78,8 @@ impl Page {
         }
         let extension = ENTRIES.extend(records, self.first, self.entries.iter().flat_map(Entry::words).collect())?;
         let (size, root) = (extension.frontier.size(), extension.frontier.root());
+        // The entries must lead to the root that the cut states (PROTOCOL.md section 20). Otherwise a peer could make
+        // this cloud store a different audit log.
         if !verify_consistency(size, stored.cut.size, &root, &stored.cut.root, &self.proof) && !mutant!(PageNotChecked)
         {
             return refuse("does not lead to the cut's root");
@@ -84,7 +88,7 @@ impl Page {
     }
 }
 
-/// Stores a page. Returns how far the log is listed if that completed a cut.
+/// Verifies and stores a page of entries. If that completes a cut, returns the cut's number and the audit log's size.
 pub(super) fn append(records: &mut dyn RecordsMut, page: &Page) -> Answer<Option<Listed>> {
     let mut progress = Progress::read(records)?;
     let (stored, extension) = page.check(records, &progress)?;
@@ -103,7 +107,8 @@ pub(super) fn append(records: &mut dyn RecordsMut, page: &Page) -> Answer<Option
     Ok(progress.partial.is_none().then_some(progress.listed))
 }
 
-/// Drops the cuts that the register no longer has in the same links. Returns what is left if it dropped any.
+/// Drops the stored cuts that the register has rolled back, even if it executed them again in other links. If any were
+/// dropped, returns the last remaining cut and the audit log's size.
 pub(super) fn truncate(records: &mut dyn RecordsMut) -> Result<Option<Listed>, Broken> {
     let mut progress = Progress::read(records)?;
     let before = progress.listed;

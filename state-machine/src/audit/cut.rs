@@ -1,4 +1,5 @@
-//! The kind `cut`: how far each vote log is taken into the audit log, and the size and root that the audit log has then.
+//! The object kind `cut`. A cut states how many leaves of each cloud's vote log the audit log covers, and the audit
+//! log's resulting size and root (PROTOCOL.md section 20).
 
 use super::SINCE;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Writers};
@@ -11,9 +12,9 @@ use crate::base::wire::{Reader, WireError, Writer, domain};
 use serde::{Deserialize, Serialize};
 
 pub const CUT: &str = "cut";
-/// The name of the only object of this kind. Its version n is cut n.
+/// The name of the only `cut` object in the register. Version n of that object is cut n.
 pub const CUT_NAME: &str = "log";
-/// The most leaves of one cloud that a cut adds.
+/// The maximum number of leaves that one cut adds from one cloud's vote log.
 pub const MAX_ADVANCE: u64 = 131_072;
 const MAX_HEADS: usize = CLOUDS * MAX_EPOCHS as usize;
 
@@ -27,19 +28,20 @@ pub struct Head {
     pub root: Hash,
 }
 
-/// The default is cut 0, which has no heads and is never stored.
+/// One step of the audit log: the prefixes of the vote logs that it covers, and its resulting size and root. The
+/// default value is cut 0, which has no heads and is never stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cut {
-    /// 1 for the first.
+    /// The cut's sequence number, starting at 1.
     pub number: u64,
-    /// The hash of the cut before; zeros in the first.
+    /// The hash of the previous cut, or zeros in cut 1.
     pub previous: Hash,
-    /// Sorted by cloud and epoch. None is empty.
+    /// The covered prefix of each vote log, sorted by cloud and epoch. No head has size 0.
     pub heads: Vec<Head>,
-    /// Epochs whose votes no longer count, sorted.
+    /// The epochs whose votes no longer count because their cloud was convicted, in sorted order.
     pub convicted: Vec<EpochId>,
-    /// The size and root of the audit log with this cut's entries.
+    /// The size and root of the audit log after this cut's entries are appended.
     pub size: u64,
     pub root: Hash,
 }
@@ -57,7 +59,7 @@ pub(super) fn id() -> ObjectId {
 }
 
 impl Cut {
-    /// Its leaf in the tree of cuts.
+    /// Encodes the cut as its leaf in the Merkle tree of cuts (PROTOCOL.md section 20).
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::CUT).u64(self.number).raw(&self.previous.0).u32(self.heads.len() as u32);
         let out = self.heads.iter().fold(out, |out, head| {
@@ -67,7 +69,7 @@ impl Cut {
         out.u64(self.size).raw(&self.root.0).finish()
     }
 
-    /// Accepts exactly what [`Cut::bytes`] writes.
+    /// Decodes a cut. It accepts only the encoding that [`Cut::bytes`] writes.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes, domain::CUT)?;
         let (number, previous) = (reader.u64()?, Hash(reader.array()?));
@@ -80,7 +82,7 @@ impl Cut {
         reader.finish().map(|()| cut)
     }
 
-    /// The hash of its leaf; zeros for cut 0.
+    /// The cut's leaf hash in the Merkle tree of cuts, or zeros for cut 0.
     pub fn hash(&self) -> Hash {
         if self.number == 0 { NONE } else { leaf_hash(&self.bytes()) }
     }
@@ -89,23 +91,24 @@ impl Cut {
         self.heads.iter().find(|head| head.epoch == *epoch)
     }
 
-    /// How many leaves of an epoch it contains.
+    /// The number of leaves of an epoch's vote log that this cut covers.
     pub fn size_of(&self, epoch: &EpochId) -> u64 {
         self.head(epoch).map_or(0, |head| head.size)
     }
 
-    /// How many leaves of a cloud it adds to an earlier cut.
+    /// The number of leaves of a cloud's vote logs that this cut covers beyond the earlier cut `before`.
     pub fn advance(&self, before: &Self, cloud: &CloudId) -> u64 {
         let heads = self.heads.iter().filter(|head| head.cloud == *cloud);
         heads.fold(0, |sum, head| sum.saturating_add(head.size.saturating_sub(before.size_of(&head.epoch))))
     }
 
-    /// Whether a cloud's head is at its limit, so that more leaves may be waiting.
+    /// Whether this cut adds the maximum number of leaves for some cloud, so that more may be waiting for the next cut.
     pub fn is_full(&self, before: &Self) -> bool {
         self.heads.iter().any(|head| self.advance(before, &head.cloud) == MAX_ADVANCE)
     }
 
-    /// Checks its heads against the cut before it, without looking at any log.
+    /// Checks, without reading any log, that this cut is a well-formed successor of `before`. Heads only grow and
+    /// convicted epochs stay excluded (PROTOCOL.md section 20), or a later cut could withdraw votes that were counted.
     pub fn may_follow(&self, before: &Self) -> Result<(), String> {
         if (self.number, self.previous) != (before.number + 1, before.hash()) {
             return Err(format!("it does not follow cut {}", before.number));

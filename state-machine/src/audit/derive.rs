@@ -15,10 +15,10 @@ use crate::finality::logs::StoredNodes;
 use crate::register::LINKS;
 use std::ops::Range;
 
-/// How many leaves one step reads, or how many tags it decides.
+/// The number of leaves that one step of a derivation reads, and the number of tags that one step decides.
 const STEP_LEAVES: u64 = 2_048;
 const STEP_TAGS: usize = 256;
-/// More new leaves than these are worth a cut, whatever they are.
+/// A cut that adds more leaves than this is worth proposing even if it lists only the register's own events.
 const MAX_UNCUT: u64 = 1_024;
 
 /// A cloud's first vote on a tag: `None` if there is none, `Some(None)` if it rejects.
@@ -37,19 +37,21 @@ fn confirmed(vote: &Vote) -> Option<Hash> {
 pub struct Derivation {
     before: Cut,
     cut: Cut,
-    /// Leaves to read, the next ones last.
+    /// The ranges of vote log leaves that remain to be read, as a stack: the last range is read next.
     unread: Vec<(CloudId, EpochId, Range<u64>)>,
-    /// Votes by the first byte of their tags, so that no step sorts them all. The next ones come last.
+    /// The new votes, bucketed by the first byte of their tags so that no step has to sort them all. The last bucket
+    /// has the lowest tags and is processed next.
     buckets: Vec<Vec<NewVote>>,
     sorted: Vec<NewVote>,
     entries: Vec<Entry>,
     frontier: Frontier,
-    /// The nodes that the entries complete, by level.
+    /// The Merkle nodes of the audit log that the derived entries complete, by tree level.
     levels: Vec<Vec<Hash>>,
 }
 
 impl Derivation {
-    /// Starts on the heads of `cut`. `before` must be listed here. `None` if this cloud does not hold the leaves that the cut adds.
+    /// Starts deriving the entries that `cut` adds to `before`, whose own entries must be stored here. Returns `None`
+    /// if this cloud lacks the vote log leaves that `cut` adds.
     pub fn new(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut) -> Result<Option<Self>, Broken> {
         let mut unread = Vec::new();
         for head in cut.heads.iter().filter(|head| head.size > before.size_of(&head.epoch)) {
@@ -103,7 +105,7 @@ impl Derivation {
     fn next_tag(&mut self) -> Option<(Tag, [FirstVote; CLOUDS])> {
         while self.sorted.is_empty() {
             self.sorted = self.buckets.pop()?;
-            // Stable: a cloud's votes on one tag stay in the order of its log.
+            // The sort is stable, so a cloud's votes on one tag stay in log order and its first vote can be found.
             self.sorted.sort_by_key(|vote| vote.tag);
             self.sorted.reverse();
         }
@@ -117,7 +119,9 @@ impl Derivation {
         Some((tag, votes))
     }
 
-    /// The content with which a tag joins the log at this cut, if it does.
+    /// Decides whether this cut adds an event to the audit log, and returns its salted content hash if so. The first
+    /// votes of a quorum must confirm one content, and a tag is listed only once (PROTOCOL.md section 20). Otherwise a
+    /// late or second vote could list an event twice.
     fn decide(
         &self,
         ledger: &Ledger,
@@ -126,8 +130,8 @@ impl Derivation {
         mut votes: [FirstVote; CLOUDS],
     ) -> Result<Option<Hash>, Broken> {
         let genesis = &ledger.genesis;
-        // Usually all clouds agree within one cut, and nothing is looked up. Only a liar can have voted before, which cannot have
-        // listed the tag, and the other two make a quorum.
+        // Fast path: all three clouds voted alike within this cut, so no lookup is needed. Only a Byzantine cloud can
+        // have voted on the tag before. Its vote alone cannot have listed the tag, and the other two form a quorum.
         if votes.iter().all(|vote| *vote == votes[0]) && genesis.clouds().all(|cloud| genesis.lives_without(cloud)) {
             return Ok(votes[0].flatten());
         }
@@ -152,12 +156,13 @@ impl Derivation {
         &self.cut
     }
 
-    /// Whether it derived the size and root that a cut states.
+    /// Whether a proposed cut equals the derived one, including the audit log's size and root.
     pub fn confirms(&self, cut: &Cut) -> bool {
         self.cut == *cut || mutant!(CutRootNotChecked)
     }
 
-    /// Whether the cut is worth making. The links and motions that carry cuts are not, or an idle cluster would never rest.
+    /// Whether the cut is worth proposing. A few new links and motions are not enough: every cut produces more of them,
+    /// so an idle cluster would make cuts forever.
     pub fn has_news(&self, ledger: &Ledger, records: &dyn Records) -> Result<bool, Broken> {
         if ledger.genesis.clouds().map(|cloud| self.cut.advance(&self.before, cloud)).sum::<u64>() > MAX_UNCUT {
             return Ok(true);
@@ -171,7 +176,7 @@ impl Derivation {
         Ok(false)
     }
 
-    /// The page that starts at a position within the cut.
+    /// Builds the page of derived entries that starts at audit log position `first`, with its consistency proof.
     pub fn page(&self, records: &dyn Records, first: u64) -> Result<Page, Broken> {
         let skip = first.saturating_sub(self.before.size) as usize;
         let entries: Vec<Entry> = self.entries.iter().skip(skip).take(MAX_PAGE).copied().collect();
@@ -180,7 +185,7 @@ impl Derivation {
     }
 }
 
-/// The stored tree, continued by a derivation.
+/// A view of the audit log's Merkle tree that combines the stored nodes with those that a derivation has computed.
 struct WithStored<'a>(&'a Derivation, &'a dyn Records);
 
 impl Nodes for WithStored<'_> {

@@ -1,7 +1,8 @@
-//! What the register orders to be erased, and the marker that an erased event leaves. `crate::erasure` does the erasing; these parts
-//! are here because metering reads them.
+//! The register objects that order events to be erased, and the marker that an erased event leaves. The top-level
+//! `erasure` module does the erasing; these types are here because metering reads them.
 //!
-//! An order has the height of its link, which is the same on every cloud. So is the marker, whenever a cloud gets to write it.
+//! An order carries the height of its register link, which is the same on every cloud. The marker is therefore the same
+//! too, no matter when each cloud writes it.
 
 use super::cut::{self, Cut};
 use super::read::{listed, position};
@@ -18,14 +19,14 @@ use serde::{Deserialize, Serialize};
 pub const ERASURE: &str = "erasure";
 pub const RETENTION: &str = "retention";
 pub const EXPIRY: &str = "expiry";
-/// The name, within its tenant, of the one `retention` and the one `expiry`.
+/// The name of a tenant's only `retention` object and of its only `expiry` object, after the tenant prefix.
 pub const EVENTS: &str = "events";
-/// The most `erasure` objects of one tenant. Retention needs none.
+/// The maximum number of `erasure` objects per tenant. Events erased by retention do not count.
 pub const MAX_ERASURES: usize = 1_000_000;
 const MIN_KEEP_MS: u64 = 1_000;
 const MAX_KEEP_MS: u64 = 100 * 365 * DAY_MS;
 
-/// By tag.
+/// The markers of erased events, keyed by the event's tag.
 pub(crate) const MARKERS: Table<StoredMarker> = Table::new(b'3');
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,19 +45,20 @@ pub enum Cause {
 #[non_exhaustive]
 pub struct Order {
     pub cause: Cause,
-    /// The height and time of the link.
+    /// The height and time of the register link that ordered the erasure.
     pub height: u64,
     pub time: WallMillis,
 }
 
-/// What stays of an erased event, beside its tag and votes.
+/// The tombstone that an erased event leaves, in addition to its tag and votes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Marker {
-    /// For a secret's value, the tenant of the secret.
+    /// The erased event's tenant. If the event held a secret's value, this is the secret's tenant.
     pub tenant: TenantId,
     pub order: Order,
-    /// What meters read from the event (`billing/erased.rs`). Empty unless it was usage.
+    /// The usage that meters read from the event before it was erased (`billing/erased.rs`). It is empty for other
+    /// events.
     #[serde(deserialize_with = "crate::base::codec::bytes")]
     pub(crate) usage: Vec<u8>,
 }
@@ -64,14 +66,15 @@ pub struct Marker {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredMarker {
     pub marker: Marker,
-    /// The serial of the last Raft entry that erased the payload here, or carried a late copy of it.
+    /// The erasure serial of the last Raft entry that erased this event's payload here, or contained a late copy of it.
+    /// Nodes use it to tell whether their disks still need scrubbing.
     pub serial: u64,
 }
 
 impl Record for StoredMarker {}
 
 impl Marker {
-    /// Whether it keeps quantities for billing.
+    /// Whether this marker retains the erased event's usage for billing.
     pub fn is_usage(&self) -> bool {
         !self.usage.is_empty()
     }
@@ -83,7 +86,7 @@ impl Order {
     }
 }
 
-/// `None` unless this cloud has erased the event.
+/// The marker of an erased event, or `None` if this cloud has not erased the event.
 pub fn marker(records: &dyn Records, tag: &Tag) -> Result<Option<Marker>, Broken> {
     Ok(MARKERS.get(records, &tag.0)?.map(|stored| stored.marker))
 }
@@ -121,7 +124,8 @@ impl Declared for ErasureSpec {
 #[non_exhaustive]
 pub struct RetentionSpec {
     pub keep_ms: u64,
-    /// Needed for less than a day. Otherwise `90` for days, or `6m` for months, would erase nearly everything.
+    /// Must be set to allow a retention below one day. Otherwise a typo such as `90` for 90 days, or `6m` for six
+    /// months, would erase nearly everything.
     #[serde(default)]
     pub allow_short: bool,
 }
@@ -151,13 +155,14 @@ impl Declared for RetentionSpec {
     }
 }
 
-/// Two clouds found that the audit log's entries below `position` are older than the tenant's retention.
+/// The spec of a tenant's `expiry` object. It records that two clouds found the audit log's entries below `position` to
+/// be older than the tenant's retention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ExpirySpec {
     pub position: u64,
-    /// The retention that they went by.
+    /// The retention period from which the clouds computed `position`.
     pub keep_ms: u64,
 }
 
@@ -180,7 +185,8 @@ impl Declared for ExpirySpec {
         }
     }
 
-    /// A motion that was delayed must not erase what a longer retention keeps.
+    /// Refuses an expiry that was computed from an outdated retention, or reaches beyond the audit log. Otherwise a
+    /// delayed motion could erase events that a longer retention now keeps.
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
         let retention = others.get(&ObjectId::new(RETENTION, &id.name))?;
         let retention = read_spec::<RetentionSpec>(retention.as_deref()).map_err(Broken)?;
@@ -201,12 +207,13 @@ fn erasable(id: &ObjectId) -> Result<(TenantId, &str), String> {
     Ok((tenant, name))
 }
 
-/// The position below which a tenant's events had expired at a height of the register.
+/// The audit log position below which a tenant's events had expired, as of a given register height.
 pub(crate) fn expired_below(records: &dyn Records, tenant: &TenantId, height: u64) -> Result<u64, Broken> {
     register::object_at(records, &expiry_id(tenant), height)?.as_ref().map_or(Ok(0), position_in)
 }
 
-/// The first expiry that covers a position: its order, and where it ends.
+/// Finds the first version of a tenant's `expiry` that covers the audit log position `at`. Returns its erasure order,
+/// and the position below which it expires events.
 pub(crate) fn expiry_at(records: &dyn Records, tenant: &TenantId, at: u64) -> Result<Option<(Order, u64)>, Broken> {
     let id = expiry_id(tenant);
     let Some(latest) = register::object(records, &id)? else { return Ok(None) };
@@ -224,12 +231,13 @@ fn position_in(expiry: &Object) -> Result<u64, Broken> {
     Ok(read_spec::<ExpirySpec>(expiry.spec.as_deref()).map_err(Broken)?.map_or(0, |spec| spec.position))
 }
 
-/// The order of the `erasure` object that names an event, if there is one.
+/// The erasure order from an explicit request for this event, if an `erasure` object names it.
 pub(crate) fn request(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Result<Option<Order>, Broken> {
     Ok(register::object(records, &erasure_id(tenant, tag))?.map(|object| Order::by(Cause::Request, &object)))
 }
 
-/// The earliest order to erase an event, if it belongs to this tenant. It is final only if [`is_listed_for`] that tenant.
+/// The earliest order to erase an event of this tenant, by request or by retention. The result may still change until
+/// [`is_listed_for`] is true for the tenant.
 pub(crate) fn order(records: &dyn Records, tenant: &TenantId, tag: &Tag) -> Result<Option<Order>, Broken> {
     let expired = position(records, tag)?.map(|at| expiry_at(records, tenant, at)).transpose()?.flatten();
     Ok(earliest(request(records, tenant, tag)?, expired.map(|(order, _)| order)))
@@ -239,7 +247,7 @@ pub(crate) fn earliest(requested: Option<Order>, expired: Option<Order>) -> Opti
     requested.into_iter().chain(expired).min_by_key(|order| order.height)
 }
 
-/// Whether this cloud has listed all that has expired in a tenant.
+/// Whether this cloud has stored the audit log up to the position below which the tenant's events have expired.
 pub(crate) fn is_listed_for(records: &dyn Records, tenant: &TenantId) -> Result<bool, Broken> {
     Ok(expired_below(records, tenant, u64::MAX)? <= listed(records)?.size)
 }

@@ -1,4 +1,5 @@
-//! Which heads the next cut may name: those that this cloud would propose, and its checks of another cloud's.
+//! Chooses the heads of the vote logs that this cloud proposes for the next cut of the audit log, and checks the heads
+//! that another cloud proposes.
 
 use super::cut::{Cut, Head, MAX_ADVANCE};
 use crate::base::ids::{CloudId, EpochId, Hash};
@@ -7,8 +8,8 @@ use crate::finality::epochs;
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::StoredNodes;
 
-/// The cut after `before` with the heads that this cloud holds, each cloud's advanced by at most `limit` leaves. Its size and root
-/// are still those of `before`.
+/// Drafts the cut that follows `before` from the vote logs stored here, adding at most `limit` leaves per cloud. The
+/// draft keeps the audit log size and root of `before` until its entries are derived.
 pub fn draft(ledger: &Ledger, records: &dyn Records, before: &Cut, limit: u64) -> Result<Cut, Broken> {
     let frozen = ledger.memory.frozen.iter().map(|(_, epoch)| *epoch).filter(|_| !mutant!(ConvictedVotesListed));
     let mut convicted: Vec<EpochId> = frozen.chain(before.convicted.iter().copied()).collect();
@@ -30,7 +31,8 @@ fn draft_without(
         for epoch in epochs_of(ledger, cloud).into_iter().filter(|epoch| !convicted.contains(epoch)) {
             let (old, end) = (before.size_of(&epoch), end(ledger, records, cloud, &epoch)?);
             let held = match before.head(&epoch) {
-                // This cloud is behind the last cut, or mirrors another fork.
+                // This cloud's copy of the log is shorter than the last cut's head, or is another branch of a fork, so
+                // it cannot advance that head.
                 Some(head) if !holds(ledger, records, head)? => 0,
                 _ => ledger.log_size(cloud, &epoch).unwrap_or(0),
             };
@@ -42,7 +44,8 @@ fn draft_without(
                 heads.push(Head { cloud: cloud.clone(), epoch, size, root });
                 room -= size - old;
             }
-            // A cloud's first vote must be in a cut before its later ones.
+            // Finish an epoch before starting the next. Only a cloud's first vote on a tag counts (PROTOCOL.md section
+            // 20), so its votes must enter the cuts in order.
             if end.is_none_or(|end| size < end) {
                 break;
             }
@@ -52,7 +55,9 @@ fn draft_without(
     Ok(Cut { number: before.number + 1, previous: before.hash(), heads, convicted, ..*before })
 }
 
-/// Why this cloud does not accept the heads of another cloud's cut. It says nothing of their age, nor of the cut's size and root.
+/// Checks the heads of a cut that another cloud proposed against the logs and convictions known here, and returns the
+/// reason to refuse it, if any. Otherwise one cloud could invent or hide votes (PROTOCOL.md section 20). The age of the
+/// heads and the cut's size and root are checked separately.
 pub fn objection(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut) -> Result<Option<String>, Broken> {
     if let Err(why) = cut.may_follow(before) {
         return Ok(Some(why));
@@ -77,7 +82,8 @@ pub fn objection(ledger: &Ledger, records: &dyn Records, before: &Cut, cut: &Cut
     Ok(None)
 }
 
-/// The clouds whose heads in `cut` are neither at their limit nor as recent as in `view`, an earlier [`draft`] of this cloud.
+/// The clouds whose logs a proposed `cut` covers less of than `view`, an earlier [`draft`] of this cloud, although the
+/// limit per cut left room for more.
 pub fn stale_clouds(before: &Cut, cut: &Cut, view: &Cut) -> Vec<CloudId> {
     let is_stale = |seen: &&Head| {
         cut.size_of(&seen.epoch) < seen.size
@@ -98,7 +104,8 @@ pub(super) fn epochs_of(ledger: &Ledger, cloud: &CloudId) -> Vec<EpochId> {
     numbered.into_iter().map(|(_, epoch)| epoch).collect()
 }
 
-/// Where a closed epoch ends, once its successor has said so. Later leaves are void.
+/// The final size of a closed epoch's log, or `None` until a later epoch states it. Leaves beyond that size are void
+/// (PROTOCOL.md section 7).
 fn end(ledger: &Ledger, records: &dyn Records, cloud: &CloudId, epoch: &EpochId) -> Result<Option<u64>, Broken> {
     if epochs::stands(ledger, records, (cloud, epoch), 0)? == Some(false) {
         return Ok(Some(0));

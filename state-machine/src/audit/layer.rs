@@ -1,4 +1,5 @@
-//! The audit log as a layer of the state machine: its command and facts, and the changes that start it or ask for a cut.
+//! The audit log as a layer of the state machine: its command, its facts, and its reaction to object changes that start
+//! auditing or require a new cut.
 
 use super::append::{Page, append, truncate};
 use super::cut::CUT;
@@ -15,10 +16,11 @@ use serde::{Deserialize, Serialize};
 
 /// Auditing starts with the first object of one of these kinds.
 const STARTING: [&str; 4] = ["audit", "snapshot-request", "meter", "retention"];
-/// Metering reads these as of a cut, so a change of one is followed by a cut, as is a change of a starting kind.
+/// Object kinds that metering reads as of a cut. Once auditing is on, a change to one of them requests a new cut, so
+/// that the change takes effect.
 const BILLING: [&str; 3] = ["billing", "customer", "price"];
 
-/// It keeps nothing in memory.
+/// The audit log's layer of the state machine. All of its state is in records, and none in memory.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct AuditLog;
@@ -40,7 +42,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// They belong to no tenant.
+    /// Always `None`, because facts about the audit log belong to no tenant.
     pub fn tenant(&self) -> Option<&TenantId> {
         None
     }
@@ -83,11 +85,12 @@ impl Stateful for AuditLog {
 /// How soon the next cut is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// At the usual interval, if there are new events.
+    /// Propose a cut at the usual interval, if there are new events.
     Usual,
-    /// At once if there are new events: the change that asked for a cut is not listed yet.
+    /// Propose a cut as soon as there are new events, because the change that requested a cut is not in the audit log
+    /// yet.
     Soon,
-    /// At once: no cut has followed the change that asked for one.
+    /// Propose a cut at once, because none has been made since the change that requested one.
     Now,
 }
 

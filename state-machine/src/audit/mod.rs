@@ -1,8 +1,9 @@
 //! The audit log: one order of all confirmed events, with snapshots and proofs.
 //!
-//! Each cloud votes in an order of its own. A **cut** (`cut.rs`) is an object in the register that names a head of each vote log
-//! (`heads.rs`). An event joins the audit log at the first cut that contains matching first votes of a quorum, and a cut's entries are
-//! sorted by tag (`derive.rs`). The cut states the log's size and root, so a cloud can take the entries from anywhere (`append.rs`).
+//! Each cloud votes in its own order. A **cut** (`cut.rs`) is an object in the register that names a head of each vote
+//! log (`heads.rs`). An event joins the audit log at the first cut that contains matching first votes of a quorum, and
+//! a cut's entries are sorted by tag (`derive.rs`). The cut states the log's size and root, so a cloud can verify
+//! entries from any source (`append.rs`). A cut is **listed** at a cloud once that cloud has stored all of its entries.
 
 mod append;
 mod cut;
@@ -31,10 +32,11 @@ pub mod rehash;
 pub mod schedule;
 pub mod snapshot;
 
-/// The register rules that brought the audit log and billing.
+/// The version of the register rules that introduced the audit log and billing.
 pub const SINCE: u32 = 7;
 
-/// Whether a lying cloud could still make the register roll this cut back.
+/// Whether the register could still roll this cut back because of a Byzantine cloud, which is possible until the cut's
+/// link is sealed (docs/ordering.md, "Byzantine and renewed clouds").
 pub fn is_provisional(state: &crate::state::State, cut: &StoredCut) -> bool {
     cut.height > state.register().sealed()
 }

@@ -1,4 +1,5 @@
-//! Read-only queries of the audit log. They see only whole cuts that are listed at this cloud. Positions start at 0.
+//! Read-only queries of the audit log. They see only listed cuts, which are those whose entries are all stored at this
+//! cloud. Positions start at 0.
 
 use super::cut::{self, Cut};
 use super::tables::{CUT_HASHES, CUTS, ENTRIES, Entry, Listed, POSITIONS, PROGRESS, Progress, StoredCut, parse};
@@ -18,12 +19,12 @@ pub fn listed(records: &dyn Records) -> Result<Listed, Broken> {
     Ok(Progress::read(records)?.listed)
 }
 
-/// `None` if it is not listed here, or no longer.
+/// Looks up a cut by its number. Returns `None` if its entries are not all stored here, or it was rolled back.
 pub fn cut(records: &dyn Records, number: u64) -> Result<Option<StoredCut>, Broken> {
     if number > listed(records)?.cut { Ok(None) } else { CUTS.get(records, &number.to_be_bytes()) }
 }
 
-/// The last cut that is listed here.
+/// The latest cut whose entries are all stored here.
 pub fn last_cut(records: &dyn Records) -> Result<Option<StoredCut>, Broken> {
     CUTS.get(records, &listed(records)?.cut.to_be_bytes())
 }
@@ -33,7 +34,7 @@ pub fn latest_cut(records: &dyn Records) -> Result<Option<Cut>, Broken> {
     register::object(records, &cut::id())?.map(|object| parse(object.spec.as_deref())).transpose()
 }
 
-/// The first listed cut that passes a test which all later cuts pass too.
+/// Binary search for the first fully stored cut that passes `test`. Once a cut passes, all later cuts must pass too.
 pub fn first_cut_where(records: &dyn Records, test: impl Fn(&StoredCut) -> bool) -> Result<Option<StoredCut>, Broken> {
     let (mut from, mut to, mut found) = (1, listed(records)?.cut + 1, None);
     while from < to {
@@ -47,12 +48,12 @@ pub fn first_cut_where(records: &dyn Records, test: impl Fn(&StoredCut) -> bool)
     Ok(found)
 }
 
-/// The cut that lists the entry at a position.
+/// The cut that added the audit log's entry at this position.
 pub fn cut_at(records: &dyn Records, position: u64) -> Result<Option<StoredCut>, Broken> {
     first_cut_where(records, |it| it.cut.size > position)
 }
 
-/// At most `limit` entries, from a position on.
+/// Reads at most `limit` entries of the audit log, starting at position `from`.
 pub fn entries(records: &dyn Records, from: u64, limit: usize) -> Result<Vec<Entry>, Broken> {
     let to = listed(records)?.size.min(from.saturating_add(limit as u64));
     Ok(ENTRIES.read(records, 0, from, to)?.chunks(2).map(Entry::of).collect())
@@ -74,7 +75,7 @@ fn within(asked: u64, listed: u64) -> Result<u64, Broken> {
     Ok(asked)
 }
 
-/// The root of the first `size` entries.
+/// The Merkle root of the audit log's first `size` entries.
 pub fn root(records: &dyn Records, size: u64) -> Result<Hash, Broken> {
     merkle::root_at(&ENTRIES.nodes(records), within(size, listed(records)?.size)?)
 }
@@ -87,7 +88,7 @@ pub fn consistency_proof(records: &dyn Records, old: u64, new: u64) -> Result<Ve
     merkle::consistency_proof(&ENTRIES.nodes(records), old, within(new, listed(records)?.size)?)
 }
 
-/// The root of the tree of cuts 1 to `cuts`.
+/// The root of the Merkle tree whose leaves are cuts 1 to `cuts`.
 pub fn cuts_root(records: &dyn Records, cuts: u64) -> Result<Hash, Broken> {
     merkle::root_at(&CUT_HASHES.nodes(records), within(cuts, listed(records)?.cut)?)
 }
@@ -97,12 +98,12 @@ pub fn cut_proof(records: &dyn Records, number: u64, cuts: u64) -> Result<Vec<Ha
     merkle::inclusion_proof(&CUT_HASHES.nodes(records), number.wrapping_sub(1), within(cuts, listed(records)?.cut)?)
 }
 
-/// The tenant and key of an entry; `None` if no body with its tag is here.
+/// The tenant and key of an audit log entry's event, or `None` if this cloud stores no body of that event.
 pub fn key_of(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<Option<(TenantId, EventKey)>, Broken> {
     Ok(ledger.seen(records, &entry.tag)?.and_then(|record| record.key.clone()))
 }
 
-/// The unsalted hash of the listed content; `None` if that body is not here.
+/// The unsalted hash of an audit log entry's content, or `None` if this cloud does not store that content.
 pub fn content_hash(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<Option<Hash>, Broken> {
     let Some(record) = ledger.seen(records, &entry.tag)? else { return Ok(None) };
     let Some(tenant) = record.key.as_ref().and_then(|(id, _)| ledger.tenant(id)) else { return Ok(None) };
@@ -113,13 +114,13 @@ pub fn content_hash(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Re
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     Body(Box<Body>),
-    /// It belongs to a tenant that was not asked for.
+    /// The event belongs to a tenant that the caller did not ask for.
     Unwanted,
-    /// This cloud does not hold the listed content.
+    /// This cloud does not store the content that the entry names.
     Missing,
 }
 
-/// The body with exactly the listed content, if its tenant is wanted.
+/// Reads the body whose content an audit log entry names, if `wanted` accepts the event's tenant.
 pub fn body_if(
     ledger: &Ledger,
     records: &dyn Records,
@@ -137,7 +138,7 @@ pub fn body_if(
     }
 }
 
-/// The body with exactly the listed content; `None` if it is not here.
+/// Reads the body whose content an audit log entry names. Returns `None` if this cloud does not store it.
 pub fn body_of(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<Option<Body>, Broken> {
     match body_if(ledger, records, entry, |_| true)? {
         Found::Body(body) => Ok(Some(*body)),
@@ -145,7 +146,7 @@ pub fn body_of(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<
     }
 }
 
-/// The number of the cut that lists a change or a motion.
+/// The number of the cut that added a register change or motion to the audit log, if one has.
 pub fn cut_of_change(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<u64>, Broken> {
     for (tenant, source) in [(register::SYSTEM, register::CHANGES), (register::LINKS, register::MOTIONS)] {
         let tag = TenantId::new(tenant).ok().and_then(|tenant| ledger.tag(&tenant, &change::key(source, change)));

@@ -1,5 +1,5 @@
-//! Full verification. A cloud discloses what it stores for each entry of the audit log, and the verifier recomputes the entries and
-//! the roots of all snapshots itself.
+//! Full verification of the audit log. A cloud discloses the body that it stores for each entry, and the verifier
+//! recomputes the entries and the roots of all snapshots itself.
 
 use super::Entry;
 use super::snapshot::{NO_PREVIOUS, Snapshot};
@@ -25,9 +25,10 @@ pub struct Page {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     pub tag: Tag,
-    /// Salted.
+    /// The salted hash of the event's content.
     pub content: Hash,
-    /// Absent if the cloud holds no such body, or if bodies were not asked for.
+    /// The event behind this entry. It is absent if the cloud stores no body for it, or the verifier asked for no
+    /// bodies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<Event>,
 }
@@ -49,9 +50,9 @@ pub enum Stored {
         salt: Hash,
         signature: Option<Box<TenantSignature>>,
     },
-    /// A secret, which the cloud rehashed itself.
+    /// The body holds a secret, so the cloud checked its hash itself and does not disclose it.
     Secret,
-    /// The cloud itself found this fault.
+    /// The cloud found this fault in its own copy of the body.
     Damaged(Fault),
 }
 
@@ -76,12 +77,13 @@ pub enum Fault {
 }
 
 impl Row {
-    /// The entry alone.
+    /// A row with only the entry's tag and content hash, and no body.
     pub fn bare(entry: &Entry) -> Self {
         Self { tag: entry.tag, content: entry.content, event: None }
     }
 
-    /// The entry with the body that this cloud stores for it. A damaged body is an answer here, and does not stop the node.
+    /// A row with the body that this cloud stores for the entry. A damaged body is reported in the row, and does not
+    /// stop the node.
     pub fn stored(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Result<Self, Broken> {
         Ok(Self { event: Event::stored(ledger, records, entry)?, ..Self::bare(entry) })
     }
@@ -90,7 +92,7 @@ impl Row {
         Entry { tag: self.tag, content: self.content }
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size of the row's disclosed payload and attributes, in bytes.
     pub fn size(&self) -> usize {
         let Some(Event { body: Stored::Disclosed { content, .. }, .. }) = &self.event else { return 0 };
         content.payload.len() + content.attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
@@ -100,7 +102,8 @@ impl Row {
         self.event.as_ref().is_some_and(|event| event.body == Stored::Secret)
     }
 
-    /// Whether the disclosed body leads to the row's entry.
+    /// Checks that the disclosed key and content hash to the row's entry (PROTOCOL.md section 5), and verifies the
+    /// tenant signature if there is one. Otherwise a cloud could alter a stored event unnoticed.
     pub fn check(&self, fed: &FedId) -> Result<(), Fault> {
         let Event { tenant, key, key_salt, body } = self.event.as_ref().ok_or(Fault::Missing)?;
         if tag(fed, tenant, key, key_salt) != self.tag {
@@ -142,11 +145,11 @@ fn disclose(ledger: &Ledger, owner: &Tenant, record: &EventRecord, entry: &Entry
     let Body { envelope, content, signature } = body;
     let hash = content.hash();
     if owner.secret.salted_content(&hash) != entry.content && !mutant!(BodiesNotRehashed) {
-        // Nothing says whose bytes these are, so they are not shown.
+        // The content does not match the entry and could belong to any tenant, so it is not disclosed.
         return Stored::Damaged(Fault::Content);
     }
-    // The log does not cover envelopes, which differ between clouds. A cloud's vote names the one that it stores, unless it has lost
-    // its state since.
+    // The audit log does not cover envelopes, which differ between clouds, so check the stored envelope against the
+    // votes. A cloud's own vote names the envelope that it stores, unless it has lost its state since.
     let votes = || record.votes.iter().filter(|vote| vote.vote.content == entry.content);
     let has_voted = votes().any(|vote| vote.cloud == ledger.me);
     let is_first_epoch = ledger.opening(&ledger.me).is_some_and(|opening| opening.number == 0);
@@ -170,14 +173,14 @@ fn is_secret(tenant: &TenantId, key: &EventKey) -> bool {
 #[derive(Debug, Clone)]
 pub struct Replay {
     latest: Snapshot,
-    /// The sizes and roots of the snapshots that have not been reached yet, the latest first.
+    /// The audit log sizes and roots of the snapshots that the replay has not reached yet, the latest first.
     ahead: Vec<(u64, Hash)>,
     log: Frontier,
 }
 
 impl Replay {
-    /// `chain` must lead from the first snapshot to `latest`, whose certificate the caller has verified. If it does not, the error is the
-    /// number of the last snapshot that is wrong or missing.
+    /// Starts a replay. `chain` must lead from the first snapshot to `latest`, whose certificate the caller has
+    /// verified. If the chain is broken, the error is the number of the last snapshot that is wrong or missing.
     pub fn new(latest: &Snapshot, chain: &[Snapshot]) -> Result<Self, u64> {
         let (mut digest, mut ahead) = (latest.digest(), Vec::new());
         for number in (1..=latest.number).rev() {
@@ -192,7 +195,7 @@ impl Replay {
         }
     }
 
-    /// The position of the next row.
+    /// The audit log position of the next row to verify.
     pub fn position(&self) -> u64 {
         self.log.size()
     }
@@ -201,7 +204,8 @@ impl Replay {
         self.position() == self.latest.log_size
     }
 
-    /// Takes the next page if its entries are those of the snapshots. Otherwise nothing changes.
+    /// Appends the next page if its entries match the snapshots' roots, and returns whether they did. A refused page
+    /// leaves the replay unchanged.
     pub fn advance(&mut self, page: &Page) -> bool {
         let (mut log, mut ahead) = (self.log.clone(), &self.ahead[..]);
         for row in &page.rows {
@@ -223,7 +227,8 @@ impl Replay {
         true
     }
 
-    /// The position of the first wrong entry of a page that was not taken, if `other` is the same page from a cloud that has it right.
+    /// Finds the position of the first wrong entry in a refused page, by comparing it with `other`, the same page from
+    /// another cloud. Returns `None` unless `other` verifies.
     pub fn first_difference(&self, wrong: &Page, other: &Page) -> Option<u64> {
         let differs = wrong.rows.iter().zip(&other.rows).position(|(one, other)| one.entry() != other.entry())?;
         self.clone().advance(other).then_some(self.position() + differs as u64)

@@ -1,4 +1,5 @@
-//! Which cuts yield a snapshot. The answer for a cut depends only on the register as of that cut, so all clouds propose the same chain.
+//! Decides at which cuts a snapshot is taken. The decision depends only on the register as of that cut, so all clouds
+//! propose the same chain of snapshots.
 
 use super::snapshot::{self, AUDIT, NO_PREVIOUS, SINGLETON, SNAPSHOT_REQUEST, Snapshot, interval_ms};
 use super::{StoredCut, cut, cut_of_change, cuts_root, listed};
@@ -9,8 +10,8 @@ use crate::base::time::WallMillis;
 use crate::finality::ledger::Ledger;
 use crate::register::{self, objects::Object};
 
-/// The first cut after the latest snapshot that starts a new interval, or answers a request or a change of the schedule. `None` while
-/// this cloud has listed no such cut.
+/// The cut at which the next snapshot is due: the first since the latest snapshot that starts a new interval, or covers
+/// a new snapshot request or schedule. Returns `None` until this cloud has stored such a cut.
 pub fn due_cut(ledger: &Ledger, records: &dyn Records) -> Result<Option<StoredCut>, Broken> {
     let Some(latest) = snapshot::latest(records)? else { return cut(records, 1) };
     let Some(last) = cut(records, latest.cut)? else { return Ok(None) };
@@ -24,12 +25,13 @@ pub fn due_cut(ledger: &Ledger, records: &dyn Records) -> Result<Option<StoredCu
         None => Ok(false),
     };
     let newest = listed(records)?.cut;
-    // Mostly none is due, which the newest cut alone tells.
+    // Usually no snapshot is due. The newest cut alone shows that, which saves the binary search.
     let due = if is_due(newest)? { snapshot::search(latest.cut + 1, newest, is_due)? } else { None };
     due.map_or(Ok(None), |number| cut(records, number))
 }
 
-/// The snapshot that follows the latest one, at the cut that is due.
+/// Builds the next snapshot at the cut `due`. `usage` and `money` are the roots of the usage tree and the invoice
+/// ledger at that cut.
 pub fn next(
     ledger: &Ledger,
     records: &dyn Records,
@@ -52,20 +54,21 @@ pub fn next(
     })
 }
 
-/// The highest version of the request that a snapshot answers, or 0.
+/// The highest version of the `snapshot-request` object that this snapshot fulfils, or 0 if there is none.
 pub fn answered_request(ledger: &Ledger, records: &dyn Records, snapshot: &Snapshot) -> Result<u64, Broken> {
     let Some(cut) = cut(records, snapshot.cut)? else { return Ok(0) };
     Ok(answered(ledger, records, SNAPSHOT_REQUEST, &cut)?.map_or(0, |request| request.version))
 }
 
-/// When the interval after the one that contains `time` starts.
+/// The start of the next snapshot interval after `time`.
 pub fn next_interval(records: &dyn Records, time: WallMillis) -> Result<WallMillis, Broken> {
     let interval = interval_ms(register::object(records, &ObjectId::new(AUDIT, SINGLETON))?.as_ref());
     Ok(WallMillis((time.0 / interval + 1).saturating_mul(interval)))
 }
 
-/// The newest version of an object that precedes a cut and whose change is listed by then. Such a cut also lists what was confirmed
-/// before that change, even under a backlog.
+/// The newest version of the `audit` or `snapshot-request` object that a cut covers: it was executed before the cut,
+/// and its change is in the audit log at that cut. Such a cut also includes the events confirmed before that change,
+/// even under a backlog.
 fn answered(ledger: &Ledger, records: &dyn Records, kind: &str, cut: &StoredCut) -> Result<Option<Object>, Broken> {
     let id = ObjectId::new(kind, SINGLETON);
     let mut found = register::object(records, &id)?;

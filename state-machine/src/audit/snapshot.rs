@@ -1,4 +1,5 @@
-//! Snapshots: immutable objects that name the roots of the audit log, its cuts, usage and the ledger, each chained to the one before.
+//! Snapshots: immutable objects that record the Merkle roots of the audit log, its cuts, usage and the invoice ledger.
+//! Each includes the previous snapshot's digest (PROTOCOL.md section 21).
 
 use super::SINCE;
 use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
@@ -17,7 +18,7 @@ pub const SNAPSHOT: &str = "snapshot";
 pub const SINGLETON: &str = "cluster";
 /// The shortest interval of scheduled snapshots.
 const MIN_INTERVAL_MS: u64 = 600_000;
-/// What the first snapshot names as its predecessor's digest.
+/// The value of `previous` in the first snapshot, which has no predecessor.
 pub const NO_PREVIOUS: Hash = Hash([0; 32]);
 
 /// The state of the audit log and of billing at one cut. The object's name is its number.
@@ -25,13 +26,13 @@ pub const NO_PREVIOUS: Hash = Hash([0; 32]);
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Snapshot {
     pub federation: FedId,
-    /// 1 for the first one.
+    /// The snapshot's sequence number, starting at 1.
     pub number: u64,
-    /// The digest of the snapshot before.
+    /// The digest of the previous snapshot.
     pub previous: Hash,
-    /// The number of the last cut that it covers, and so the size of the tree of cuts.
+    /// The number of the last cut that this snapshot covers, which is also the size of the tree of cuts.
     pub cut: u64,
-    /// The time of that cut's link.
+    /// The time of the register link that executed the snapshot's cut.
     pub time: WallMillis,
     pub cuts_root: Hash,
     pub log_size: u64,
@@ -65,12 +66,13 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// What the next snapshot names, and what is anchored.
+    /// The SHA-256 of the snapshot. The next snapshot includes it, and anchors timestamp it.
     pub fn digest(&self) -> Hash {
         sha256(&self.bytes())
     }
 
-    /// Whether it is the next one in the chain after `before`.
+    /// Whether this snapshot directly follows `before` in the chain (PROTOCOL.md section 21). Without the chain, an
+    /// anchor of one snapshot would prove nothing about earlier ones.
     pub fn succeeds(&self, before: &Self) -> bool {
         before.number.checked_add(1) == Some(self.number)
             && (self.federation, self.previous) == (before.federation, before.digest())
@@ -108,7 +110,7 @@ impl Declared for Snapshot {
     }
 }
 
-/// The schedule of snapshots. Declaring it starts auditing.
+/// The spec of the `audit` object, which sets the interval of snapshots. Declaring that object starts auditing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -128,7 +130,7 @@ impl Declared for AuditSpec {
     }
 }
 
-/// Each version of this object asks for a snapshot. The first one starts auditing.
+/// The spec of the `snapshot-request` object. Each new version requests a snapshot, and the first one starts auditing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -176,7 +178,7 @@ pub fn latest(records: &dyn Records) -> Result<Option<Snapshot>, Broken> {
     get(records, count(records)?)
 }
 
-/// The first snapshot that satisfies a condition which, once true, holds for all later ones.
+/// Binary search for the first snapshot that satisfies `wanted`. Once a snapshot does, all later ones must too.
 pub fn first(records: &dyn Records, wanted: impl Fn(&Snapshot) -> bool) -> Result<Option<Snapshot>, Broken> {
     let found = search(1, count(records)?, |number| Ok(get(records, number)?.is_some_and(|it| wanted(&it))))?;
     found.map_or(Ok(None), |number| get(records, number))
@@ -198,7 +200,8 @@ pub(super) fn interval_ms(schedule: Option<&Object>) -> u64 {
     spec.map_or(DAY_MS, |spec| spec.snapshot_every_ms)
 }
 
-/// Whether a snapshot needs a newer cut than the last one, which has this height and time.
+/// Whether the next snapshot needs a new cut: a new interval has begun since the last cut, or the schedule or the
+/// snapshot request has changed. `last_cut` is that cut's register height and time.
 pub fn wants_cut(records: &dyn Records, last_cut: Option<(u64, WallMillis)>, now: WallMillis) -> Result<bool, Broken> {
     let Some((height, time)) = last_cut else { return Ok(true) };
     let schedule = register::object(records, &ObjectId::new(AUDIT, SINGLETON))?;

@@ -1,4 +1,4 @@
-//! What a cloud stores of the audit log.
+//! The tables and row types in which a cloud stores the audit log.
 
 use super::cut::{self, Cut};
 use super::tree::Tree;
@@ -10,23 +10,24 @@ use crate::base::transparency::leaf_hash;
 use crate::register;
 use serde::{Deserialize, Serialize};
 
-/// The entries, by position.
+/// The audit log's entries and their Merkle tree, by position.
 pub(super) const ENTRIES: Tree =
     Tree { table: Table::new(b'L'), width: 2, hash_leaf: |words| Entry::of(words).leaf_hash() };
-/// The hashes of the listed cuts, by number from 1.
+/// The Merkle tree of the hashes of fully stored cuts. Cut n is at index n - 1.
 pub(super) const CUT_HASHES: Tree = Tree { table: Table::new(b'0'), width: 1, hash_leaf: |words| words[0] };
-/// Positions, by tag. A rollback leaves rows behind, so a reader compares with the entry.
+/// Each event's position in the audit log, by tag. A rollback leaves stale rows, so readers must check that the entry
+/// at that position has the tag.
 pub(super) const POSITIONS: Table<Position> = Table::new(b'X');
-/// Listed cuts, by number. Those beyond [`Progress::listed`] were rolled back.
+/// The fully stored cuts, by number. Rows beyond [`Progress::listed`] are left over from a rollback.
 pub(super) const CUTS: Table<StoredCut> = Table::new(b'1');
-/// One row, which exists once auditing is on.
+/// A single row that records how much of the audit log is stored. It exists once auditing has started.
 pub(super) const PROGRESS: Table<Progress> = Table::new(b'2');
 
 /// One confirmed event in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub tag: Tag,
-    /// Salted, as votes name it.
+    /// The salted hash of the event's content, as it appears in votes.
     pub content: Hash,
 }
 
@@ -39,7 +40,7 @@ impl Entry {
         [Hash(self.tag.0), self.content]
     }
 
-    /// Its leaf: the tag, then the content.
+    /// Encodes the entry as its leaf in the audit log: the tag, then the salted content hash.
     pub fn bytes(&self) -> [u8; 64] {
         let mut bytes = [0; 64];
         bytes[..32].copy_from_slice(&self.tag.0);
@@ -52,24 +53,25 @@ impl Entry {
     }
 }
 
-/// A cut, with its place in the register.
+/// A cut, with the register link and motion that created it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredCut {
     pub cut: Cut,
     pub hash: Hash,
-    /// The position of its first entry. They end before `cut.size`.
+    /// The audit log position of the cut's first entry. The cut's entries are at `first..cut.size`.
     pub first: u64,
-    /// The height, time and hash of the link that executed it. After a rollback, the same cut may return in another link.
+    /// The height, time and hash of the link that executed the cut. After a rollback, another link may execute the same
+    /// cut.
     pub height: u64,
     pub time: WallMillis,
     pub link: Hash,
-    /// The motion that carried it.
+    /// The hash of the motion that proposed the cut.
     pub change: Hash,
 }
 
 impl StoredCut {
-    /// A cut as the register has it now.
+    /// Reads cut `number` from the register's current history. `first` is the position of the cut's first entry.
     pub(super) fn in_register(records: &dyn Records, number: u64, first: u64) -> Result<Option<Self>, Broken> {
         let Some(object) = register::version(records, &cut::id(), number)? else { return Ok(None) };
         let (cut, link) = (parse(object.spec.as_deref())?, object.link(records)?);
@@ -92,9 +94,9 @@ pub struct Listed {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub listed: Listed,
-    /// The hash of the next cut and the size reached, while only some of its pages are stored.
+    /// Set while only some pages of the next cut are stored: that cut's hash, and the audit log's size so far.
     pub partial: Option<(Hash, u64)>,
-    /// The height and hash of the latest change that asks for a cut.
+    /// The register height and hash of the latest change that requested a new cut.
     pub request: Option<(u64, Hash)>,
 }
 

@@ -1,6 +1,7 @@
-//! Stored RFC 6962 trees, in tiles of 16 like the vote logs: the leaves, and the hashes of every fourth level above them.
+//! Storage for RFC 6962 Merkle trees. As in the vote logs, the leaves and the hashes of every fourth level are stored
+//! in tiles of 16.
 //!
-//! A tree does not know its size. Appending overwrites whatever follows, so truncating it writes nothing.
+//! A tree does not store its size. Appending at a position overwrites the later data, so truncation needs no write.
 
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
@@ -18,7 +19,7 @@ impl Record for Tile {}
 
 pub(super) struct Tree {
     pub table: Table<Tile>,
-    /// How many 32-byte words a leaf has.
+    /// The length of a leaf in 32-byte words.
     pub width: usize,
     pub hash_leaf: fn(&[Hash]) -> Hash,
 }
@@ -32,7 +33,7 @@ impl Tree {
         if level == 0 { self.width } else { 1 }
     }
 
-    /// The words of the leaves or hashes `from..to` of a stored level.
+    /// Reads the items `from..to` of a stored tree level as 32-byte words: leaves at level 0, and hashes above it.
     pub fn read(&self, records: &dyn Records, level: u8, from: u64, to: u64) -> Result<Vec<Hash>, Broken> {
         let (width, mut words, mut at) = (self.width_at(level), Vec::new(), from);
         while at < to {
@@ -53,7 +54,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Hashes leaves that follow the first `size`, and stores nothing yet.
+    /// Computes the tree that results from appending `leaves` after the first `size` leaves, without storing anything.
     pub fn extend(&self, records: &dyn Records, size: u64, leaves: Vec<Hash>) -> Result<Extension<'_>, Broken> {
         let (mut frontier, mut levels) = (Frontier::at(&self.nodes(records), size)?, Vec::new());
         for leaf in leaves.chunks(self.width) {
@@ -72,13 +73,14 @@ impl Tree {
     }
 }
 
-/// Leaves that are hashed and not stored yet.
+/// Leaves to append to a tree, with their Merkle nodes. They are not stored yet, so the caller can check the new root
+/// first.
 pub(super) struct Extension<'a> {
     tree: &'a Tree,
     first: u64,
     pub frontier: Frontier,
     leaves: Vec<Hash>,
-    /// The new hashes of levels 4, 8 and so on.
+    /// The new Merkle nodes of the stored levels above the leaves: 4, 8 and so on.
     levels: Vec<Vec<Hash>>,
 }
 
@@ -98,7 +100,8 @@ pub(super) struct Stored<'a> {
 
 impl Nodes for Stored<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
-        // It is the root over 1, 2, 4 or 8 neighbours in a tile of a stored level.
+        // Only every fourth level is stored. A node is computed from 1, 2, 4 or 8 adjacent items of the nearest stored
+        // level.
         let above = level % TILE_HEIGHT;
         let mut hashes = self.tree.read(self.records, level - above, index << above, (index + 1) << above)?;
         if level == above {

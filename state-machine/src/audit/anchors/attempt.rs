@@ -1,5 +1,6 @@
-//! This cloud's attempts to anchor snapshots. A leader commits a signed transaction here before it broadcasts it, and the first one
-//! for a snapshot stays. Every retry and every later leader sends those bytes again, so the cloud pays at most once.
+//! This cloud's attempts to anchor snapshots. A leader commits a signed transaction through Raft before it broadcasts
+//! it, and the first one for a snapshot is never replaced. Every retry and every later leader sends the same bytes, so
+//! the cloud pays at most once.
 
 use super::{Fact, MAX_PROOF_BYTES, Method, Receipt, first_receipt};
 use crate::audit::snapshot;
@@ -11,10 +12,11 @@ use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-/// The most attempts of one method that are followed: the latest ones. A receipt for any of them covers the earlier ones.
+/// The maximum number of attempts per anchoring method that a cloud pursues. It picks the latest ones, because a
+/// receipt also covers all earlier snapshots.
 pub const MAX_OPEN: usize = 16;
 
-/// By method and snapshot, the latest first.
+/// This cloud's anchoring attempts, keyed by method and then by descending snapshot number.
 const ATTEMPTS: Table<Attempt> = Table::new(b'A');
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,19 +25,19 @@ pub struct Attempt {
     pub method: Method,
     pub snapshot: u64,
     pub digest: Hash,
-    /// When it began, or the earlier attempt that it replaced.
+    /// The start time of this attempt, or of the earliest attempt that it replaced.
     pub since: WallMillis,
-    /// How often it was requested again. Each request makes the leader try at once.
+    /// The number of times that this anchor was requested again. Each request makes the leader retry at once.
     pub requests: u32,
-    /// The signed transaction, the authority's token or the calendars' promises. It is set once.
+    /// The signed transaction, the RFC 3161 token or the OpenTimestamps calendars' pending proof. It is set only once.
     pub committed: Option<Vec<u8>>,
     pub stage: Stage,
     pub block: Option<Block>,
-    /// How often its block has left the chain.
+    /// The number of times that a blockchain reorganisation removed the block with this anchor.
     pub reorganisations: u32,
-    /// The proof and the time that it states, while the stage is `Confirmed`.
+    /// The complete proof and the time that it attests. It is set only while the stage is `Confirmed`.
     pub proof: Option<(Vec<u8>, WallMillis)>,
-    /// Why the last step failed.
+    /// The error message of the attempt's last step, if that step failed.
     pub problem: Option<String>,
 }
 
@@ -44,11 +46,11 @@ impl Record for Attempt {}
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// No outside service is known to have accepted it.
+    /// No outside service is known to have accepted the anchor.
     Pending,
-    /// A service has accepted it, and the proof is not complete.
+    /// An outside service has accepted the anchor, but the proof is not complete yet.
     Submitted,
-    /// Its block has left the chain, and it is in no other block yet.
+    /// A blockchain reorganisation removed the anchor's block, and no other block includes the anchor yet.
     Reorganised,
     /// This cloud holds a complete proof.
     Confirmed,
@@ -60,16 +62,16 @@ pub struct Block {
     pub hash: Hash,
 }
 
-/// What the leader found when it asked the outside service.
+/// The state of an anchor, as the leader observed it at the outside service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Observation {
-    /// Nothing is known, because the request failed.
+    /// The request to the service failed, so the anchor's state is unknown.
     Failed(String),
-    /// It is in no block, and the broadcast failed.
+    /// The anchor is in no block, and broadcasting it failed.
     Refused(String),
-    /// It is in no block, and the service has it.
+    /// The service has accepted the anchor, but no block includes it yet.
     Accepted,
-    /// It is in a block that is not deep enough yet.
+    /// The anchor is in a block that does not have enough confirmations yet.
     Included(Block),
     Confirmed {
         block: Option<Block>,
@@ -88,9 +90,9 @@ pub struct Command {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Starts an attempt unless a receipt covers the snapshot, or has the existing attempt retried.
+    /// Starts an attempt, unless a receipt already covers the snapshot. If the attempt exists, requests a retry.
     Begin(WallMillis),
-    /// Stores the bytes to send, unless the attempt has some.
+    /// Stores the attempt's transaction, token or pending proof, unless one is stored already.
     Commit(Vec<u8>),
     Observe(Observation),
 }
@@ -102,7 +104,7 @@ impl Attempt {
         Self { method, snapshot, digest, since, requests, committed, stage, block, reorganisations, proof, problem }
     }
 
-    /// The attempt after an observation.
+    /// Returns a copy of this attempt with its stage, block and proof updated from an observation.
     pub fn after(&self, observation: &Observation) -> Self {
         let (stage, block, proof, problem) = match observation.clone() {
             Observation::Failed(why) => return Self { problem: Some(why), ..self.clone() },
@@ -139,7 +141,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     let stored = attempt(records, method, snapshot)?.filter(|it| it.digest == digest);
     let new = match (step, stored) {
         (&Step::Begin(mut since), None) if first_receipt(records, method, snapshot)?.is_none() => {
-            // After an outage, one anchor of the latest snapshot is enough.
+            // Drop earlier attempts that have committed nothing yet, as after an outage. An anchor of this snapshot
+            // covers the earlier ones too.
             for earlier in open_attempts(records, method)? {
                 if earlier.snapshot < snapshot && earlier.committed.is_none() {
                     since = since.min(earlier.since);
@@ -157,7 +160,8 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
             return Err(Rejection::TooLarge(format!("an anchor has at most {MAX_PROOF_BYTES} bytes")).into());
         }
         (Step::Commit(bytes), Some(stored)) if stored.committed.is_none() || mutant!(AnchorSignedTwice) => {
-            // A calendar's promise shows that it has accepted the digest.
+            // For OpenTimestamps the committed bytes are a calendar's reply, so the service has already accepted the
+            // digest.
             let stage = if method == Method::OpenTimestamps { Stage::Submitted } else { stored.stage };
             Attempt { committed: Some(bytes.clone()), stage, problem: None, ..stored }
         }
@@ -172,7 +176,7 @@ pub fn attempt(records: &dyn Records, method: Method, snapshot: u64) -> Result<O
     ATTEMPTS.get(records, &key(method, snapshot))
 }
 
-/// The attempts that no receipt covers yet, the oldest first.
+/// The anchoring attempts of one method whose snapshot no receipt covers yet, the oldest first.
 pub fn open_attempts(records: &dyn Records, method: Method) -> Result<Vec<Attempt>, Broken> {
     let mut open = Vec::new();
     for (_, attempt) in ATTEMPTS.starting(records, &[method as u8], None, MAX_OPEN)? {
@@ -186,7 +190,7 @@ pub fn open_attempts(records: &dyn Records, method: Method) -> Result<Vec<Attemp
     Ok(open)
 }
 
-/// False after a rollback of the register has removed or replaced the snapshot.
+/// Whether snapshot `number` exists with this digest. A rollback of the register may have removed or replaced it.
 fn is_current(records: &dyn Records, number: u64, digest: &Hash) -> Result<bool, Broken> {
     Ok(snapshot::get(records, number)?.is_some_and(|snapshot| snapshot.digest() == *digest))
 }

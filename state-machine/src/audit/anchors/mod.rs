@@ -1,7 +1,8 @@
 //! Anchors: proofs from outside the cluster that a snapshot's digest existed at some time.
 //!
-//! A [`Receipt`] is an object that two clouds have verified. Everything before that is an [`Attempt`], which only its own cloud stores.
-//! Nothing here parses a proof or contacts anybody; `tercet-anchor` does both.
+//! A [`Receipt`] is a register object with a proof that two clouds have verified. Until then, the progress is an
+//! [`Attempt`], which only the anchoring cloud stores. This module parses no proofs and contacts no services;
+//! `tercet-anchor` does both.
 
 mod attempt;
 mod receipt;
@@ -16,7 +17,7 @@ use crate::base::ids::TenantId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The largest proof, and the largest transaction that a cloud commits to.
+/// The maximum size in bytes of an anchor's proof, and of a transaction that a cloud stores for broadcast.
 pub const MAX_PROOF_BYTES: usize = 32 << 10;
 
 /// A way to anchor a digest.
@@ -56,14 +57,15 @@ impl fmt::Display for Method {
 impl std::str::FromStr for Method {
     type Err = String;
 
-    /// In any letter case.
+    /// Parses the name of an anchoring method, ignoring case.
     fn from_str(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|method| method.as_str().eq_ignore_ascii_case(name));
         found.ok_or_else(|| format!("{name:?} is not an anchor; use rfc3161, opentimestamps, bitcoin or ethereum"))
     }
 }
 
-/// Attempts are not reported to watchers, and a receipt is reported like any object.
+/// Anchors emit no facts of their own. Attempts are not reported to watchers, and a receipt is reported like any
+/// object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {}
 

@@ -1,5 +1,5 @@
-//! The kind `receipt`: a proof that two clouds have verified. It is named `METHOD.SNAPSHOT`, and never changes. Snapshots are chained,
-//! so a receipt also covers every earlier snapshot.
+//! The object kind `receipt`: an anchor's proof that two clouds have verified. It is named `METHOD.SNAPSHOT`, and never
+//! changes. Snapshots are chained, so a receipt also covers every earlier snapshot.
 
 use super::{MAX_PROOF_BYTES, Method};
 use crate::audit::snapshot::{SNAPSHOT, Snapshot};
@@ -20,7 +20,7 @@ pub struct Receipt {
     pub method: Method,
     pub snapshot: u64,
     pub digest: Hash,
-    /// The time that the authority or the block states.
+    /// The time that the timestamp authority or the block attests.
     pub time: WallMillis,
     #[serde(with = "base64_text")]
     pub proof: Vec<u8>,
@@ -36,7 +36,7 @@ impl Receipt {
     }
 }
 
-/// The number is padded, so that names sort by it.
+/// The object id of a receipt. The snapshot number is zero-padded, so that names sort numerically.
 fn id(method: Method, snapshot: u64) -> ObjectId {
     ObjectId::new(RECEIPT, format!("{method}.{snapshot:010}"))
 }
@@ -74,7 +74,7 @@ impl Declared for Receipt {
 pub fn first_receipt(records: &dyn Records, method: Method, snapshot: u64) -> Result<Option<Receipt>, Broken> {
     let mut after = id(method, snapshot.saturating_sub(1));
     while let Some((id, object)) = register::objects(records, Some(RECEIPT), Some(&after), 1)?.pop() {
-        // An object without a spec was rolled back.
+        // Skip receipts that the register rolled back, which remain as objects without a spec.
         if let Some(spec) = object.spec {
             let receipt: Receipt = serde_json::from_slice(&spec).map_err(|error| Broken(format!("{id}: {error}")))?;
             return Ok(Some(receipt).filter(|it| it.method == method && it.snapshot >= snapshot));
@@ -103,7 +103,7 @@ pub fn covering(records: &dyn Records, snapshot: u64) -> Result<Vec<Receipt>, Br
     Method::ALL.into_iter().filter_map(|method| first_receipt(records, method, snapshot).transpose()).collect()
 }
 
-/// The receipts of exactly this snapshot.
+/// The receipts that anchor this snapshot directly, without those of later snapshots.
 pub fn receipts_of(records: &dyn Records, snapshot: u64) -> Result<Vec<Receipt>, Broken> {
     Ok(covering(records, snapshot)?.into_iter().filter(|receipt| receipt.snapshot == snapshot).collect())
 }

@@ -1,4 +1,5 @@
-//! When an anchor is due. Periods follow the snapshots' own times in UTC, so clouds with the same schedule agree without their clocks.
+//! Decides when an anchor is due. Periods are computed in UTC from the snapshots' own times, so clouds with the same
+//! schedule agree without consulting their clocks.
 
 use crate::audit::snapshot::{self, Snapshot};
 use crate::base::records::{Broken, Records};
@@ -10,10 +11,10 @@ use crate::base::time::DAY_MS;
 pub enum Schedule {
     Snapshot,
     Day,
-    /// From Monday.
+    /// Anchors once per week. Weeks start on Monday.
     Week,
     Month,
-    /// Only when an administrator asks.
+    /// Anchors only when an administrator requests it.
     Request,
 }
 
@@ -30,7 +31,8 @@ impl Schedule {
         }
     }
 
-    /// The first snapshot of a later period than snapshot `anchored` (0 for none). If there is one, an anchor is due.
+    /// The first snapshot in a later period than `anchored`, the number of the last anchored snapshot (0 for none). If
+    /// there is one, an anchor is due.
     pub fn due(self, records: &dyn Records, anchored: u64) -> Result<Option<Snapshot>, Broken> {
         if self == Self::Request {
             return Ok(None);
@@ -44,9 +46,9 @@ impl Schedule {
         match self {
             Self::Snapshot | Self::Request => snapshot.number,
             Self::Day => day,
-            // 1970 began on a Thursday.
+            // 1 January 1970 was a Thursday, so adding 3 days makes weeks start on Monday.
             Self::Week => (day + 3) / 7,
-            // The digits of `YYYY-MM`.
+            // A month's period is the number `YYYYMM`, taken from the digits of the RFC 3339 time.
             Self::Month => {
                 let digits = snapshot.time.to_rfc3339().into_bytes().into_iter().filter(u8::is_ascii_digit).take(6);
                 digits.fold(0, |month, digit| month * 10 + u64::from(digit - b'0'))

@@ -1,4 +1,4 @@
-//! Finds what a cloud's audit log proves about a certified event: that it is listed, or that it was omitted.
+//! Builds the proof that a certified event is in this cloud's audit log, or that it was omitted.
 
 use super::omission::{Gap, MAX_CUTS, Neighbour, Omission, ProvenCut, contains};
 use super::{Subject, entry_of};
@@ -24,7 +24,8 @@ pub enum Unproven {
 
 type Found = Result<Result<(Snapshot, Subject), Unproven>, Broken>;
 
-/// The subject of a bundle for a verified certificate, under the given snapshot or else the first one that can prove it.
+/// Builds the proof of inclusion or omission for a verified certificate's event. It uses the snapshot `under`, or by
+/// default the first snapshot that suffices.
 pub fn prove(records: &dyn Records, certificate: &Certificate, under: Option<Snapshot>) -> Found {
     let entry = entry_of(certificate);
     let Some(position) = position_of(records, &entry)? else { return omission(records, certificate, &entry, under) };
@@ -36,7 +37,7 @@ pub fn prove(records: &dyn Records, certificate: &Certificate, under: Option<Sna
     Ok(Ok((snapshot, Subject::Event { certificate: certificate.bytes(), position, path })))
 }
 
-/// `None` also if the log has another content under that tag.
+/// The entry's position in the audit log. Returns `None` if its tag is absent, or is listed with a different content.
 fn position_of(records: &dyn Records, entry: &Entry) -> Result<Option<u64>, Broken> {
     let Some(position) = audit::position(records, &entry.tag)? else { return Ok(None) };
     Ok((entry_at(records, position)? == *entry).then_some(position))
@@ -87,7 +88,8 @@ fn omission(records: &dyn Records, certificate: &Certificate, entry: &Entry, und
 fn gap(records: &dyn Records, number: u64, entry: &Entry, snapshot: &Snapshot) -> Result<Gap, Broken> {
     let stored = cut(records, number)?;
     let (first, size) = (stored.first, stored.cut.size);
-    // Searches over `position + 1`, because a cut may be empty at position 0.
+    // Binary search over `position + 1`, because the search takes an inclusive range, and an empty cut at position 0
+    // would make its end negative.
     let is_greater = |next: u64| Ok(entry_at(records, next - 1)?.bytes() > entry.bytes());
     let position = snapshot::search(first + 1, size, is_greater)?.map_or(size, |next| next - 1);
     let neighbour = |position| -> Result<_, Broken> {

@@ -11,9 +11,9 @@ use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
 /// The largest bundle that is read, in bytes. It also bounds every field.
 pub const MAX_BUNDLE_BYTES: usize = 16 << 20;
 const MAX_KIND_BYTES: usize = 32;
-/// The ledger may be a tree of trees.
+/// The maximum length of a ledger row's Merkle path. It is twice the usual limit, to allow for a tree of trees.
 const MAX_STEPS: usize = 2 * MAX_PATH;
-/// The length of a file's start that holds its domain, even after conversion to UTF-32.
+/// The number of bytes at the start of a file that contain a bundle's domain string, even after conversion to UTF-32.
 const HEAD_BYTES: usize = 128;
 
 const EVENT: u8 = 1;
@@ -36,7 +36,8 @@ impl Bundle {
         head.take(domain::BUNDLE.len()).eq(domain::BUNDLE.as_bytes())
     }
 
-    /// Reads the form alone. The checksum is not signed; it only tells damage from forgery.
+    /// Decodes a bundle and checks its checksum, but verifies no proof. The checksum is not signed; it only
+    /// distinguishes damage from forgery.
     pub fn decode(bytes: &[u8]) -> Result<Self, BundleError> {
         if !Self::is_one(bytes) {
             return Err(BundleError::Unknown);

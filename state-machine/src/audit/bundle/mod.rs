@@ -16,29 +16,30 @@ use crate::base::wire::{Writer, domain};
 use crate::finality::certificate::{self, Certificate, TrustBundle};
 use crate::register::motion::Motion;
 
-/// What HTTP calls a bundle.
+/// The HTTP media type of a bundle.
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.bundle";
-/// The most snapshots between a bundle's own and an anchored one.
+/// The maximum number of later snapshots that a bundle may include to link its snapshot to an anchored one.
 pub const MAX_LATER: usize = 8_192;
 pub const MAX_RECEIPTS: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
     pub federation: FedId,
-    /// The certificate of the motion that made the snapshot. The snapshot is its payload.
+    /// The certificate of the motion that created the bundle's snapshot. The certified payload contains the snapshot.
     pub certificate: Vec<u8>,
     pub subject: Subject,
-    /// The snapshots that follow, up to the last one that has a receipt here.
+    /// The chain of snapshots after the bundle's own, up to the last one that `receipts` anchors.
     pub later: Vec<Snapshot>,
-    /// Ascending by snapshot and kind.
+    /// The anchors' proofs, sorted by snapshot number and kind.
     pub receipts: Vec<Receipt>,
 }
 
-/// What a bundle proves about its snapshot.
+/// The statement that a bundle proves about its snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Subject {
-    /// An event's certificate, and the path of its entry to the root of the log.
+    /// An event is in the audit log. The proof is its certificate, and the Merkle path from its entry to the log's
+    /// root.
     Event {
         certificate: Vec<u8>,
         position: u64,
@@ -55,7 +56,8 @@ pub struct LedgerRow {
     pub path: Vec<Step>,
 }
 
-/// A sibling on the way from a leaf to the root. A snapshot does not state the ledger's size, so the path names the sides.
+/// One sibling hash on the Merkle path from a ledger row to the root. A snapshot does not state the ledger's size, so
+/// each step says on which side the sibling is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Left(Hash),
@@ -70,7 +72,7 @@ pub struct Receipt {
     pub bytes: Vec<u8>,
 }
 
-/// What a verified bundle says.
+/// The facts that a verified bundle proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
@@ -78,7 +80,8 @@ pub struct Verified {
     pub snapshot: Snapshot,
     /// The clouds whose votes certify the snapshot.
     pub voters: Vec<CloudId>,
-    /// Each with the snapshot that it claims to anchor, which chains to this one. The receipts themselves are not verified yet.
+    /// Each receipt with the snapshot that it claims to anchor, which is the bundle's own or chained to it. The caller
+    /// must still verify the receipts themselves.
     pub receipts: Vec<(Snapshot, Receipt)>,
 }
 
@@ -89,7 +92,7 @@ pub enum Proven {
         position: u64,
     },
     LedgerRow(Vec<u8>),
-    /// The event is in none of the cuts from the first to the second number, and one of them had to list it.
+    /// The event is missing from all cuts numbered `cuts[0]` to `cuts[1]`, although one of them had to list it.
     Omission {
         event: Box<certificate::Verified>,
         cuts: [u64; 2],
@@ -116,7 +119,8 @@ fn require(holds: bool, otherwise: &str) -> Result<(), BundleError> {
 }
 
 impl Bundle {
-    /// Decodes and verifies everything but the receipts.
+    /// Decodes a bundle and verifies it by PROTOCOL.md section 22, steps 1 to 6. The caller must verify the anchors'
+    /// receipts (step 7).
     pub fn verify(bytes: &[u8], trust: &TrustBundle) -> Result<Verified, BundleError> {
         let Self { federation, certificate, subject, later, receipts } = Self::decode(bytes)?;
         let expected = trust.genesis.fed_id();
@@ -147,7 +151,8 @@ impl Bundle {
     }
 }
 
-/// The snapshot that a motion's certificate proves, and the clouds that voted for it.
+/// Verifies the certificate of a snapshot's motion, and returns the snapshot and the clouds that voted for it
+/// (PROTOCOL.md section 22, step 3). Otherwise any certified event could pose as a snapshot.
 pub fn certified_snapshot(certificate: &[u8], trust: &TrustBundle) -> Result<(Snapshot, Vec<CloudId>), BundleError> {
     let verified = Certificate::verify(certificate, trust)
         .map_err(|why| BundleError::Invalid(format!("the snapshot's certificate: {}", why.0)))?;
@@ -161,14 +166,14 @@ pub fn certified_snapshot(certificate: &[u8], trust: &TrustBundle) -> Result<(Sn
     Ok((snapshot, verified.voters))
 }
 
-/// What an event's certificate proves, and its parts.
+/// Verifies an event's certificate, and returns both the proven facts and the decoded certificate.
 pub fn certified_event(bytes: &[u8], trust: &TrustBundle) -> Result<(certificate::Verified, Certificate), BundleError> {
     let invalid = |why: String| BundleError::Invalid(format!("the event's certificate: {why}"));
     let event = Certificate::verify(bytes, trust).map_err(|why| invalid(why.0))?;
     Ok((event, Certificate::decode(bytes).map_err(|why| invalid(why.0))?))
 }
 
-/// The entry that the log must have for a certificate's event.
+/// The entry that the audit log must contain for a certified event.
 fn entry_of(certificate: &Certificate) -> Entry {
     let vote = &certificate.votes.first().expect("a verified certificate has votes").vote;
     Entry { tag: vote.tag, content: vote.content }
@@ -178,7 +183,8 @@ fn is_in_log(snapshot: &Snapshot, position: u64, entry: &Entry, path: &[Hash]) -
     root_from_inclusion(entry.leaf_hash(), position, snapshot.log_size, path) == Some(snapshot.log_root)
 }
 
-/// Pairs each receipt with its snapshot. The last one needs a receipt, since nothing else vouches for its bytes.
+/// Checks the chain of later snapshots, and pairs each receipt with its snapshot (PROTOCOL.md section 22, steps 5 and
+/// 6). The last snapshot needs a receipt, since nothing else authenticates its bytes.
 fn chained(
     own: &Snapshot,
     later: &[Snapshot],
@@ -198,13 +204,13 @@ fn chained(
     receipts.into_iter().map(pair).collect()
 }
 
-/// The leaf hash of a row of the ledger.
+/// The salted leaf hash of a row of the invoice ledger.
 pub fn ledger_leaf(row: &[u8], salt: &Hash) -> Hash {
     leaf_hash(&Writer::new(domain::LEDGER_ROW).raw(&salt.0).lp(row).finish())
 }
 
 impl LedgerRow {
-    /// The root that its path leads to.
+    /// Computes the ledger's Merkle root from this row, its salt and its path.
     pub fn root(&self) -> Hash {
         self.path.iter().fold(ledger_leaf(&self.row, &self.salt), |hash, step| match step {
             Step::Left(sibling) => node_hash(sibling, &hash),
@@ -213,9 +219,10 @@ impl LedgerRow {
     }
 }
 
-/// An RFC 6962 inclusion proof with the side of each sibling.
+/// Converts an RFC 6962 inclusion proof to steps that say on which side each sibling is.
 pub fn steps(index: u64, size: u64, path: &[Hash]) -> Vec<Step> {
-    // Below the level at which the leaf's path meets the right edge, the index has the sides. Above it, all siblings are on the left.
+    // Below the level at which the leaf's path meets the tree's right edge, each bit of the index gives the sibling's
+    // side. Above that level, all siblings are on the left.
     let inner = u64::BITS - (index ^ size.saturating_sub(1)).leading_zeros();
     let step = |(level, hash): (u32, &Hash)| match level < inner && index >> level & 1 == 0 {
         true => Step::Right(*hash),

@@ -1,5 +1,6 @@
-//! Proofs of omission. A certificate's votes bound the cuts that must list its event, and a cut's entries are sorted, so two
-//! neighbouring entries prove that it is not between them.
+//! Proofs that a certified event is missing from the audit log. The certificate's votes determine the range of cuts
+//! that must list the event. A cut's entries are sorted, so two adjacent entries prove that the event is not between
+//! them.
 
 use super::{BundleError, is_in_log, require};
 use crate::audit::snapshot::Snapshot;
@@ -8,38 +9,40 @@ use crate::base::ids::Hash;
 use crate::base::transparency::root_from_inclusion;
 use crate::finality::certificate::ProvenVote;
 
-/// The most cuts of one proof.
+/// The maximum number of cuts in one proof of omission.
 pub const MAX_CUTS: usize = 4_096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Omission {
     /// The event's certificate.
     pub certificate: Vec<u8>,
-    /// The last cut that contains none of its votes; `None` if cut 1 contains one.
+    /// The last cut that contains none of the certificate's votes, or `None` if cut 1 already contains one.
     pub before: Option<ProvenCut>,
-    /// Each cut from there to the first one that contains them all.
+    /// A proof of the event's absence for each cut after `before`, up to the first that contains all of the
+    /// certificate's votes.
     pub gaps: Vec<Gap>,
 }
 
-/// A cut with its path to the snapshot's root of cuts.
+/// A cut with its Merkle inclusion proof against the snapshot's `cuts_root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvenCut {
     pub cut: Cut,
     pub path: Vec<Hash>,
 }
 
-/// The place among a cut's entries where the event would be.
+/// The place among a cut's sorted entries where the omitted event would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
     pub cut: ProvenCut,
-    /// The position of the cut's first greater entry, or the cut's size.
+    /// The audit log position of the cut's first entry that sorts after the event, or the cut's `size` if there is
+    /// none.
     pub position: u64,
     /// The entries at `position - 1` and at `position`, if they belong to this cut.
     pub lower: Option<Neighbour>,
     pub upper: Option<Neighbour>,
 }
 
-/// An entry with its path to the snapshot's root of the log.
+/// An audit log entry with its Merkle inclusion proof against the snapshot's `log_root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Neighbour {
     pub entry: Entry,
@@ -51,7 +54,8 @@ pub(super) fn contains(cut: &Cut, vote: &ProvenVote) -> bool {
 }
 
 impl Omission {
-    /// Checks that no cut which could list this entry does. Returns the first and the last of these cuts.
+    /// Checks that the entry is absent from every cut that could list it (PROTOCOL.md section 22, "An omission"). If
+    /// one cut were skipped, a listed event could be shown as omitted. Returns the first and last cut's numbers.
     pub(super) fn check(
         &self,
         snapshot: &Snapshot,
@@ -89,7 +93,8 @@ impl ProvenCut {
 }
 
 impl Gap {
-    /// The cut's entries start at `first`.
+    /// Checks that the two neighbours are adjacent in the cut, and sort before and after `entry` (PROTOCOL.md section
+    /// 22, "An omission", step 4). `first` is the position of the cut's first entry.
     fn check(&self, snapshot: &Snapshot, first: u64, entry: &Entry) -> Result<(), BundleError> {
         let Self { cut: ProvenCut { cut, .. }, position, lower, upper } = self;
         require((first..=cut.size).contains(position), "a gap lies outside its cut")?;
