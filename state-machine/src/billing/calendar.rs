@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::str::FromStr;
 
-/// How long after its end a month accepts usage.
+/// The grace period after a month's end, during which late usage still goes on that month's invoice.
 pub const GRACE_MS: u64 = 4 * DAY_MS;
 
 /// Days since 1970-01-01, written `2023-11-01`.
@@ -18,10 +18,10 @@ pub struct Day(pub u32);
 pub struct Month(pub u32);
 
 impl Day {
-    /// 9999-12-31.
+    /// The last supported day, 9999-12-31.
     const LAST: Self = Self(2_932_896);
 
-    /// `None` for a date that does not exist.
+    /// The day with this date, or `None` if the date does not exist or is outside the years 1970 to 9999.
     pub fn new(year: u32, month: u32, day: u32) -> Option<Self> {
         let is_month = (1970..=9999).contains(&year) && (1..=12).contains(&month);
         let month = is_month.then(|| Month((year - 1970) * 12 + month - 1))?;
@@ -70,12 +70,12 @@ impl Month {
         self.first_day().start()
     }
 
-    /// The start of the next month.
+    /// The exclusive end of this month, which is the start of the next.
     pub fn end(self) -> WallMillis {
         self.next().start()
     }
 
-    /// The first cut at or after this time closes the month.
+    /// The end of this month's grace period. The first cut at or after this time closes the month.
     pub fn closes_at(self) -> WallMillis {
         WallMillis(self.end().0 + GRACE_MS)
     }
@@ -84,7 +84,7 @@ impl Month {
         Self(self.0.saturating_add(1))
     }
 
-    /// January 1970 is its own predecessor.
+    /// The month before this one. It saturates at January 1970.
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
@@ -94,7 +94,7 @@ impl Month {
     }
 }
 
-/// The numbers of a date that starts with its year. Any other order would be ambiguous.
+/// Splits a date into its numbers, which callers read as year, month and day. Any other order would be ambiguous.
 fn numbers<const N: usize>(text: &str) -> Option<[u32; N]> {
     let numbers: Option<Vec<u32>> = text.trim().split(['-', '/', '.']).map(|part| part.parse().ok()).collect();
     numbers?.try_into().ok()

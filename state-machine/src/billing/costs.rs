@@ -1,5 +1,5 @@
-//! The `bill` kind: the totals of a provider's bill. Bills belong to no tenant, so only cluster administrators read them. They change
-//! no invoice.
+//! The `bill` kind: the totals of a bill from a provider. Bills belong to no tenant, so only cluster administrators
+//! read them. They do not affect customers' invoices.
 
 use super::calendar::Month;
 use super::money::Money;
@@ -24,15 +24,15 @@ pub struct BillSpec {
     pub account: Option<String>,
     pub month: Month,
     pub currency: String,
-    /// The number of rows that were summed.
+    /// The number of rows of the imported bill that were summed into `services`.
     #[serde(default)]
     pub rows: u64,
-    /// The billed cost by service. Credits make it negative.
+    /// The billed cost by provider service. Credits can make a cost negative.
     pub services: BTreeMap<String, Money>,
 }
 
 impl BillSpec {
-    /// `None` on overflow, which no stored bill has.
+    /// The sum of the costs of all services, or `None` on overflow. A bill whose total overflows is never stored.
     pub fn total(&self) -> Option<Money> {
         self.services.values().try_fold(Money::ZERO, |sum, cost| sum.checked_add(*cost))
     }
@@ -43,7 +43,7 @@ impl Declared for BillSpec {
     const SINCE: u32 = crate::audit::SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        // A name with a slash would be shown to the tenant that it begins with.
+        // Slashes are refused, because an object named `TENANT/NAME` is visible to that tenant.
         HolderId::new(&id.name).map_err(|_| "use 1 to 64 lowercase letters, digits and '-' in its name")?;
         if self.services.len() > MAX_SERVICES {
             return Err(format!("a bill may list at most {MAX_SERVICES} services"));

@@ -15,18 +15,20 @@ use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 
-/// The most counters of one month, customer and meter. Usage that needs another one is malformed.
+/// The maximum number of counters per month, customer and meter. An event that would need one more is recorded as
+/// malformed.
 pub const MAX_COUNTERS: u32 = 10_000;
 
-/// By the event's month, customer, meter, day, invoice month, and the hash of the dimensions.
+/// The usage counters, keyed by the event's month, customer, meter, day, invoice month, and the hash of the dimensions.
 const COUNTERS: Table<Stored> = Table::new(b'f');
-/// By the event's month, customer and meter.
+/// The monthly usage totals, keyed by the event's month, customer and meter.
 const TOTALS: Table<Total> = Table::new(b'V');
-/// The months whose usage an invoice carries, by invoice month, customer and the event's month.
+/// An index of the months whose usage goes on each invoice, keyed by invoice month, customer and the event's month.
 const INVOICED: Table<Month> = Table::new(b'6');
-/// What a counter held before a cut added to it, by the counter's key and that cut.
+/// The value that a counter had before a cut added to it, keyed by the counter's key and that cut's number.
 const EARLIER: Table<Earlier> = Table::new(b'%');
-/// Twice: by 0, position and meter, and by 1, month, customer, position and meter.
+/// The malformed events, stored under two keys: (0, position, meter) for the full list, and, if the customer is known,
+/// (1, month, customer, position, meter).
 const MALFORMED: Table<Malformed> = Table::new(b'7');
 
 /// The usage of one customer, meter and day that has the same dimensions and goes on the same invoice.
@@ -37,7 +39,8 @@ pub struct Counter {
     pub meter: String,
     pub dimensions: Dimensions,
     pub day: Day,
-    /// The day's month, unless that was closed when the usage was counted.
+    /// The month whose invoice charges this usage: the month of `day`, or the earliest open month if that one was
+    /// already closed.
     pub invoice_month: Month,
     /// The number of events.
     pub count: u64,
@@ -54,7 +57,7 @@ struct Stored {
     invoice_month: Month,
     sum: Quantity,
     events: Frontier,
-    /// The first and the latest cut that added to it.
+    /// The numbers of the first and the latest cut that added to this counter.
     cuts: (u64, u64),
 }
 
@@ -85,25 +88,25 @@ pub struct Total {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Malformed {
-    /// In the audit log.
+    /// The event's position in the audit log.
     pub position: u64,
     pub meter: String,
     pub tenant: TenantId,
     pub key: EventKey,
     pub customer: Option<String>,
-    /// The month of its time or, if it has none, of its cut.
+    /// The month of the event's `time` attribute or, if it has no valid one, of the cut at which it was read.
     pub month: Month,
     pub why: String,
 }
 
-/// Which month usage belongs to.
+/// Selects whether usage is grouped by the month in which it happened, or by the month whose invoice charges it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
     EventMonth,
     InvoiceMonth,
 }
 
-/// A cut whose events are counted.
+/// The cut whose events are being counted, with the height and time of its register link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct At {
     pub cut: u64,
@@ -113,7 +116,7 @@ pub struct At {
     pub open: Month,
 }
 
-/// The ledger after a cut.
+/// The state of the invoice ledger after a cut: the earliest open month, and the ledger's Merkle root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Closed {
     /// The earliest month that is not closed.
@@ -127,7 +130,8 @@ impl Record for Total {}
 impl Record for Month {}
 impl Record for Malformed {}
 
-/// Adds one event to its counter, and returns a leaf that commits to the counter's new state. An error changes nothing.
+/// Adds one event's usage to its counter, and returns the usage tree's leaf for the counter's new state (PROTOCOL.md,
+/// "The ledger and the usage tree"). On an error no counter changes.
 pub(super) fn add(
     records: &mut dyn RecordsMut,
     (position, meter): (u64, &str),
@@ -171,7 +175,7 @@ pub(super) fn add(
     Ok(Ok(leaf_hash(&state.raw(&event.0).finish())))
 }
 
-/// What a meter has counted for the customer, the day and the dimensions of this usage.
+/// The quantity that a meter has counted so far for the same customer, day and dimensions as `usage`.
 pub(super) fn counted(records: &dyn Records, meter: &str, usage: &Usage) -> Result<Quantity, Broken> {
     let day = [&total_key(usage.day.month(), &usage.customer, meter)[..], &usage.day.0.to_be_bytes()].concat();
     let all = COUNTERS.starting(records, &day, None, usize::MAX)?.into_iter();
@@ -179,7 +183,7 @@ pub(super) fn counted(records: &dyn Records, meter: &str, usage: &Usage) -> Resu
     Ok(Quantity(same.fold(0, |sum, (_, stored)| sum.saturating_add(stored.sum.0))))
 }
 
-/// Lists a malformed event, and returns a leaf that commits to it.
+/// Stores a malformed event, and returns its leaf for the usage tree.
 pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
     let key = malformed_key(event.position, &event.meter);
     MALFORMED.put(records, &key, event);
@@ -189,7 +193,7 @@ pub(super) fn reject(records: &mut dyn RecordsMut, event: &Malformed) -> Hash {
     leaf_hash(&Writer::new("tercet/v1/malformed").lp(&key).finish())
 }
 
-/// Deletes up to `limit` rows of each table. Returns whether none is left.
+/// Deletes up to `limit` rows of each usage table, for a recount. Returns whether the tables are now empty.
 pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     let deleted = [
         COUNTERS.remove_range(records, &[], &[u8::MAX], limit)?,
@@ -216,7 +220,7 @@ pub fn counters(records: &dyn Records, by: By, month: Month, customer: &str) -> 
     Ok(found)
 }
 
-/// A customer's counters by the event's month, as they were after a cut that is counted.
+/// A customer's counters for the events of one month, as they were after a given cut. That cut must have been counted.
 pub fn counters_at(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Vec<Counter>, Broken> {
     let mut found = Vec::new();
     let all = COUNTERS.starting(records, &prefix(month, customer), None, usize::MAX)?;
@@ -231,7 +235,8 @@ pub fn counters_at(records: &dyn Records, month: Month, customer: &str, cut: u64
     Ok(found)
 }
 
-/// The part of the audit log that holds a customer's counted events of these days. Other events lie in between.
+/// A range of audit log positions that contains all of a customer's events that the wanted meters counted for these
+/// days. The range contains other events too.
 pub fn positions(
     records: &dyn Records,
     customer: &str,
@@ -245,7 +250,7 @@ pub fn positions(
                 continue;
             }
             let declared = register::version(records, &ObjectId::new(METER, &it.meter), 1)?.map_or(0, |it| it.height);
-            // A meter's first cut also counts all that came before.
+            // In its first cut, a meter also counts all earlier events, so the range then starts at position 0.
             let before = audit::cut(records, it.cuts.0 - 1)?.filter(|before| before.height >= declared);
             (from, last) = (from.min(before.map_or(0, |before| before.cut.size)), last.max(it.cuts.1));
         }
@@ -253,7 +258,7 @@ pub fn positions(
     Ok(audit::cut(records, last)?.map_or(0..0, |last| from..last.cut.size))
 }
 
-/// The months in which events happened, in order.
+/// The months for which any usage was counted, by the events' own times, in ascending order.
 pub fn months_with_usage(records: &dyn Records) -> Result<Vec<Month>, Broken> {
     let (mut months, mut from) = (Vec::new(), Month(0));
     while let Some((_, first)) = COUNTERS.range(records, &from.0.to_be_bytes(), &[u8::MAX], 1)?.pop() {
@@ -285,7 +290,7 @@ pub fn customers_with_usage(
     Ok(found)
 }
 
-/// A running total by the event's own month. It reads one row.
+/// One meter's running total for a customer, by the month in which the events happened. It costs a single row read.
 pub fn total(records: &dyn Records, month: Month, customer: &str, meter: &str) -> Result<Total, Broken> {
     Ok(TOTALS.get(records, &total_key(month, customer, meter))?.unwrap_or_default())
 }

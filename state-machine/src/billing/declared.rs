@@ -29,25 +29,25 @@ const MAX_CHARGES: usize = 100;
 const MAX_DUE_DAYS: u32 = 365;
 const MAX_PREFIX_BYTES: usize = 16;
 
-/// What the usage of one meter sells for and costs, from a day on.
+/// The selling price and the cost of one meter's usage, from a given day on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PriceSpec {
     pub meter: String,
-    /// The dimensions that usage must have.
+    /// The dimension values that usage must have for this price to apply.
     #[serde(rename = "match", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub matches: Dimensions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The quantity that `cost` and `price` are for.
+    /// The quantity of usage that `cost` and `price` refer to, such as 1,000 tokens.
     #[serde(default = "one")]
     pub per: Quantity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<Money>,
-    /// Before the tier's multiplier.
+    /// The selling price, before the tier's multiplier is applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price: Option<Money>,
     pub from: Day,
@@ -58,7 +58,7 @@ fn one() -> Quantity {
 }
 
 impl PriceSpec {
-    /// An entry that matches all usage of the meter, and has no amounts yet.
+    /// Creates a price entry that matches all usage of the meter, and has neither a price nor a cost yet.
     pub fn new(meter: impl Into<String>, from: Day) -> Self {
         let (meter, matches) = (meter.into(), Dimensions::new());
         Self { meter, matches, provider: None, region: None, per: one(), cost: None, price: None, from }
@@ -68,12 +68,13 @@ impl PriceSpec {
         self.from <= day && self.matches.iter().all(|(name, value)| dimensions.get(name) == Some(value))
     }
 
-    /// Of the entries that apply, the one with the highest rank wins, and then the one with the last name.
+    /// The precedence of this price entry: more matched dimensions win, then the later start day. Among equal ranks,
+    /// the name that sorts last wins.
     pub fn rank(&self) -> (usize, Day) {
         (self.matches.len(), self.from)
     }
 
-    /// Whether some usage could match both.
+    /// Whether some usage could match both this price entry and `other`.
     fn overlaps(&self, other: &Self) -> bool {
         let agrees = |(name, value)| other.matches.get::<String>(name).is_none_or(|other| other == value);
         self.meter == other.meter && self.matches.iter().all(agrees)
@@ -87,7 +88,8 @@ impl PriceSpec {
 
     fn check_meter(&self, id: &ObjectId, objects: &dyn Objects) -> Answer {
         let meter = ObjectId::new(METER, &self.meter);
-        // The counters of a deleted meter are still charged. A meter never changes, so its first version stands for all.
+        // A price may name a deleted meter, whose counters are still charged. A meter never changes, so its first
+        // version is enough.
         let meter = match objects.get(&meter)? {
             None if objects.rules() >= CORRECTIONS_SINCE => objects.version(&meter, 1)?,
             declared => declared,
@@ -129,12 +131,14 @@ impl Declared for PriceSpec {
             return Err(format!("match may name at most {MAX_DIMENSIONS} dimensions"));
         }
         check_texts(self.matches.values().chain(&self.provider).chain(&self.region), "match, provider and region")?;
-        // A price that is in force stays for ever, so it must not keep its meter from being deleted.
+        // A price declares no dependency on its meter. A price that was invoiced is never deleted, so the meter could
+        // never be deleted either.
         Ok(Needs::default())
     }
 
-    /// A closed month keeps the prices that it was invoiced at. Before rules 9, so did each day that had begun. Costs bill nobody, so
-    /// they may be corrected.
+    /// Refuses changes to the prices of a closed month, so that its invoices stay reproducible. Before register rules
+    /// 9, every day that had begun was protected. Costs may always be corrected, because no customer is charged by
+    /// them.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         let (open, fixed_days) = match objects.rules() >= CORRECTIONS_SINCE {
             true => (Month::open_at(objects.time()).first_day(), "in a closed month"),
@@ -156,7 +160,7 @@ impl Declared for PriceSpec {
         let all = objects.all(PRICE)?;
         let all = all.iter().filter_map(|(name, spec)| Some((name, serde_json::from_slice::<Self>(spec).ok()?)));
         let mut all: Vec<_> = all.filter(|(_, spec)| spec.price.is_some()).collect();
-        // A refusal names the price that applies now, not a fallback behind it.
+        // Sort by precedence, so that a refusal names the price that applies and not a fallback.
         all.sort_by_key(|(_, spec)| std::cmp::Reverse(spec.rank()));
         for Edit { id, after, .. } in edits {
             let Some(new) = after.as_ref().filter(|spec| spec.price.is_some()) else { continue };
@@ -182,36 +186,36 @@ impl Declared for PriceSpec {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CustomerSpec {
-    /// A built-in tier, or a `tier` object.
+    /// The name of the customer's tier: a built-in one, or a `tier` object.
     pub tier: String,
-    /// Its services are billed to this customer, and its viewers read the invoices.
+    /// The tenant whose services are billed to this customer, and whose viewers may read the invoices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The market tier, such as `self-serve` or `enterprise`.
+    /// The customer's market segment, such as `self-serve` or `enterprise`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub market: Option<String>,
-    /// Its prices never change automatically.
+    /// Whether the customer has a contract, which exempts its prices from automatic changes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub contract: bool,
-    /// The most that it may be charged for one month's usage.
+    /// The customer's spending limit for one month's usage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget: Option<Money>,
-    /// The most that it may use in a month, by meter.
+    /// The customer's monthly usage limits, by meter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub caps: BTreeMap<String, Quantity>,
-    /// The most jobs that it may run at once.
+    /// The maximum number of jobs that the customer may run at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
-    /// The free quantity of each month, by meter.
+    /// The quantity that the customer may use free of charge each month, by meter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub included: BTreeMap<String, Quantity>,
     /// The price of usage beyond the included quantity, by meter.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub overage: BTreeMap<String, Overage>,
-    /// The day from which a changed tier, overage price, fee or tax applies, in place of tomorrow. It has no effect on changes
-    /// that are made after its month has closed.
+    /// The day from which a changed tier, overage price, fee or tax applies. The default is the day after the change.
+    /// This day is ignored for changes that are made after its month has closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -222,7 +226,7 @@ pub struct CustomerSpec {
     pub buyer: Option<Party>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tax_ppm: Option<u32>,
-    /// Such as "Reverse charge".
+    /// A note about tax that is printed on the invoice, such as "Reverse charge".
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tax_note: Option<String>,
 }
@@ -276,7 +280,8 @@ impl CustomerSpec {
         parties::check_texts(&self.tax_note)
     }
 
-    /// Refuses what no invoice would ever show.
+    /// Refuses customer terms that could never appear on an invoice: terms or charges for a closed month, and fees in a
+    /// cluster without a meter.
     fn validate_invoicing(&self, id: &ObjectId, before: Option<&Self>, objects: &dyn Objects) -> Answer {
         if before.is_some_and(|before| before.terms_from != self.terms_from) && !is_uninvoiced(objects, id)? {
             check_terms_from(id, self.terms_from, objects)?;
@@ -328,7 +333,8 @@ impl Declared for CustomerSpec {
         Ok(Needs { objects, since: since_of(self), ..Needs::default() })
     }
 
-    /// Two customers of one tenant would both pay for its services, and read each other's invoices.
+    /// Checks each customer's invoicing terms, and that no two customers name the same tenant. Otherwise both would pay
+    /// for its services, and read each other's invoices.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         for Edit { id, before, after } in edits {
             after.iter().try_for_each(|spec| spec.validate_invoicing(id, before.as_ref(), objects))?;
@@ -342,27 +348,27 @@ impl Declared for CustomerSpec {
     }
 }
 
-/// The settings of billing.
+/// The cluster-wide billing settings, which are the spec of the only `billing` object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BillingSpec {
-    /// An ISO 4217 code.
+    /// The currency of all amounts, as an ISO 4217 code.
     pub currency: String,
-    /// Multipliers in thousandths that replace those of the tiers.
+    /// Price multipliers by tier, in thousandths. They override the tiers' own multipliers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tiers: BTreeMap<String, u32>,
-    /// As [`CustomerSpec::terms_from`], for `tiers`.
+    /// The day from which a change of `tiers` applies, with the same rules as [`CustomerSpec::terms_from`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
-    /// With a seller, invoices get a running number and a due date.
+    /// The company that issues the invoices. If it is set, invoices get a running number and a due date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seller: Option<Party>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number_prefix: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_days: Option<u32>,
-    /// Printed below the total, such as the bank account.
+    /// A text that is printed below each invoice's total, such as the bank account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -421,7 +427,8 @@ impl Declared for BillingSpec {
         Ok(Needs { objects, since: since_of(self), ..Needs::default() })
     }
 
-    /// Amounts do not name their currency, so a new one would change what every stored amount means.
+    /// Refuses to backdate terms into a closed month, to remove the seller, or to change the currency once prices
+    /// exist. Amounts do not name their currency, so a new one would change the meaning of every stored amount.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         for edit in edits {
             let [before, after] = [&edit.before, &edit.after].map(|spec| spec.clone().unwrap_or_default());
@@ -445,7 +452,8 @@ impl Declared for BillingSpec {
     }
 }
 
-/// Whether no month has closed since the object was created, so that no invoice rests on it.
+/// Whether no month has closed since the object was created, so that no invoice depends on it. Always false before
+/// register rules 9.
 fn is_uninvoiced(objects: &dyn Objects, id: &ObjectId) -> Result<bool, Broken> {
     let created = register::created_at(objects.stored(), id)?.unwrap_or(objects.time());
     Ok(objects.rules() >= CORRECTIONS_SINCE && Month::open_at(created) == Month::open_at(objects.time()))

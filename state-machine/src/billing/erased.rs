@@ -1,5 +1,6 @@
-//! Usage whose events are erased. An event's marker keeps what the meters read from it, so a cloud that counts late, or counts again
-//! after a renewal or a rollback, gets the same counters, roots and invoices.
+//! Billing for usage events that were erased. An erased event's marker retains the usage that the meters read from it,
+//! so a cloud that counts late, or counts again after a renewal or a rollback, gets the same counters, roots and
+//! invoices.
 //!
 //! A meter that is declared after the order to erase an event never reads that event, even on a cloud that still holds it.
 
@@ -17,27 +18,28 @@ use crate::base::time::WallMillis;
 use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 
-/// Why an erased event is listed as malformed. The original reason may quote the payload.
+/// The reason shown for a malformed event after its erasure. It replaces the original reason, which may quote the
+/// payload.
 const WAS_MALFORMED: &str = "it was malformed, and has since been erased";
 
-/// What one meter read from an event.
+/// One meter's reading of an event, as stored in the marker of the erased event.
 #[derive(Serialize, Deserialize)]
 enum Reading {
     Used { customer: String, day: Day, dimensions: Dimensions, quantity: Quantity },
     Malformed { customer: Option<String>, day: Option<Day> },
 }
 
-/// An event as one meter counts it.
+/// The result of applying one meter to one event: its usage, or the reason why it is malformed.
 pub(super) struct Counted {
-    /// The error says why it is malformed.
+    /// The event's usage, or the reason why the event is malformed.
     pub usage: Result<Usage, String>,
-    /// These two are set for malformed usage, as far as the event tells them.
+    /// The customer and day of a malformed event, if they can be read from it. Both are `None` for valid usage.
     pub customer: Option<String>,
     pub day: Option<Day>,
 }
 
 impl Counted {
-    /// `None` if the event is not for this meter.
+    /// Applies a meter to an event. Returns `None` if the meter does not read that event.
     pub fn of(spec: &MeterSpec, event: &Content) -> Option<Self> {
         let usage = spec.read(event).transpose()?;
         if usage.is_ok() {
@@ -47,7 +49,7 @@ impl Counted {
         Some(Self { usage, customer, day })
     }
 
-    /// What each meter read from an erased event.
+    /// Decodes each meter's reading of an erased event from its marker, with the meter's name.
     pub fn all_of(marker: &Marker) -> Result<Vec<(String, Self)>, Broken> {
         let counted = |reading| match reading {
             Reading::Used { customer, day, dimensions, quantity } => {
@@ -68,12 +70,12 @@ fn readings(marker: &Marker) -> Result<Vec<(String, Reading)>, Broken> {
     Ok(if marker.is_usage() { codec::decode(&marker.usage)? } else { Vec::new() })
 }
 
-/// Stands in for the id of an erased event in the list of malformed usage.
+/// A placeholder for the key of an erased event in the list of malformed usage.
 pub(super) fn erased_key() -> EventKey {
     EventKey::new("", "(erased)").expect("a valid id")
 }
 
-/// Whether a marker from another cloud can be counted.
+/// Whether the usage in an erasure marker from another cloud is well-formed, with valid customer names and days.
 pub(crate) fn is_countable(marker: &Marker) -> bool {
     let is_name = |name: &String| customer_name(name).as_ref() == Ok(name);
     let is_day = |day: &Day| Day::of(day.start()) == *day;
@@ -98,7 +100,8 @@ impl AllMeters {
         Ok(Self(all))
     }
 
-    /// The `usage` of the marker of an event whose erasure was ordered at this height.
+    /// Encodes the readings that an event's erasure marker retains: one for each meter that was declared by `height`,
+    /// the register height of the erasure order.
     pub fn usage_of(&self, event: &Content, height: u64) -> Vec<u8> {
         let read = |(name, spec, _): &(String, MeterSpec, u64)| {
             let Counted { usage, customer, day } = Counted::of(spec, event)?;
@@ -128,10 +131,11 @@ pub(crate) fn redact(records: &mut dyn RecordsMut, tag: &Tag, marker: &Marker) -
     Ok(())
 }
 
-/// The events that were to be erased before a meter was declared.
+/// The events that a meter must skip, because their erasure was ordered before the meter was declared. Otherwise its
+/// counters would depend on how soon each cloud erased them.
 pub(super) struct Unread {
     tenant: TenantId,
-    /// The height before the meter's first version.
+    /// The register height just before the meter was first declared.
     before: u64,
     expired_below: u64,
     has_requests: bool,

@@ -1,6 +1,6 @@
-//! Metering as a layer of the state machine. It follows the audit log cut by cut: first every meter that exists at the cut's height
-//! reads up to the cut's size, then months close. The leader only chooses when a page is counted and how long it is, and neither
-//! changes a counter or a root.
+//! Metering as a layer of the state machine. It follows the audit log cut by cut: first every meter that exists at the
+//! cut's register height counts the cut's events, then the months that are due close. The leader only chooses when a
+//! page is counted and how long it is, and neither choice affects a counter or a root.
 
 use super::calendar::{Day, Month};
 use super::counters::{self, At, Malformed};
@@ -22,12 +22,12 @@ use crate::register::Stateful;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most entries of the audit log that one command counts.
+/// The maximum number of audit log entries that one `Count` command processes.
 pub const MAX_PAGE: u32 = 1_024;
 /// A page ends early once meters have read this much event data, so that large events do not hold up the Raft log.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
-/// It keeps nothing in memory.
+/// The metering layer of the state machine. All of its state is in records, and none in memory.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metering;
@@ -35,7 +35,7 @@ pub struct Metering;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// Does the next step of metering, on at most this many entries or rows.
+    /// Performs the next step of metering, on at most `limit` audit log entries or stored rows.
     Count { limit: u32 },
 }
 
@@ -43,24 +43,25 @@ pub enum Command {
 #[serde(tag = "fact", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Fact {
-    /// All usage up to this cut is counted here.
+    /// This cloud has counted all usage up to this cut of the audit log.
     UsageCounted { cut: u64 },
 }
 
 impl Fact {
-    /// It belongs to no tenant.
+    /// Always `None`, because facts about metering belong to no tenant.
     pub fn tenant(&self) -> Option<&TenantId> {
         None
     }
 }
 
-/// What the next [`Command::Count`] would do.
+/// The work that the next [`Command::Count`] would find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Every listed cut is counted.
+    /// There is nothing to do: the usage in all cuts stored here has been counted.
     Idle,
     Due,
-    /// This cloud lacks the body of the event at this position, and cannot tell whether it is usage.
+    /// Counting is blocked: this cloud lacks the body of the event at this audit log position, and cannot tell whether
+    /// it is usage.
     Paused {
         position: u64,
     },
@@ -108,7 +109,8 @@ impl Stateful for Metering {
         Ok(())
     }
 
-    /// Only a lying cloud can make the register roll a cut back. That is rare enough to count everything again.
+    /// Restarts metering from the beginning if the register rolled back a cut that was counted. Only a Byzantine cloud
+    /// can cause that (docs/ordering.md, "Byzantine and renewed clouds"), so a full recount is acceptable.
     fn object_changed(&mut self, tx: &mut Tx<'_>, _: &mut dyn Facts<Fact>, id: &ObjectId) -> Result<(), Broken> {
         if id.kind == audit::CUT
             && let Some((number, link)) = progress(tx.records)?.started
@@ -121,7 +123,8 @@ impl Stateful for Metering {
     }
 }
 
-/// The listed cut to count next. Counting starts at the first cut that follows a meter.
+/// The next cut whose usage must be counted, if its entries are stored here. Counting starts at the first cut after the
+/// first meter was declared.
 fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<StoredCut>, Broken> {
     if progress.cut > 0 {
         return audit::cut(records, progress.cut + 1);
@@ -130,11 +133,12 @@ fn next_cut(records: &dyn Records, progress: &Progress) -> Result<Option<StoredC
     audit::first_cut_where(records, |cut| cut.height >= height)
 }
 
-/// The meters of one cut.
+/// The meters that count the events of one cut.
 struct Meters {
-    /// By name, each with the next position that it reads. A new meter starts at 0, or where the meter that it replaces has stopped.
+    /// Each meter's name, spec and next audit log position, sorted by name. A new meter starts at 0, or where the meter
+    /// that it replaces stopped.
     all: Vec<(String, MeterSpec, u64)>,
-    /// The least of those positions, or the cut's size.
+    /// The lowest audit log position that any meter reads next, or the cut's size if there are no meters.
     position: u64,
 }
 
@@ -143,8 +147,8 @@ impl Meters {
         let height = if mutant!(MetersReadAsOfNow) { u64::MAX } else { cut.height };
         let start = if mutant!(EarlierUsageSkipped) { cut.first } else { 0 };
         let mut specs = BTreeMap::from_iter(specs_at::<MeterSpec>(records, METER, None, MAX_METERS, height)?);
-        // Usage that was confirmed just before a meter's deletion is in a later cut. So a deleted meter reads on, to the end of the
-        // first cut that leaves no backlog.
+        // Usage that was confirmed just before a meter's deletion may be in a later cut. So a deleted meter keeps
+        // counting until the end of the first cut that leaves no backlog of votes.
         for name in progress.meters.keys() {
             if !specs.contains_key(name)
                 && let Some((deletion, spec)) = deletion_at(records, METER, name, height)?
@@ -169,7 +173,7 @@ impl Meters {
     }
 }
 
-/// Counts up to `limit` entries. Returns whether every meter has reached the end of the cut.
+/// Counts the usage in up to `limit` audit log entries. Returns whether every meter has reached the end of the cut.
 fn count_page(
     tx: &mut Tx<'_>,
     progress: &mut Progress,
@@ -263,7 +267,8 @@ fn count_event(
     Ok(())
 }
 
-/// Closes the months that are due, one page at a time. Returns whether the cut is done.
+/// Does one page of closing the months that are due at this cut. If none remains, stores the cut's billing roots, marks
+/// the cut as counted, and returns true.
 fn finish(tx: &mut Tx<'_>, progress: &mut Progress, cut: &StoredCut, at: &At) -> Result<bool, Broken> {
     let Some(closed) = invoices::on_cut(tx, at)? else { return Ok(false) };
     let roots = Roots { usage: progress.usage.root(), ledger: closed.ledger };

@@ -11,16 +11,16 @@ use crate::base::wire::{Writer, hmac_sha256};
 use serde::{Deserialize, Serialize};
 
 const LEDGER: Table<Ledger> = Table::new(b'9');
-/// By month and customer.
+/// The closed invoices, keyed by month and customer.
 const INVOICES: Table<Stored> = Table::new(b'W');
-/// The tree's complete subtrees, by level and index.
+/// The hashes of the ledger tree's complete subtrees, keyed by level and index.
 const NODES: Table<Node> = Table::new(b'Z');
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
     tree: Frontier,
     closings: Vec<Closing>,
-    /// The last customer that is done, while a month is being closed.
+    /// While a month is being closed page by page, the last customer that was processed.
     pub cursor: Option<String>,
 }
 
@@ -28,13 +28,13 @@ pub(super) struct Ledger {
 struct Closing {
     month: Month,
     cut: u64,
-    /// The number of rows afterwards.
+    /// The number of rows in the ledger after this month closed.
     size: u64,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    /// The position of the invoice's row. The row of its costs follows.
+    /// The index of the invoice's row in the ledger. The row with its costs is the next one.
     index: u64,
     salt: Hash,
     invoice: Vec<u8>,
@@ -61,7 +61,7 @@ impl Ledger {
         self.tree.root()
     }
 
-    /// How many invoices it holds.
+    /// The number of invoices in the ledger. Each takes two rows.
     pub fn invoices(&self) -> u64 {
         self.tree.size() / 2
     }
@@ -70,7 +70,8 @@ impl Ledger {
         self.closings.last().map(|closing| closing.month)
     }
 
-    /// Appends an invoice and its costs. `secret` is the customer's key for salts.
+    /// Appends an invoice's row and its costs' row to the ledger. Their salts are derived from `secret`, which is
+    /// specific to the customer.
     pub fn append(
         &mut self,
         records: &mut dyn RecordsMut,
@@ -94,12 +95,13 @@ impl Ledger {
     }
 }
 
-/// The rows of an invoice and of its costs.
+/// The two ledger rows of a closed invoice: the invoice itself, and its costs.
 pub(super) fn rows(records: &dyn Records, month: Month, customer: &str) -> Result<Option<[Vec<u8>; 2]>, Broken> {
     Ok(INVOICES.get(records, &key(month, customer))?.map(|stored| [stored.invoice, stored.costs]))
 }
 
-/// Proves an invoice against the ledger's root after a counted cut. `None` if it was not in the ledger by then.
+/// Builds an invoice's inclusion proof against the ledger's root after a counted cut. Returns `None` if the invoice was
+/// not in the ledger at that cut.
 pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> Result<Option<LedgerRow>, Broken> {
     let size = Ledger::read(records)?.closings.iter().rfind(|it| it.cut <= cut).map_or(0, |it| it.size);
     let Some(stored) = INVOICES.get(records, &key(month, customer))?.filter(|it| it.index < size) else {
@@ -109,7 +111,7 @@ pub fn proof(records: &dyn Records, month: Month, customer: &str, cut: u64) -> R
     Ok(Some(LedgerRow { row: stored.invoice, salt: stored.salt, path }))
 }
 
-/// Deletes up to `limit` rows of each table. Returns whether none is left.
+/// Deletes up to `limit` rows of each ledger table, for a recount. Returns whether the tables are now empty.
 pub(super) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     LEDGER.remove(records, &[]);
     let invoices = INVOICES.remove_range(records, &[], &[u8::MAX], limit)?;

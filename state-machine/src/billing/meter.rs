@@ -17,38 +17,38 @@ pub const METER: &str = "meter";
 /// The built-in meter of the hours that a customer's services were placed. Prices may name it.
 pub const SERVICE_HOURS: &str = "service-hours";
 pub const MAX_METERS: usize = 256;
-/// The most dimensions of a meter.
+/// The maximum number of dimensions by which a meter groups usage.
 pub const MAX_DIMENSIONS: usize = 8;
-/// The longest name of a field, and the longest value of a dimension, in bytes.
+/// The maximum length in bytes of a field's name, and of a dimension's value.
 pub const MAX_FIELD_BYTES: usize = 128;
 const MAX_CUSTOMER_BYTES: usize = 64;
-/// The largest quantity of one event. A sum of 10^11 such events still fits.
+/// The largest quantity of one event. A sum of 10^11 such events still fits in an `i128`.
 const MAX_QUANTITY: Quantity = Quantity::whole(10_i64.pow(18));
 
-/// Values by the dimension's name in lower case.
+/// The values by which usage is grouped and priced, keyed by the dimension's name in lower case.
 pub type Dimensions = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct MeterSpec {
-    /// The tenant whose events it reads.
+    /// The tenant whose events this meter reads.
     #[serde(default = "default_tenant")]
     pub tenant: TenantId,
     #[serde(rename = "type")]
     pub event_type: String,
-    /// The field of an event's data that it sums. Without one, each event counts as 1.
+    /// The field of an event's data that this meter sums. Without one, each event counts as 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub by: Vec<String>,
-    /// An event without the quantity is skipped. Otherwise it is malformed.
+    /// If true, an event that lacks the quantity field is skipped. If false, such an event is malformed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
-    /// The meter that stops where this one starts, so that no event counts twice.
+    /// An earlier meter that this one continues. This meter starts where that one stops, so that no event counts twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<String>,
-    /// It may count the events that another meter has counted.
+    /// Allows this meter to count events that another meter has already counted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recount: bool,
 }
@@ -57,7 +57,7 @@ fn default_tenant() -> TenantId {
     TenantId::new("default").expect("a valid name")
 }
 
-/// What one event adds to one meter.
+/// The usage that one meter reads from one event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
@@ -67,7 +67,7 @@ pub struct Usage {
     pub quantity: Quantity,
 }
 
-/// The customer that an event's subject names.
+/// Normalises an event's `subject` to a customer name, or explains why it is not a valid one.
 pub fn customer_name(subject: &str) -> Result<String, String> {
     let name = subject.trim().to_ascii_lowercase();
     let is_valid = name.len() <= MAX_CUSTOMER_BYTES
@@ -80,7 +80,8 @@ pub fn customer_name(subject: &str) -> Result<String, String> {
 }
 
 impl MeterSpec {
-    /// `None` if the event is not for this meter. The error says why the event is malformed.
+    /// Reads this meter's usage from an event. Returns `None` if the meter does not apply to the event, and an error
+    /// with the reason if the event is malformed.
     pub fn read(&self, event: &Content) -> Result<Option<Usage>, String> {
         if event.tenant != self.tenant || attribute(event, "type") != Some(&self.event_type) {
             return Ok(None);
@@ -122,7 +123,8 @@ pub(super) fn attribute<'a>(event: &'a Content, name: &str) -> Option<&'a str> {
     event.attributes.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
 
-/// Finds a member by its exact name, then in any letter case, then as a path with dots. A null counts as absent.
+/// Finds a field of a JSON object by its exact name, then ignoring case, then as a dotted path. A null counts as
+/// absent.
 fn field<'a>(data: &'a Json<'a>, name: &str) -> Result<Option<&'a Json<'a>>, String> {
     let Json::Object(members) = data else { return Ok(None) };
     let mut alike = members.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -182,7 +184,8 @@ impl Declared for MeterSpec {
             return Err("replaces must name another meter, and does not go with recount".into());
         }
         let since = if self.replaces.is_some() || self.recount { CORRECTIONS_SINCE } else { 0 };
-        // Every cloud, also a renewed one, gets the events of a declared tenant.
+        // The tenant must be declared in the register, because only then does every cloud, even a renewed one, get its
+        // events.
         Ok(Needs { objects: vec![ObjectId::new("tenant", self.tenant.as_str())], since, ..Needs::default() })
     }
 

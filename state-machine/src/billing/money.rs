@@ -45,12 +45,12 @@ macro_rules! decimal {
                 mul_div(self.0, 1, step)?.checked_mul(step).map(Self)
             }
 
-            /// The exact value with at least this many decimals, as in `1.50`.
+            /// Formats the exact value with at least this many decimals, as in `1.50`.
             pub fn fixed(self, decimals: u32) -> String {
                 text(self.0, Self::DECIMALS, decimals)
             }
 
-            /// Like `parse`, but rounds surplus decimals. It refuses a number that only rounding would make zero.
+            /// Like `parse`, but rounds surplus decimals. It refuses a nonzero number that would round to zero.
             pub fn parse_rounded(text: &str) -> Result<Self, String> {
                 match parse(text, Self::DECIMALS)? {
                     (0, false) => Err(too_fine(text, Self::DECIMALS)),
@@ -110,7 +110,8 @@ decimal!(
     Quantity, 9
 );
 
-/// `a * b / c`, rounded half to even. The product may exceed `i128`. `None` if the result does, or if `c` is zero.
+/// Computes `a * b / c`, rounded half to even. The intermediate product may exceed `i128`. Returns `None` if the result
+/// overflows, or if `c` is zero.
 pub fn mul_div(a: i128, b: i128, c: i128) -> Option<i128> {
     let (quotient, remainder) = mul_div_rem(a, b, c)?;
     let remainder = remainder.unsigned_abs();
@@ -132,7 +133,8 @@ pub fn mul_div_rem(a: i128, b: i128, c: i128) -> Option<(i128, i128)> {
     if remainder >= divisor {
         return None;
     }
-    // Long division. The remainder stays below the divisor, which is at most 2^127, so it can be doubled.
+    // Bitwise long division of the 256-bit product. The remainder stays below the divisor, which is at most 2^127, so
+    // doubling it cannot overflow.
     let mut quotient = 0_u128;
     for bit in (0..128).rev() {
         remainder = remainder << 1 | (low >> bit) & 1;
@@ -145,7 +147,7 @@ pub fn mul_div_rem(a: i128, b: i128, c: i128) -> Option<(i128, i128)> {
     Some((i128::try_from(quotient).ok()? * sign * c.signum(), i128::try_from(remainder).ok()? * sign))
 }
 
-/// The high and the low half of a product.
+/// Multiplies two 128-bit numbers, and returns the high and the low half of the 256-bit product.
 fn wide_product(a: u128, b: u128) -> (u128, u128) {
     const LOW: u128 = u64::MAX as u128;
     let (a1, a0, b1, b0) = (a >> 64, a & LOW, b >> 64, b & LOW);
@@ -154,7 +156,8 @@ fn wide_product(a: u128, b: u128) -> (u128, u128) {
     (a1 * b1 + (first >> 64) + (second >> 64), a.wrapping_mul(b))
 }
 
-/// The number in units of `10^-decimals`, and whether that is exact.
+/// Parses a decimal number into units of `10^-decimals`, rounded half to even. Also returns whether no rounding was
+/// needed.
 fn parse(text: &str, decimals: u32) -> Result<(i128, bool), String> {
     let invalid = || format!("{} is not a decimal number; write it like 1234.5, with a point and no unit", shown(text));
     let too_large = || format!("{} is too large", shown(text));

@@ -6,12 +6,12 @@ use crate::base::records::{Broken, Records};
 use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
 
-/// The height that reads the newest version of each object.
+/// A register height that selects the newest version of each object.
 pub const NOW: u64 = u64::MAX;
-/// Objects that one scan reads.
+/// The number of objects that one scan of the register reads.
 const PAGE: usize = 256;
 
-/// The spec of one object; `None` if it did not exist at that height.
+/// Reads an object's spec as of a register height. Returns `None` if the object did not exist then.
 pub fn spec_at<T: DeserializeOwned>(
     records: &dyn Records,
     kind: &str,
@@ -22,7 +22,8 @@ pub fn spec_at<T: DeserializeOwned>(
     parse(&id, register::object_at(records, &id, height)?)
 }
 
-/// The deletion of an object and its last spec; `None` unless it was deleted at that height.
+/// The version that deleted an object, and the object's last spec before it. Returns `None` unless the object's latest
+/// version at this register height is a deletion.
 pub(super) fn deletion_at<T: DeserializeOwned>(
     records: &dyn Records,
     kind: &str,
@@ -36,7 +37,7 @@ pub(super) fn deletion_at<T: DeserializeOwned>(
     Ok(parse(&id, register::version(records, &id, deletion.version - 1)?)?.map(|spec| (deletion, spec)))
 }
 
-/// The first `limit` objects of a kind whose names come after `after`.
+/// Reads the first `limit` objects of a kind whose names sort after `after`, as of a register height.
 pub fn specs_at<T: DeserializeOwned>(
     records: &dyn Records,
     kind: &str,

@@ -1,4 +1,4 @@
-//! What an invoice says beside usage: who sells and who buys, the tax, and manual lines.
+//! The parts of an invoice that do not come from usage: the seller, the buyer and manual lines.
 
 use super::calendar::Month;
 use super::money::Money;
@@ -9,7 +9,7 @@ const MAX_ADDRESS_LINES: usize = 8;
 /// The largest fee or manual line, so that no sum overflows.
 const MAX_AMOUNT: Money = Money::whole(10_i64.pow(15));
 
-/// The seller or the buyer.
+/// The seller or the buyer, as printed on an invoice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]

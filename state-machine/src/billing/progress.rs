@@ -1,4 +1,4 @@
-//! How far this cloud has counted, and the roots that a snapshot takes from billing.
+//! This cloud's progress in counting usage, and the Merkle roots of usage and invoices that a snapshot records.
 
 use super::calendar::Month;
 use super::meter::METER;
@@ -12,40 +12,44 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(super) const PROGRESS: Table<Progress> = Table::new(b'F');
-/// The roots after each cut that changed them, by the complement of its number, so that a scan finds the latest one first.
+/// The usage and ledger roots after each cut that changed them. The key is the bitwise complement of the cut's number,
+/// so that a forward scan finds the latest cut first.
 pub(super) const ROOTS: Table<Roots> = Table::new(b'$');
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The last cut that is fully counted, or 0.
+    /// The number of the last cut whose usage is fully counted, or 0.
     pub cut: u64,
-    /// That cut's link time, link height and log size.
+    /// The time and height of the register link that executed the last counted cut, and the audit log's size at that
+    /// cut.
     pub time: WallMillis,
     pub height: u64,
     pub size: u64,
-    /// The link time of the last counted cut that left no backlog.
+    /// The time of the last counted cut that left no backlog of votes for later cuts.
     pub complete_at: WallMillis,
     /// The earliest month that is not closed, once billing has started.
     pub open: Option<Month>,
-    /// Every meter that has ever counted.
+    /// The progress of every meter that has ever counted, including deleted ones, by name.
     pub meters: BTreeMap<String, MeterProgress>,
-    /// A rollback of the register removed a counted cut, so all counters are being deleted.
+    /// Set while all counters are being deleted for a recount, because the register rolled back a counted cut.
     pub is_clearing: bool,
-    /// The number and the link of the latest cut that counting has started on.
+    /// The number and register link hash of the latest cut on which counting has started. They are used to detect a
+    /// rollback of that cut.
     pub(super) started: Option<(u64, Hash)>,
-    /// A tree with one leaf for each change of a counter and each malformed event.
+    /// The frontier of the usage tree, a Merkle tree with one leaf for each change of a counter and each malformed
+    /// event.
     pub(super) usage: Frontier,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MeterProgress {
-    /// The next position of the audit log that it reads.
+    /// The next audit log position that this meter reads.
     pub position: u64,
     pub events: u64,
     pub malformed: u64,
-    /// The month that was open when it met its latest malformed event.
+    /// The earliest open month at the time when this meter last found a malformed event.
     pub malformed_in: Option<Month>,
 }
 
@@ -68,7 +72,7 @@ pub fn progress(records: &dyn Records) -> Result<Progress, Broken> {
     Ok(PROGRESS.get(records, &[])?.unwrap_or_default())
 }
 
-/// The roots after a cut; `None` until this cloud has counted it.
+/// The roots of the usage tree and the invoice ledger after a cut, or `None` until this cloud has counted that cut.
 pub fn roots(records: &dyn Records, cut: u64) -> Result<Option<Roots>, Broken> {
     if cut <= progress(records)?.cut {
         return stored_roots(records, cut).map(Some);
@@ -87,7 +91,7 @@ pub fn is_used(records: &dyn Records) -> Result<bool, Broken> {
     Ok(!register::objects(records, Some(METER), None, 1)?.is_empty())
 }
 
-/// The height at which the first meter was declared. Billing starts there.
+/// The register height at which the first meter was declared, which is where billing starts.
 pub(super) fn first_height(records: &dyn Records) -> Result<Option<u64>, Broken> {
     let mut heights = Vec::new();
     for (id, _) in register::objects(records, Some(METER), None, usize::MAX)? {

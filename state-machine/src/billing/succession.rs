@@ -1,5 +1,5 @@
-//! Replacing a meter. A new meter reads all earlier events, so one that stands in for another would bill them twice. It must therefore
-//! say whether it continues the other or counts again.
+//! The rules for replacing a meter (docs/billing.md, "Replace a meter"). A new meter reads all earlier events, so a
+//! replacement would bill them twice. It must therefore declare whether it continues the old meter or counts again.
 
 use super::declared::invalid;
 use super::erased::Counted;
@@ -12,13 +12,13 @@ use crate::base::rejection::Answer;
 use crate::register;
 use std::collections::BTreeMap;
 
-/// A meter never changes, so its first version stands for all.
+/// Reads a meter's spec, even if the meter was deleted. A meter never changes, so its first version is enough.
 fn spec(records: &dyn Records, name: &str) -> Result<Option<MeterSpec>, Broken> {
     let first = register::version(records, &ObjectId::new(METER, name), 1)?;
     read_spec(first.and_then(|first| first.spec).as_deref()).map_err(Broken)
 }
 
-/// The meters that this one continues, the latest first.
+/// The chain of meters that this one replaces, directly or indirectly, the latest first.
 pub(super) fn predecessors(records: &dyn Records, meter: &MeterSpec) -> Result<Vec<String>, Broken> {
     let (mut names, mut next) = (Vec::new(), meter.replaces.clone());
     while let Some(name) = next.filter(|name| !names.contains(name)) {
@@ -28,8 +28,9 @@ pub(super) fn predecessors(records: &dyn Records, meter: &MeterSpec) -> Result<V
     Ok(names)
 }
 
-/// The meter that counts an event, and what it reads. A correction that exceeds what its own meter has counted for that day goes to a
-/// predecessor that has counted some. `read` gives that one's reading of the event.
+/// Chooses the meter under which an event's usage is counted, and returns that meter's name and reading. A negative
+/// correction that exceeds its own meter's count for that day goes to a replaced meter with a positive count. `read`
+/// applies such a meter to the event.
 pub(super) fn attribute(
     records: &dyn Records,
     (name, meter): (&str, &MeterSpec),
@@ -42,7 +43,8 @@ pub(super) fn attribute(
         && counters::counted(records, name, usage)?.0 < -usage.quantity.0
     {
         for old in predecessors(records, meter)? {
-            // The event may have only the successor's field.
+            // The old meter may be unable to read an event that has only the new meter's field. Then the new meter's
+            // reading is used.
             let own = spec(records, &old)?.and_then(|spec| read(&old, &spec)?.usage.ok());
             let usage = own.unwrap_or_else(|| usage.clone());
             if counters::counted(records, &old, &usage)?.0 > 0 {
@@ -53,7 +55,7 @@ pub(super) fn attribute(
     Ok((name.into(), counted))
 }
 
-/// For each meter that replaces another, the first meter of that succession.
+/// Maps each meter that replaces another to the first meter in its chain of replacements.
 pub(super) fn originals(records: &dyn Records) -> Result<BTreeMap<String, String>, Broken> {
     let mut originals = BTreeMap::new();
     for (id, _) in register::objects(records, Some(METER), None, usize::MAX)? {
@@ -97,7 +99,8 @@ pub(super) fn validate(edits: &[Edit<'_, MeterSpec>], objects: &dyn Objects) -> 
                     shown(old)
                 ));
             }
-            // A restored file names meters that this cluster never had.
+            // A cluster without any meters skips this check, because a file restored into it may name replaced meters
+            // that it never had.
             if earlier.get(old).is_none_or(|old| old.tenant != meter.tenant) && !earlier.is_empty() {
                 return invalid(format!("{id} replaces {}, which was never a meter of its tenant", shown(old)));
             }

@@ -1,5 +1,5 @@
-//! Closes months, a page of customers at a time. It reads objects as of the cut's height, so every cloud writes the same invoices,
-//! whenever it gets there and however it divides the pages.
+//! Closes months, a page of customers at a time. Objects are read as of the closing cut's register height, so every
+//! cloud writes the same invoices, regardless of when it does so and of its page boundaries.
 
 use super::{ACCOUNTS, Account, Rater, account, billable};
 use crate::audit;
@@ -20,11 +20,12 @@ use crate::register::change::{self, Change};
 use crate::register::{self, CHANGES, SYSTEM};
 use serde::Serialize;
 
-/// A page ends after this many customers, or with the customer that brings it to this many counters.
+/// A page of closing a month ends after this many customers, or once their usage counters reach `PAGE_COUNTERS`.
 const PAGE_CUSTOMERS: usize = 128;
 const PAGE_COUNTERS: usize = 8_192;
 
-/// Does one page of the work that a counted cut causes. Returns `None` while there is more.
+/// Does one page of closing the months that are due at a counted cut. Returns `None` while work remains, and the
+/// ledger's state once no month is due.
 pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken> {
     let mut ledger = Ledger::read(tx.records)?;
     let month = ledger.last_closed().map_or(at.open, |closed| closed.next().max(at.open));
@@ -35,7 +36,8 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken>
     let book = PriceBook::read(tx.records, if mutant!(ClosingReadsNewestObjects) { NOW } else { at.height })?;
     let (customers, mut counters) = (billable(tx.records, &[month], ledger.cursor.as_deref(), PAGE_CUSTOMERS)?, 0);
     let cut = audit::cut(tx.records, at.cut)?.ok_or_else(|| Broken(format!("cut {} is gone", at.cut)))?;
-    // A renewed cloud closes old months again, and must write the bytes that the others wrote then.
+    // Use the register rules that applied at this cut, not the latest. A renewed cloud closes old months again, and
+    // must write the same bytes as the others did then.
     let rules = register::rules_of(tx.records, &cut.change)?;
     if customers.is_empty() {
         ledger.close(month, at.cut);
@@ -72,20 +74,22 @@ pub(crate) fn on_cut(tx: &mut Tx<'_>, at: &At) -> Result<Option<Closed>, Broken>
     Ok(None)
 }
 
-/// Before rules 9, and beyond the canonical parser's limit of values, the members are in the order of their struct.
+/// Encodes a ledger row as canonical JSON (RFC 8785). Before register rules 9, or if the row has too many values for
+/// the canonical parser, the members stay in struct order (PROTOCOL.md section 22, "Invoices").
 fn row(value: &impl Serialize, rules: u32) -> Vec<u8> {
     let json = serde_json::to_vec(value).expect("invoices are plain JSON");
     if rules < CORRECTIONS_SINCE { json } else { canonicalise(&json).unwrap_or(json) }
 }
 
-/// Deletes up to `limit` rows of each table, after a rollback of the register. Returns whether none is left.
+/// Deletes up to `limit` rows of each invoicing table, after a rollback of the register. Returns whether the tables are
+/// now empty.
 pub(crate) fn clear(records: &mut dyn RecordsMut, limit: usize) -> Result<bool, Broken> {
     let deleted = ACCOUNTS.remove_range(records, &[], &[u8::MAX], limit)?;
     Ok(ledger::clear(records, limit)? && deleted < limit)
 }
 
-/// The key for a customer's salts. It comes from the random nonce of the change that first declared the customer, which every
-/// cloud holds and only administrators can read.
+/// The key from which the salts of a customer's ledger rows are derived. It comes from the random nonce of the change
+/// that first declared the customer, which every cloud holds and only administrators can read.
 fn secret(tx: &Tx<'_>, customer: &str) -> Result<Hash, Broken> {
     let id = ObjectId::new(CUSTOMER, customer);
     let gone = || Broken(format!("the change that declared {id} is gone"));

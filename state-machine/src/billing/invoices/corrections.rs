@@ -1,5 +1,6 @@
-//! Usage of a month that an invoice has already charged for. That month is rated again, and the difference is billed. So the invoices
-//! always add up to rating the month once, and a credit never exceeds what was charged.
+//! Corrections: late usage for a month that was already invoiced. That month is rated again, and the difference is
+//! billed. The invoices therefore always add up to rating the month once, and a credit never exceeds the amount
+//! charged.
 
 use super::{Rater, closed};
 use crate::base::records::Broken;
@@ -7,16 +8,17 @@ use crate::billing::rating::{Allowances, Line, LineKind, Rated, Used};
 use crate::billing::{By, Dimensions, Money, Month, Quantity, counters};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What invoices have charged for one month and meter, with its successors. An included quantity is shared no wider than that.
+/// The lines that earlier invoices charged for one month and one meter, including the meters that replace it. Included
+/// quantities are shared only within such a group, so it can be rated again on its own.
 struct Invoiced {
-    /// The number of the first of them.
+    /// The number of the first invoice that charged these lines.
     number: String,
     lines: Vec<Line>,
 }
 
 impl Rater<'_> {
-    /// Takes the usage out of `usage` that corrects one of the `invoiced` months, and returns the differences for the invoice of
-    /// `month`. It stops once there are `max_lines`.
+    /// Removes from `usage` the late usage of months that were already invoiced, and returns the correction lines for
+    /// the invoice of `month`. It stops once there are `max_lines`.
     pub(super) fn correct(
         &self,
         invoiced: &[Month],
@@ -64,7 +66,8 @@ impl Rater<'_> {
     }
 }
 
-/// Lines with the same key charge the same price for the same thing.
+/// Identifies an invoice line across invoices. Lines with the same key charge the same price for the same kind of
+/// usage.
 type Key = (String, Dimensions, Option<String>, Money, Quantity, String, u64, u32);
 
 fn key(line: &Line) -> Key {
@@ -89,12 +92,14 @@ fn differences(rated: Vec<Line>, invoiced: &Invoiced, new: &[Used]) -> Vec<Line>
     let differs = |line: &Line| !line.quantity.is_zero() || !line.included.is_zero() || !line.amount.is_zero();
     let mut lines = Vec::from_iter(lines.into_values().filter(|line| line.events > 0 || differs(line)));
     for line in &mut lines {
-        // A line whose included quantity alone has changed keeps its days.
+        // Narrow the line's dates to the days of the late usage. A line without late usage, where only the included
+        // quantity changed, keeps its dates.
         let own = Vec::from_iter(days.get(&line.dimensions).into_iter().flat_map(|it| it.range(line.from..=line.to)));
         if let Some((from, to)) = own.first().zip(own.last()) {
             (line.from, line.to) = (**from, **to);
         }
-        // The tax of the invoice that it corrects is what the customer has paid.
+        // A correction uses the tax rate of the invoice that it corrects, because that is the rate that the customer
+        // paid.
         (line.corrects, line.tax_ppm) = (Some(invoiced.number.clone()), invoiced.lines[0].tax_ppm);
     }
     lines.sort_by_key(|line| line.from);

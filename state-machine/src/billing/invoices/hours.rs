@@ -1,4 +1,5 @@
-//! Service hours and SLA credits. Both come from the register, because probe counts differ between clouds.
+//! Service hours and SLA credits for invoices. Both are computed from the register and not from probe counts, which
+//! differ between clouds.
 
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
@@ -15,10 +16,11 @@ use crate::register;
 use std::collections::{BTreeMap, BTreeSet};
 
 const HOUR_MS: i128 = 3_600_000;
-/// Placements that one scan reads.
+/// The number of placements that one scan of the register reads.
 const PAGE: usize = 16;
 
-/// The hours of one month, up to `until`, in which a service was declared and placed while the customer named its tenant.
+/// A customer's billable service hours in one month up to `until`, by service and day. An hour counts while the service
+/// was declared and placed on devices, and its tenant belonged to the customer.
 pub(super) fn of(
     records: &dyn Records,
     height: u64,

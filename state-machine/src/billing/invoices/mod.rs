@@ -22,16 +22,16 @@ use crate::register;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The most priced lines of an invoice. Further usage goes on the next one.
+/// The maximum number of priced lines on an invoice. Further usage goes on the next invoice.
 pub const MAX_LINES: usize = 5_000;
 
-/// By customer.
+/// The state that is carried from one invoice to the next, keyed by customer.
 const ACCOUNTS: Table<Account> = Table::new(b'8');
 
-/// What closed months leave behind for a customer's next invoice.
+/// The state that closed months carry over to a customer's next invoice, such as unpriced usage and used allowances.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Account {
-    /// The months that have an invoice.
+    /// The closed months for which this customer has an invoice.
     invoiced: Vec<Month>,
     unpriced: Vec<Used>,
     allowances: Allowances,
@@ -39,8 +39,8 @@ struct Account {
 
 impl Record for Account {}
 
-/// The JSON of a closed invoice without its costs is a row of the ledger, so all versions must write the same bytes
-/// (docs/PROTOCOL.md, section 22).
+/// One customer's invoice for one month. Its JSON without the costs is a row of the ledger, so all software versions
+/// must write the same bytes (PROTOCOL.md section 22, "Invoices"), or the clouds' ledger roots would differ.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -52,7 +52,7 @@ pub struct Invoice {
     pub tenant: Option<TenantId>,
     pub currency: String,
     pub lines: Vec<Line>,
-    /// Not charged here. It goes on the first invoice for which it has a price.
+    /// Usage that this invoice does not charge. It is carried over to the first invoice on which it can be priced.
     pub unpriced: Vec<Unpriced>,
     /// The sum of the lines, without tax.
     pub total: Money,
@@ -61,7 +61,8 @@ pub struct Invoice {
     pub cut: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_at: Option<WallMillis>,
-    /// A closed invoice has these two if it has a seller. It is issued on the day on which it closes.
+    /// The invoice number and the due date, which a closed invoice has if a seller is declared. The date of issue is
+    /// the day on which the month closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_number: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,7 +73,7 @@ pub struct Invoice {
     pub buyer: Option<Party>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taxes: Vec<Tax>,
-    /// The total with the taxes, if there are any.
+    /// The total including taxes, or `None` if the invoice has no taxes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gross: Option<Money>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,23 +83,24 @@ pub struct Invoice {
 }
 
 impl Invoice {
-    /// The running number or, without one, a name such as `acme-2026-11`.
+    /// The invoice's running number or, without one, a name such as `acme-2026-11`.
     pub fn number(&self) -> String {
         self.running_number.clone().unwrap_or_else(|| format!("{}-{}", self.customer, self.month))
     }
 
-    /// What the customer pays. It is negative on a credit note.
+    /// The amount that the customer must pay, including taxes. It is negative on a credit note.
     pub fn payable(&self) -> Money {
         self.gross.unwrap_or(self.total)
     }
 
-    /// Reads the ledger row that a bundle proves.
+    /// Parses an invoice from its ledger row, such as the row in a verified bundle.
     pub fn from_row(row: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(row).map_err(|error| format!("the ledger row is not an invoice: {error}"))
     }
 }
 
-/// A customer's usage and service hours in one month, by each event's own time, whichever invoice it is on.
+/// Rates a customer's usage and service hours of one month. Usage is selected by each event's own time, regardless of
+/// which invoice charges it.
 pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Rated, Broken> {
     let mut usage = Vec::from_iter(counters(records, By::EventMonth, month, customer)?.into_iter().map(Used::from));
     usage.extend(hours::of(records, book.height(), customer, month, progress(records)?.time)?);
@@ -108,14 +110,16 @@ pub fn usage(records: &dyn Records, book: &PriceBook, customer: &str, month: Mon
 /// The invoice of a month that is still open, as it would be if the month closed now.
 pub fn draft(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Invoice, Broken> {
     let (progress, mut account) = (progress(records)?, account(records, customer)?);
-    // In the first days of a month two months are open, and only the earlier one takes over unpriced usage.
+    // In the first days of a month two months are open. Unpriced usage from closed months goes only on the earlier
+    // one's invoice.
     if progress.open.is_some_and(|open| open < month) {
         account.unpriced.clear();
     }
     Ok(Rater::new(records, book, customer)?.prepare(month, progress.time, &mut account)?.0)
 }
 
-/// What the usage on a draft would be charged once all declared prices and terms have started.
+/// The amount that an open month's usage would be charged under the prices and terms that apply once all scheduled
+/// changes have started.
 pub fn at_future_terms(records: &dyn Records, book: &PriceBook, customer: &str, month: Month) -> Result<Money, Broken> {
     let usage = Vec::from_iter(counters(records, By::InvoiceMonth, month, customer)?.into_iter().map(Used::from));
     let rater = Rater { priced_on: Some(Day::of(WallMillis(u64::MAX))), ..Rater::new(records, book, customer)? };
@@ -151,7 +155,7 @@ pub fn customers(
     Ok(names.into_iter().take(limit).collect())
 }
 
-/// The first `limit` names after `after` that may have something to be charged for in one of these open months.
+/// The first `limit` customers after `after` that may need an invoice for one of these open months.
 pub fn billable(
     records: &dyn Records,
     months: &[Month],
@@ -167,12 +171,14 @@ pub fn billable(
     Ok(names.into_iter().take(limit).collect())
 }
 
-/// A customer's spec at the end of a month; or else its last one before that; or else its first one.
+/// A customer's spec as of the end of a month. If the customer did not exist then, returns its last earlier spec, or
+/// else its first one.
 pub fn spec_in(records: &dyn Records, customer: &str, month: Month) -> Result<Option<CustomerSpec>, Broken> {
     Ok(history(records, customer, NOW)?.in_month(month).cloned())
 }
 
-/// Includes deleted customers, whose last days may not be invoiced yet.
+/// The first `limit` declared customers after `after`. Deleted ones are included, because their last days may not be
+/// invoiced yet.
 fn declared(records: &dyn Records, after: Option<&str>, limit: usize) -> Result<BTreeSet<String>, Broken> {
     let after = after.map(|name| ObjectId::new(CUSTOMER, name));
     Ok(register::objects(records, Some(CUSTOMER), after.as_ref(), limit)?.into_iter().map(|(id, _)| id.name).collect())
@@ -186,7 +192,7 @@ fn history(records: &dyn Records, customer: &str, height: u64) -> Result<History
     History::read(records, &ObjectId::new(CUSTOMER, customer), height)
 }
 
-/// Rates one customer's usage, with the objects at the book's height.
+/// Rates one customer's usage, reading the register as of the same height as the price book.
 struct Rater<'a> {
     records: &'a dyn Records,
     book: &'a PriceBook,
@@ -219,7 +225,8 @@ impl<'a> Rater<'a> {
         })
     }
 
-    /// Rates all that belongs on a month's invoice, and updates the account. Also returns how many counters that was.
+    /// Builds the customer's invoice for a month, and updates the state that `account` carries over. Also returns the
+    /// number of usage items processed, which callers use to limit a page.
     fn prepare(&self, month: Month, until: WallMillis, account: &mut Account) -> Result<(Invoice, usize), Broken> {
         let mut usage = std::mem::take(&mut account.unpriced);
         usage.extend(counters(self.records, By::InvoiceMonth, month, self.name)?.into_iter().map(Used::from));

@@ -1,4 +1,5 @@
-//! Makes an invoice fit to be sent: the fee and manual lines, tax, the parties, the running number and the due date.
+//! Completes an invoice for sending: adds the fee and manual lines, tax, the parties, the running number and the due
+//! date.
 
 use super::{Invoice, Rater, closed};
 use crate::base::ids::Hash;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 
 const DUE_DAYS: u32 = 30;
 
-/// The tax on the lines that have one rate, and correct the same invoice or none.
+/// The tax on one group of invoice lines: those with the same tax rate that correct the same earlier invoice, or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -23,8 +24,9 @@ pub struct Tax {
 }
 
 impl Rater<'_> {
-    /// The fee and the tax are those of the month's last day. The parties and manual lines are the newest, so that they can be
-    /// corrected until the month closes.
+    /// Adds the monthly fee, manual lines, tax rate and parties to an invoice. The fee and the tax rate are those of
+    /// the month's last day. The parties and manual lines come from the newest spec, so that they can be corrected
+    /// until the month closes.
     pub(super) fn complete(&self, invoice: &mut Invoice) {
         let (settings, month) = (self.book.settings(), invoice.month);
         (invoice.seller, invoice.note) = (settings.seller.clone(), settings.note.clone());
@@ -42,8 +44,8 @@ impl Rater<'_> {
         (invoice.buyer, invoice.tax_note) = (newest.buyer.clone(), terms.tax_note.clone());
     }
 
-    /// Each tax is rounded once, half to even. That of a correction is the difference to the tax on what remains of the corrected
-    /// invoice, so that several credits together return no more than was paid.
+    /// Computes an invoice's taxes, each rounded once, half to even. A correction's tax is the change in the tax on the
+    /// corrected invoice's remaining net amount, so that several credits together never refund more tax than was paid.
     pub(super) fn taxes(&self, lines: &[Line], invoiced: &[Month]) -> Result<Vec<Tax>, Broken> {
         let (mut nets, mut earlier) = (Nets::new(), Nets::new());
         add_nets(&mut nets, lines, None);
@@ -63,7 +65,7 @@ impl Rater<'_> {
     }
 }
 
-/// Sums of lines, by tax rate and by the invoice that they belong to.
+/// Sums of net line amounts, keyed by tax rate and by the number of the invoice that the lines belong to or correct.
 type Nets = BTreeMap<(u32, Option<String>), i128>;
 
 fn add_nets(nets: &mut Nets, lines: &[Line], own: Option<String>) {
@@ -73,8 +75,9 @@ fn add_nets(nets: &mut Nets, lines: &[Line], own: Option<String>) {
 }
 
 impl Invoice {
-    /// Numbers a closing invoice by its place in the ledger, so there are no gaps. After a restore from a backup, a month may close a
-    /// second time with other invoices. The hash of the closing link keeps their numbers apart.
+    /// Gives a closing invoice its number and due date. The number counts ledger positions, so it has no gaps. It ends
+    /// in the closing link's hash, because after a restore from a backup a month may close again with different
+    /// invoices.
     pub(super) fn issue(&mut self, settings: &BillingSpec, place: u64, link: &Hash, day: Day) {
         if self.seller.is_some() {
             let prefix = settings.number_prefix.as_deref().unwrap_or_default();

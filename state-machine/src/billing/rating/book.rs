@@ -12,7 +12,7 @@ use crate::domains::services::{Standard, TierDefinition, kind::TIER};
 use crate::register;
 use std::collections::BTreeMap;
 
-/// A meter, and the first dimension that a price matches.
+/// The key under which price entries are indexed: their meter, and the first dimension name and value that they match.
 type Index = (String, Option<(String, String)>);
 
 #[derive(Debug, Clone)]
@@ -20,16 +20,17 @@ pub struct PriceBook {
     height: u64,
     prices: BTreeMap<Index, Vec<(String, PriceSpec)>>,
     settings: BillingSpec,
-    /// On which days there were settings, and the multipliers of each day.
+    /// Two histories of the billing settings. `past_settings` says on which days the object existed, and `multipliers`
+    /// which tier multipliers applied on each day.
     past_settings: History<BillingSpec>,
     multipliers: History<BillingSpec>,
-    /// The same two for each custom tier.
+    /// Two histories of each custom tier: the days on which it existed, and the terms that applied on each day.
     tiers: BTreeMap<String, (History<TierDefinition>, History<TierDefinition>)>,
     originals: BTreeMap<String, String>,
 }
 
 impl PriceBook {
-    /// A book that needs no cluster. Its multipliers hold on all days.
+    /// Builds a price book from specs, without reading the register. Its multipliers apply to all days.
     pub fn new(named: impl IntoIterator<Item = (String, PriceSpec)>, settings: BillingSpec) -> Self {
         let mut prices = BTreeMap::<Index, Vec<_>>::new();
         for (name, spec) in named {
@@ -54,7 +55,7 @@ impl PriceBook {
         self
     }
 
-    /// The book at a height of the register. It reads all prices, so use one book for many customers.
+    /// Reads the price book as of a register height. This loads all prices, so reuse one book for many customers.
     pub fn read(records: &dyn Records, height: u64) -> Result<Self, Broken> {
         let mut book = Self::new(specs_at(records, PRICE, None, usize::MAX, height)?, settings(records, height)?);
         (book.height, book.originals) = (height, originals(records)?);
@@ -76,12 +77,14 @@ impl PriceBook {
         &self.settings
     }
 
-    /// The first of the meters that this one continues, or itself. Meters with the same original share a customer's terms.
+    /// The first meter in this meter's chain of replacements, which may be the meter itself. Meters with the same
+    /// original share a customer's terms.
     pub(crate) fn original<'a>(&'a self, meter: &'a str) -> &'a str {
         self.originals.get(meter).map_or(meter, String::as_str)
     }
 
-    /// A customer's term for a meter, or else for one that it replaces or is replaced by.
+    /// Looks up a customer's per-meter setting, such as an included quantity. If the meter has none, uses that of a
+    /// meter in the same chain of replacements.
     pub(crate) fn term<'a, T>(&self, terms: &'a BTreeMap<String, T>, meter: &str) -> Option<&'a T> {
         let is_related = |(name, _): &(&String, &T)| self.original(name) == self.original(meter);
         terms.get(meter).or_else(|| terms.iter().find(is_related).map(|(_, term)| term))
@@ -97,12 +100,12 @@ impl PriceBook {
         })
     }
 
-    /// The entry that gives this usage its selling price, and its name.
+    /// The name and spec of the price entry that sets the selling price of this usage on this day.
     pub fn price(&self, meter: &str, dimensions: &Dimensions, day: Day) -> Option<(&str, &PriceSpec)> {
         self.best(meter, dimensions, |spec| spec.price.is_some() && spec.applies(dimensions, day))
     }
 
-    /// The entry that gives this usage its cost, and its name.
+    /// The name and spec of the price entry that sets the provider cost of this usage on this day.
     pub fn cost(&self, meter: &str, dimensions: &Dimensions, day: Day) -> Option<(&str, &PriceSpec)> {
         self.best(meter, dimensions, |spec| spec.cost.is_some() && spec.applies(dimensions, day))
     }

@@ -1,4 +1,5 @@
-//! What an object said on a past day. Versions carry the time of their link, so all clouds get the same answer.
+//! Looks up an object's spec on a past day. Each version carries the time of its register link, so all clouds get the
+//! same answer.
 
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
@@ -9,7 +10,8 @@ use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
-/// An object's spec from each day on. The last version of a day counts for that whole day, and a deletion from the next day on.
+/// An object's specs, keyed by the day from which each applies. The last version of a day applies to that whole day,
+/// and a deletion from the next day on.
 #[derive(Debug, Clone)]
 pub(crate) struct History<T>(BTreeMap<Day, Option<T>>);
 
@@ -32,9 +34,10 @@ impl<T: DeserializeOwned> History<T> {
         Ok(Self(days))
     }
 
-    /// Like [`History::read`], for the fields that price usage. Usage is counted by day, so a change starts on the next day, and
-    /// reprices no hour before it, unless `asked` finds a day in it that no closed invoice covers. Before rules 9 it started on its own day. The first version
-    /// also covers the days before it.
+    /// Like [`History::read`], but for the fields that price usage. Usage is counted by day, so a change starts on the
+    /// next day and does not reprice earlier hours. A spec may request another start day, which `asked` extracts, if no
+    /// closed invoice covers it. Before register rules 9, a change started on its own day. The first version also
+    /// covers all earlier days.
     pub fn of_terms(
         records: &dyn Records,
         id: &ObjectId,
@@ -42,7 +45,8 @@ impl<T: DeserializeOwned> History<T> {
         asked: fn(&T) -> Option<Day>,
     ) -> Result<Self, Broken> {
         let newest = register::object_at(records, id, height)?.map_or(0, |object| object.version);
-        // The day of its latest creation, and the first day that this creation covers.
+        // `created` is the day on which the object was last created, and `earliest` is the first day that its terms may
+        // cover.
         let (mut created, mut earliest) = (None, Day(0));
         let (mut days, mut deleted, mut first_month) = (BTreeMap::new(), None, Month(0));
         for number in 1..=newest {
@@ -73,28 +77,29 @@ impl<T: DeserializeOwned> History<T> {
         self.0.range(..=day).next_back()?.1.as_ref()
     }
 
-    /// The first day from `day` on on which the object exists, and its spec then.
+    /// The first day, `day` or later, on which the object exists, and its spec on that day.
     pub fn on_or_after(&self, day: Day) -> Option<(Day, &T)> {
         let later = || self.0.range(day..).find_map(|(day, spec)| Some((*day, spec.as_ref()?)));
         self.on(day).map(|spec| (day, spec)).or_else(later)
     }
 
-    /// The spec on that day; or else the last one before it; or else the first one after it.
+    /// The object's spec on a day. If the object did not exist then, returns its last earlier spec, or else its first
+    /// later one.
     pub fn nearest(&self, day: Day) -> Option<&T> {
         let earlier = self.0.range(..=day).rev().find_map(|(_, spec)| spec.as_ref());
         earlier.or_else(|| Some(self.on_or_after(day)?.1))
     }
 
-    /// The spec that is nearest to the month's last day.
+    /// The object's spec on a month's last day, with the same fallbacks as `nearest`.
     pub fn in_month(&self, month: Month) -> Option<&T> {
         self.nearest(Day(month.next().first_day().0 - 1))
     }
 }
 
-/// A period, without its end.
+/// A half-open time interval: its end is excluded.
 pub(crate) type Span = std::ops::Range<WallMillis>;
 
-/// The specs that an object had within a period, each with the time for which it had it.
+/// The specs that an object had within a period, newest first, each with the interval in which it applied.
 pub(crate) fn spans<T: DeserializeOwned>(
     records: &dyn Records,
     id: &ObjectId,
@@ -114,7 +119,7 @@ pub(crate) fn spans<T: DeserializeOwned>(
     Ok(found)
 }
 
-/// The last version up to `newest` that is older than `time`.
+/// Binary search for an object's last version, up to number `newest`, that was written before `time`.
 fn last_before(records: &dyn Records, id: &ObjectId, newest: u64, time: WallMillis) -> Result<Option<Object>, Broken> {
     let (mut found, mut low, mut high) = (None, 1, newest + 1);
     while low < high {

@@ -1,4 +1,5 @@
-//! Rating: turns counted usage and prices into the lines of an invoice or a report. Usage that cannot be priced is returned as such.
+//! Rating: turns counted usage and prices into the lines of an invoice or a report. Usage that cannot be priced is
+//! returned separately, with the reason.
 
 mod book;
 mod history;
@@ -13,7 +14,7 @@ use super::{Counter, Day, Dimensions, Money, Quantity, mul_div};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The meter that the line of an SLA credit names.
+/// The pseudo meter name on the invoice line of an SLA credit.
 pub const SLA_CREDIT: &str = "sla-credit";
 pub(super) const MILLION: u32 = 1_000_000;
 
@@ -47,15 +48,17 @@ pub enum LineKind {
     #[default]
     Usage,
     ServiceHours,
-    /// Its quantity is the percentage that is credited, and its unit price the negated amount of the service's hours.
+    /// An SLA credit. The line's quantity is the credited percentage, and its unit price is the negated amount charged
+    /// for the service's hours.
     Credit,
     /// The customer's monthly fee.
     Fee,
-    /// One of the customer's `charges`.
+    /// A manual line, from the `charges` in the customer's spec.
     Manual,
 }
 
-/// Usage of one month that has the same meter, dimensions and price.
+/// One line of an invoice or report. A usage line sums the usage of one month that has the same meter, dimensions and
+/// price.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -70,37 +73,38 @@ pub struct Line {
     pub events: u64,
     /// The free part of the quantity.
     pub included: Quantity,
-    /// `None` for the customer's own overage price, and for a credit.
+    /// The name of the `price` object that rated this line. It is `None` if none did, as for an overage price or a
+    /// credit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_name: Option<String>,
     pub unit_price: Money,
     pub per: Quantity,
     pub tier: String,
     pub multiplier_ppm: u64,
-    /// The factor of the customer's price adjustments.
+    /// The customer's price factor from its `adjustment` object, in millionths.
     pub factor_ppm: u32,
-    /// (quantity − included) × unit price ÷ per × multiplier × factor.
+    /// The amount before rounding to the currency: (quantity − included) × unit price ÷ per × multiplier × factor.
     pub exact: Money,
-    /// The same, rounded to the currency's minor unit.
+    /// The billed amount: the exact amount, rounded to the currency's minor unit.
     pub amount: Money,
     /// The text of a manual line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// The number of the invoice that first charged this month's usage of the meter. The line is then the difference between rating
-    /// that month again and what was invoiced for it.
+    /// Set on a correction: the number of the invoice that first charged this month's usage of the meter. The line is
+    /// then the difference between rating that month again and the amounts already invoiced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub corrects: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tax_ppm: Option<u32>,
-    /// This field and the following ones are not for customers.
+    /// The provider that served the usage. This field and the following ones are hidden from customers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Not rounded. `None` if none of the line's days has a cost.
+    /// The unrounded provider cost of this line's usage, or `None` if no cost is known for any of its days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<Money>,
-    /// At least one of the line's days has no cost.
+    /// Whether the provider cost is unknown for at least one of the line's days.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cost_missing: bool,
 }
@@ -116,7 +120,7 @@ pub(super) struct LineCost {
 }
 
 impl Line {
-    /// Removes what customers must not see.
+    /// Removes the provider, region and cost from this line, because customers must not see them.
     pub fn hide_cost(&mut self) {
         self.replace_cost(LineCost::default());
     }
@@ -147,7 +151,8 @@ pub struct Unpriced {
 }
 
 impl Unpriced {
-    /// Whether a price would charge anything. Usage that corrections cancelled is still carried, but needs nobody's attention.
+    /// Whether this usage would be charged if it had a price. Usage that corrections cancelled to zero is still carried
+    /// over, but needs no action.
     pub fn is_outstanding(&self) -> bool {
         !self.quantity.is_zero()
     }
@@ -161,7 +166,7 @@ pub enum Reason {
     NoCustomer,
     Overflow,
     TooManyLines,
-    /// Corrections exceed the month's usage at that price.
+    /// Negative corrections exceed the month's usage at that price.
     ExcessCredit,
 }
 
@@ -183,19 +188,19 @@ impl fmt::Display for Reason {
 pub struct Rated {
     pub lines: Vec<Line>,
     pub unpriced: Vec<Unpriced>,
-    /// An event that two meters count is counted twice.
+    /// The number of events in the lines. An event that two meters read is counted twice.
     pub events: u64,
     /// The sum of the rounded lines, without credits.
     pub revenue: Money,
     /// SLA credits, as a positive amount.
     pub credits: Money,
     pub cost: Money,
-    /// The unpriced usage, day by day.
+    /// The unpriced usage by day, in the form that is carried over to the next invoice.
     pub(super) left: Vec<Used>,
 }
 
 impl Rated {
-    /// (revenue − cost − credits) ÷ revenue in parts per million; `None` without revenue.
+    /// The margin, (revenue − cost − credits) ÷ revenue, in parts per million. Returns `None` without revenue.
     pub fn margin_ppm(&self) -> Option<i64> {
         let profit = self.revenue.checked_sub(self.cost)?.checked_sub(self.credits)?;
         mul_div(profit.0, MILLION.into(), self.revenue.0.max(0))?.try_into().ok()

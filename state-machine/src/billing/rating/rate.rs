@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 const MAX_AMOUNT: u128 = 10_u128.pow(30);
 const THOUSAND: u32 = 1_000;
 
-/// How much of each month and meter has been set against an included quantity.
+/// The quantity already counted against a customer's included (free) quantity, by month and meter.
 pub(crate) type Allowances = BTreeMap<(Month, String), Quantity>;
 
-/// What applies to one customer.
+/// The prices, terms and options with which one customer's usage is rated.
 pub(crate) struct Terms<'a> {
     pub book: &'a PriceBook,
     pub customer: &'a History<CustomerSpec>,
@@ -26,11 +26,12 @@ pub(crate) struct Terms<'a> {
     pub factors: &'a Factors,
     /// SLA credits in percent, by month and service.
     pub credits: &'a BTreeMap<(Month, String), u8>,
-    /// Usage that would need more lines stays unpriced.
+    /// The maximum number of lines. Usage that would need more stays unpriced.
     pub max_lines: usize,
-    /// A line with a negative quantity stays unpriced.
+    /// If set, a line whose total quantity is negative stays unpriced, so that it cannot credit more than was charged.
     pub bounds_credits: bool,
-    /// Prices all usage as on this day. Its own days still decide which lines get the included quantity.
+    /// If set, all usage is priced as if it had happened on this day. The real days still decide which lines get the
+    /// included quantity.
     pub priced_on: Option<Day>,
 }
 
@@ -39,7 +40,7 @@ pub fn rate(book: &PriceBook, customer: &CustomerSpec, factors: &Factors, usage:
     rate_on(None, book, customer, factors, usage)
 }
 
-/// The same, with the prices and costs of one day.
+/// Like `rate`, but if `priced_on` is set, uses that day's prices and costs for all usage.
 pub(crate) fn rate_on(
     priced_on: Option<Day>,
     book: &PriceBook,
@@ -52,7 +53,8 @@ pub(crate) fn rate_on(
         .rate(usage, &mut Allowances::new())
 }
 
-/// What the usage of one line has in common. It leaves out the cost, so that an invoice does not show when a cost changed.
+/// The key by which usage is grouped into lines. It omits the cost, so that an invoice does not reveal when a cost
+/// changed.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key<'a> {
     month: Month,
@@ -103,14 +105,14 @@ impl Terms<'_> {
         rated
     }
 
-    /// The lines that have this in common share an included quantity.
+    /// A line's month and original meter. Lines for which both are equal share one included quantity.
     fn allowance<'a>(&'a self, key: &Key<'a>) -> (Month, &'a str) {
         (key.month, self.book.original(key.meter))
     }
 
     fn key<'a>(&'a self, used: &'a Used) -> Result<Key<'a>, Reason> {
         let (Used { meter, dimensions, .. }, day) = (used, &self.priced_on.unwrap_or(used.day));
-        // Usage from before the customer was declared gets the terms of its first day.
+        // Usage from before the customer was declared is rated under the terms of the customer's first day.
         let (terms_day, _) = self.customer.on_or_after(*day).ok_or(Reason::NoCustomer)?;
         let customer = self.terms.on(*day).ok_or(Reason::NoCustomer)?;
         let is_hours = meter == SERVICE_HOURS;
@@ -128,14 +130,16 @@ impl Terms<'_> {
         Ok(Key { month, meter, dimensions, price_name, unit_price, per, tier, multiplier_milli, factor_ppm })
     }
 
-    /// `None` on overflow, which leaves the allowances as they were.
+    /// Prices one group of usage as a line, and counts it against the included quantity. On overflow, returns `None`
+    /// and leaves `allowances` unchanged.
     fn line(&self, key: &Key<'_>, days: &[&Used], allowances: &mut Allowances) -> Option<Line> {
         let quantity = days.iter().try_fold(Quantity::ZERO, |sum, used| sum.checked_add(used.quantity))?;
         let free = self.book.term(&self.customer.in_month(key.month)?.included, key.meter).copied().unwrap_or_default();
         let allowance = (key.month, self.book.original(key.meter).to_owned());
         let before = allowances.get(&allowance).copied().unwrap_or_default();
         let after = before.checked_add(quantity)?;
-        // A correction takes back what was charged before it takes back what was free.
+        // The included quantity is used up first, so a negative correction reduces the charged usage before the free
+        // usage.
         let free_of = |total: Quantity| total.min(free).max(Quantity::ZERO);
         let mut line = Line {
             kind: if key.meter == SERVICE_HOURS { LineKind::ServiceHours } else { LineKind::Usage },
@@ -162,7 +166,8 @@ impl Terms<'_> {
         Some(line)
     }
 
-    /// A cost that overflows counts as missing: it must not keep usage off an invoice.
+    /// Adds the provider, region and cost to a line. A cost that overflows counts as missing, because it must not keep
+    /// the usage off the invoice.
     fn add_cost(&self, line: &mut Line, days: &[&Used]) {
         let mut quantities = BTreeMap::<&str, (&PriceSpec, Option<Quantity>)>::new();
         for used in days {
@@ -212,14 +217,16 @@ fn is_negative(days: &[&Used]) -> bool {
     days.iter().fold(0_i128, |sum, used| sum.saturating_add(used.quantity.0)) < 0
 }
 
-/// A line's exact amount and its rounded one. Both are rounded from the true quotient, so nothing is rounded twice.
+/// Computes a line's amount to 12 decimals, and rounded to the currency's minor unit. Both are rounded from the true
+/// quotient, so nothing is rounded twice (PROTOCOL.md section 22, "Invoices").
 fn amounts(line: &Line, decimals: u32) -> Option<(Money, Money)> {
     let charged = line.quantity.checked_sub(line.included)?.0;
     let scale = i128::from(line.multiplier_ppm / u64::from(THOUSAND)) * i128::from(line.factor_ppm);
     let (price, per) = (line.unit_price.0.checked_mul(scale)?, line.per.0.checked_mul((THOUSAND * MILLION).into())?);
     let (quotient, remainder) = mul_div_rem(charged, price, per).filter(|it| it.0.unsigned_abs() <= MAX_AMOUNT)?;
     let step = 10_i128.pow(Money::DECIMALS - decimals);
-    // Any remainder moves the value off a tie, and half a unit is too little to move it past one.
+    // A truncated quotient can look like a rounding tie when the true value is not. Adding half a unit in the
+    // remainder's direction breaks such a tie, and is too small to cross a real one.
     let nudge = if mutant!(InvoiceRoundsHalfUp) { quotient.signum() } else { remainder.signum() };
     let exact = mul_div(charged, price, per)?;
     let doubled = if mutant!(InvoiceRoundedTwice) { 2 * exact } else { 2 * quotient + nudge };
