@@ -1,16 +1,17 @@
-//! From a change in latency to an SLA credit. A tier allows 5 % of requests to miss its target. Exceeding that budget earns a credit
-//! of 10 %, and ten times the budget, which is half of all requests, earns 25 % (`domains/services/compliance.rs`).
+//! Estimates the SLA credit that a change in latency causes. A tier allows 5 % of requests to miss its target.
+//! Exceeding that budget earns a credit of 10 %, and ten times the budget, which is half of all requests, earns 25 %
+//! (`domains/services/compliance.rs`).
 
 use super::{Change, Item, ScenarioSpec, Totals};
 
 /// The assumed ratio of the p95 latency to the median.
 pub const TAIL_RATIO: u32 = 2;
 
-/// The latency behind one invoice line.
+/// The latency of the usage on one invoice line, with a scenario's change to it and the tier's target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Latency {
-    /// Before the change.
+    /// The p95 latency before the scenario's change.
     pub p95_ms: u32,
     pub source: Source,
     pub change: Change,
@@ -23,7 +24,7 @@ pub struct Latency {
 pub enum Source {
     Measured,
     Stated,
-    /// Unknown, so taken to be exactly the target: the worst case that still complies.
+    /// The latency is unknown, so it is assumed to equal the target: the worst case that still meets the SLA.
     Assumed,
 }
 
@@ -34,8 +35,8 @@ impl Source {
 }
 
 impl Totals {
-    /// `None` unless the scenario changes the latency in the region of the customer or of the item. If it changes both, the larger
-    /// change counts.
+    /// An item's latency under a scenario. Returns `None` unless the customer has a target, and the scenario changes
+    /// the latency in the customer's or the item's region. If it changes both, the larger change counts.
     pub fn latency(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
         let regions = [self.region.as_deref(), item.region.as_deref()];
         let known = regions.into_iter().flatten().filter_map(|region| scenario.latency_change(Some(region)));
@@ -43,7 +44,7 @@ impl Totals {
         Some(Latency { change, ..self.latency_before(item, scenario)? })
     }
 
-    /// The latency without any change. `None` if the customer has no target.
+    /// An item's latency before the scenario's change, or `None` if the customer has no latency target.
     pub fn latency_before(&self, item: &Item, scenario: &ScenarioSpec) -> Option<Latency> {
         let target_ms = self.target_ms?;
         let stated = |region: Option<&str>| scenario.stated_p95_ms(&self.name, region);
@@ -59,17 +60,17 @@ impl Totals {
 }
 
 impl Latency {
-    /// The p95 after the change. It is rounded up, so that it exceeds the target exactly if the target is missed.
+    /// The p95 latency after the change. It is rounded up, so that rounding cannot hide a missed target.
     pub fn after_ms(&self) -> u64 {
         (u64::from(self.p95_ms) * self.change.factor_ppm().unsigned_abs()).div_ceil(1_000_000)
     }
 
-    /// The share of revenue that is owed after the change.
+    /// The SLA credit owed after the latency change, in millionths of the revenue.
     pub fn credit_ppm(&self) -> u32 {
         self.credit_ppm_at(self.after_ms())
     }
 
-    /// The share of revenue that is owed at this p95.
+    /// The SLA credit owed at this p95 latency, in millionths of the revenue.
     pub fn credit_ppm_at(&self, p95_ms: u64) -> u32 {
         let target_ms = u64::from(self.target_ms);
         if p95_ms > target_ms * u64::from(TAIL_RATIO) {

@@ -1,5 +1,6 @@
-//! Cost, revenue, penalty and margin of a customer's month, as it was and under a scenario. The arithmetic is exact and uses no
-//! randomness, so the optimizer on every cloud and `tercet economics simulate` get the same digits.
+//! Computes the cost, revenue, penalty and margin of a customer's month, both actual and under a what-if scenario. The
+//! arithmetic is exact and uses no randomness, so the optimizer on every cloud and `tercet economics simulate` get the
+//! same digits.
 
 mod latency;
 mod scenario;
@@ -10,40 +11,40 @@ pub use scenario::{ALL, Change, MAX_SCENARIOS, MAX_SELECTORS, SCENARIO, Scenario
 use super::money::{Money, mul_div, mul_div_rem};
 use super::rating::{Line, LineKind};
 
-/// A margin below this is too thin.
+/// The lowest acceptable profit margin, 35 %, in parts per million.
 pub const MARGIN_FLOOR_PPM: i64 = 350_000;
 
 const MILLION: i128 = 1_000_000;
 
-/// One customer's month.
+/// The figures of one customer's month, to which a scenario is applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
     pub name: String,
     pub region: Option<String>,
-    /// The lines of its invoice, without SLA credits.
+    /// The lines of the customer's invoice, without SLA credits.
     pub items: Vec<Item>,
-    /// The SLA credits that it is already owed, as a positive amount.
+    /// The SLA credits that the customer is already owed, as a positive amount.
     pub credit: Money,
-    /// The p95 latency that its tier promises. Without one, latency costs nothing.
+    /// The p95 latency that the customer's tier promises. Without a target, latency causes no penalty.
     pub target_ms: Option<u32>,
     /// The measured p95 latency.
     pub p95_ms: Option<u32>,
-    /// The decimals of the currency, to which a penalty is rounded.
+    /// The number of decimals of the currency's minor unit, to which a penalty is rounded.
     pub decimals: u32,
 }
 
-/// One invoice line.
+/// The cost and revenue of one invoice line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Item {
-    /// The name of the price that rated it.
+    /// The name of the `price` object that rated this line.
     pub price: String,
     pub provider: Option<String>,
     pub region: Option<String>,
-    /// Not rounded.
+    /// The provider cost of this line, not rounded.
     pub cost: Money,
-    /// Rounded, as it is billed.
+    /// The amount billed for this line, rounded as on the invoice.
     pub revenue: Money,
 }
 
@@ -61,12 +62,13 @@ impl Totals {
         Self { name, region: None, items, credit, target_ms: None, p95_ms: None, decimals: 2 }
     }
 
-    /// `None` on overflow.
+    /// The month's outcome without any scenario, or `None` on overflow.
     pub fn baseline(&self) -> Option<Outcome> {
         self.under(&ScenarioSpec::default())
     }
 
-    /// `None` on overflow. Penalties do not add up: as with SLA credits, the worst one counts.
+    /// The month's outcome under a scenario, or `None` on overflow. Penalties do not add up: as with SLA credits, only
+    /// the largest counts.
     pub fn under(&self, scenario: &ScenarioSpec) -> Option<Outcome> {
         // Cost and penalty are summed in millionths, so that each is rounded once.
         let (mut cost, mut revenue, mut penalty) = (0_i128, 0_i128, 0_i128);
@@ -89,7 +91,7 @@ impl Item {
         Self { cost, revenue, ..Self::default() }
     }
 
-    /// The items of rated usage. SLA credits are left out, because they count as a penalty.
+    /// Converts rated lines to items. SLA credits are left out, because they count as a penalty.
     pub fn of(lines: &[Line]) -> Vec<Self> {
         let item = |line: &Line| Self {
             price: line.price_name.clone().unwrap_or_default(),
@@ -112,12 +114,12 @@ impl Outcome {
         Some(Self::new(cost, revenue, self.penalty.checked_add(other.penalty)?))
     }
 
-    /// Revenue − cost − penalty. `None` on overflow.
+    /// The profit, revenue − cost − penalty, or `None` on overflow.
     pub fn profit(&self) -> Option<Money> {
         self.revenue.checked_sub(self.cost)?.checked_sub(self.penalty)
     }
 
-    /// Profit ÷ revenue, rounded half to even. There is no margin without revenue.
+    /// The margin, profit ÷ revenue, in parts per million and rounded half to even. Returns `None` without revenue.
     pub fn margin_ppm(&self) -> Option<i64> {
         if self.revenue.0 <= 0 {
             return None;
@@ -125,13 +127,13 @@ impl Outcome {
         mul_div(self.profit()?.0, MILLION, self.revenue.0)?.try_into().ok()
     }
 
-    /// Without a margin, any loss is below the floor.
+    /// Whether the margin is below `floor_ppm`. Without revenue there is no margin, and any loss counts as below it.
     pub fn is_below(&self, floor_ppm: i64) -> bool {
         self.margin_ppm().map_or_else(|| self.profit().is_none_or(|profit| profit.0 < 0), |margin| margin < floor_ppm)
     }
 
-    /// The least factor on prices, in millionths, that reaches this margin while the penalty stays the same share of revenue.
-    /// `None` if no factor does.
+    /// The smallest price factor, in millionths, that reaches this margin if the penalty stays the same share of
+    /// revenue. Returns `None` if no factor does.
     pub fn factor_for(&self, margin_ppm: i64) -> Option<i64> {
         let kept = self.revenue.0.checked_mul(MILLION - i128::from(margin_ppm))?;
         let for_cost = kept.checked_sub(self.penalty.0.checked_mul(MILLION)?)?;

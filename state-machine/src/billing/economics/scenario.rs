@@ -12,15 +12,15 @@ use std::str::FromStr;
 
 pub const SCENARIO: &str = "scenario";
 pub const MAX_SCENARIOS: usize = 64;
-/// The most providers, regions or customers in one field of a scenario.
+/// The maximum number of providers, regions or customers in one field of a scenario.
 pub const MAX_SELECTORS: usize = 256;
-/// Selects every provider or region.
+/// The selector that matches every provider or region in a scenario.
 pub const ALL: &str = "all";
 
 const MAX_SELECTOR_BYTES: usize = 128;
 const MAX_LISTED: usize = 12;
 const MILLION: i64 = 1_000_000;
-/// +10,000 %.
+/// The largest relative change that a scenario may state: +10,000 %.
 const MAX_CHANGE_PPM: i64 = 100 * MILLION;
 
 /// A relative change from -100 % to +10,000 %, written as `+30%`.
@@ -33,12 +33,12 @@ impl Change {
         (-MILLION..=MAX_CHANGE_PPM).contains(&ppm).then_some(Self(ppm))
     }
 
-    /// 300,000 for `+30%`.
+    /// The relative change in parts per million, such as 300,000 for `+30%`.
     pub fn ppm(self) -> i64 {
         self.0
     }
 
-    /// 1,300,000 for `+30%`.
+    /// The change as a multiplier in parts per million, such as 1,300,000 for `+30%`.
     pub fn factor_ppm(self) -> i64 {
         MILLION + self.0
     }
@@ -47,7 +47,7 @@ impl Change {
 impl FromStr for Change {
     type Err = String;
 
-    /// The percent sign is required, because a bare 0.3 may mean 30 % or 0.3 %.
+    /// Parses a percentage. The percent sign is required, because a bare 0.3 may mean 30 % or 0.3 %.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong =
             || format!("{} is not a percentage; write it like +30% or -2.5%, with at most four decimals", shown(text));
@@ -96,16 +96,16 @@ impl From<Change> for String {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ScenarioSpec {
-    /// By provider.
+    /// The relative change in cost, by provider.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub provider_cost: BTreeMap<String, Change>,
-    /// By the region of a customer or a price.
+    /// The relative change in latency, by the region of a customer or a price.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub latency: BTreeMap<String, Change>,
     /// The p95 latency before the change in milliseconds, by customer or region. It overrides a measured one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub p95: BTreeMap<String, u32>,
-    /// The share of each customer's revenue that is paid back.
+    /// A penalty that is paid back to every customer, in millionths of that customer's revenue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub penalty_ppm: Option<u32>,
 }
@@ -149,7 +149,8 @@ impl Declared for ScenarioSpec {
         Ok(Needs::default())
     }
 
-    /// A mistyped provider or region would select nothing, and the scenario would never warn.
+    /// Refuses providers and regions that no price or customer has. A mistyped one would select nothing, and the
+    /// scenario would never raise a warning.
     fn validate(edits: &[Edit<'_, Self>], objects: &dyn Objects) -> Answer {
         let (mut providers, mut regions) = (BTreeSet::new(), BTreeSet::new());
         for price in objects.all(PRICE)?.values().filter_map(|spec| serde_json::from_slice::<PriceSpec>(spec).ok()) {

@@ -1,7 +1,7 @@
 //! The kind `adjustment`: one customer's price factor, with its recent changes.
 //!
-//! Each version appends exactly one step, which starts on a future day, and the object is never deleted. So the factor of a past day
-//! never changes, and steps that have left the object are found in its earlier versions.
+//! Each version appends exactly one step, which starts on a future day, and the object is never deleted. So the factor
+//! of a past day never changes. The object keeps only recent steps; older ones are read from its earlier versions.
 
 use crate::base::declared::ObjectId;
 use crate::base::records::{Broken, Records};
@@ -14,17 +14,17 @@ pub const ADJUSTMENT: &str = "adjustment";
 pub const ONE: u32 = 1_000_000;
 pub const MIN_FACTOR: u32 = ONE / 100;
 pub const MAX_FACTOR: u32 = ONE * 100;
-/// An adjustment keeps the steps of this many days before its latest one.
+/// The number of days before an adjustment's latest step for which the object keeps earlier steps.
 pub const WINDOW_DAYS: i64 = 30;
 
-/// The price factor of the customer of the same name.
+/// A customer's price factor, which multiplies all of its usage prices. The object has the customer's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdjustmentSpec {
     /// The factor before the first of `steps`.
     pub base_ppm: u32,
-    /// Oldest first. Of two steps on one day, the later one counts.
+    /// The recent changes of the factor, oldest first. If two start on the same day, the later one applies.
     pub steps: Vec<Step>,
 }
 
@@ -35,7 +35,7 @@ pub struct AdjustmentSpec {
 pub struct Step {
     pub from: Day,
     pub factor_ppm: u32,
-    /// The clouds made it, not an administrator.
+    /// Whether the clouds made this step automatically. Otherwise an administrator made it.
     #[serde(default)]
     pub automatic: bool,
 }
@@ -53,37 +53,38 @@ impl Default for AdjustmentSpec {
 }
 
 impl AdjustmentSpec {
-    /// The factor once all steps have started.
+    /// The price factor that applies once all steps have started.
     pub fn factor_ppm(&self) -> u32 {
         self.steps.last().map_or(self.base_ppm, |step| step.factor_ppm)
     }
 
-    /// The only valid successor that takes this step.
+    /// The next version of this adjustment, with `step` appended and steps outside the 30-day window dropped. The
+    /// register accepts no other successor.
     #[must_use]
     pub fn with(&self, step: Step) -> Self {
         let (base_ppm, recent) = self.window(step.from);
         Self { base_ppm, steps: [recent, &[step]].concat() }
     }
 
-    /// The factors of the 30 days before this one.
+    /// All price factors that applied during the 30 days before `day`.
     pub(super) fn factors_before(&self, day: Day) -> impl Iterator<Item = u32> {
         let (base_ppm, recent) = self.window(day);
         recent.iter().map(|step| step.factor_ppm).chain([base_ppm])
     }
 
-    /// The factor 30 days before this day, and the steps since.
+    /// The price factor 30 days before `day`, and the steps since then.
     fn window(&self, day: Day) -> (u32, &[Step]) {
         let (old, recent) = self.steps.split_at(self.steps.partition_point(|it| days(it.from, day) >= WINDOW_DAYS));
         (old.last().map_or(self.base_ppm, |step| step.factor_ppm), recent)
     }
 }
 
-/// Every step that one customer's factor has taken, oldest first.
+/// The complete history of one customer's price factor, oldest step first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Factors(Vec<Step>);
 
 impl Factors {
-    /// The steps that were in the register at this height; `u64::MAX` for all.
+    /// Reads all steps of a customer's price factor as of a register height. Pass `u64::MAX` for the latest state.
     pub fn read(records: &dyn Records, customer: &str, height: u64) -> Result<Self, Broken> {
         let id = ObjectId::new(ADJUSTMENT, customer);
         let (mut next, mut steps) = (register::object(records, &id)?, Vec::new());
@@ -104,12 +105,12 @@ impl Factors {
         Ok(Self(steps))
     }
 
-    /// The same factor on every day.
+    /// A history with the same price factor on every day.
     pub fn flat(factor_ppm: u32) -> Self {
         Self(vec![Step::new(Day::of(crate::base::time::WallMillis(0)), factor_ppm, false)])
     }
 
-    /// The factor of a day, however old.
+    /// The price factor that applies on a day, even one before the 30-day window.
     pub fn on(&self, day: Day) -> u32 {
         self.0[..self.0.partition_point(|step| step.from <= day)].last().map_or(ONE, |step| step.factor_ppm)
     }
@@ -118,7 +119,7 @@ impl Factors {
         &self.0
     }
 
-    /// The object that these steps have led to.
+    /// The `adjustment` spec that results from applying all of these steps.
     pub fn adjustment(&self) -> AdjustmentSpec {
         self.0.iter().fold(AdjustmentSpec::default(), |spec, step| spec.with(*step))
     }

@@ -19,10 +19,12 @@ use crate::billing::{counters_at, invoices, months_with_usage, progress, spec_at
 use crate::domains::services::{Standard, TierDefinition, kind::TIER};
 use crate::register;
 
-/// An included quantity makes fewer days of usage look like a loss.
+/// The number of days of usage that an automatic step needs if the customer has included quantities. With fewer days,
+/// the free part would make the customer look unprofitable.
 const MIN_DAYS_WITH_INCLUDED: i64 = 28;
 
-/// What all customers' assessments share.
+/// The inputs that all customers' assessments share: the latest snapshot, the pricing policy, the scenarios and the
+/// prices.
 pub struct Basis {
     snapshot: Snapshot,
     policy: PolicySpec,
@@ -45,12 +47,12 @@ pub enum Unavailable {
 #[non_exhaustive]
 pub struct Assessment {
     pub figures: Figures,
-    /// The first and the last day of the usage; `None` if there is none.
+    /// The first and the last day of the assessed usage, or `None` if the customer has no usage.
     pub days: Option<(Day, Day)>,
     pub proposals: Vec<Proposal>,
-    /// The adjustment that the clouds want.
+    /// The customer's next `adjustment`, if this cloud would propose an automatic price step.
     pub automatic: Option<AdjustmentSpec>,
-    /// Why there is no proposal, or no automatic step.
+    /// Explanations for the administrator, such as why there is no proposal or no automatic step.
     pub notes: Vec<String>,
 }
 
@@ -76,7 +78,8 @@ impl Basis {
         self.snapshot.number
     }
 
-    /// `None` if there is no such customer. `today` can only hold an automatic step back; it changes none of its bytes.
+    /// Assesses one customer, or returns `None` if it does not exist. `today` can only suppress an automatic step and
+    /// never changes its bytes, so clouds with different clocks still propose the same step.
     pub fn assess(&self, records: &dyn Records, name: &str, today: Day) -> Result<Option<Assessment>, Broken> {
         let Some(customer) = spec_at(records, CUSTOMER, name, NOW)? else { return Ok(None) };
         let (factors, usage) = (Factors::read(records, name, NOW)?, self.usage(records, name)?);
@@ -108,12 +111,12 @@ impl Basis {
         Ok(Some(it))
     }
 
-    /// The day whose terms are assessed, and on which an automatic step starts.
+    /// The day after the snapshot. Its terms are the ones assessed, and an automatic step starts on it.
     fn day(&self) -> Day {
         Day::of(self.snapshot.time).next()
     }
 
-    /// The 30 days up to the customer's last day with usage, however long ago that was.
+    /// The customer's usage in the 30 days that end with its last day of usage, however long ago that was.
     fn usage(&self, records: &dyn Records, name: &str) -> Result<Vec<Used>, Broken> {
         let (mut usage, mut last) = (Vec::<Used>::new(), None);
         for month in self.months.iter().rev() {
@@ -150,7 +153,8 @@ impl Basis {
         Ok(figures)
     }
 
-    /// Leaves out the topics on which an administrator said no within the last 30 days.
+    /// Adds the proposals to the assessment, except on topics that an administrator rejected or rolled back within the
+    /// last 30 days.
     fn keep_open(
         &self,
         records: &dyn Records,

@@ -1,17 +1,20 @@
-//! The automatic step towards a proposed price.
+//! Computes the automatic step of a customer's price factor towards a proposed value.
 //!
-//! Demand answers prices, so a price that chases its margin can oscillate for ever. Each reversal therefore halves the step, and after
-//! two reversals only an administrator can turn the price again. An administrator's change starts the count afresh.
+//! Demand responds to prices, so a price that follows its margin can oscillate forever. Each reversal therefore halves
+//! the step, and after two reversals only an administrator can change the direction again. An administrator's change
+//! resets the count.
 
 use super::adjustment::{Factors, ONE, Step};
 use super::bounds::{Bounds, around};
 use crate::billing::Day;
 
 const MAX_REVERSALS: usize = 2;
-/// A smaller step is not worth a new line on the invoice.
+/// An automatic step must change the price factor by more than this share. A smaller one is not worth a new line on the
+/// invoice.
 const MIN_STEP_PPM: u32 = 1_000;
 
-/// The step that the clouds take towards `target_ppm`, or why they take none.
+/// The next automatic step of the price factor towards `target_ppm`, starting on day `from`, or the reason why there is
+/// none.
 pub fn step(bounds: &Bounds, factors: &Factors, target_ppm: u32, from: Day) -> Result<Step, String> {
     let adjustment = factors.adjustment();
     let (now, allowed) = (adjustment.factor_ppm(), bounds.allowed(&adjustment, from)?);
@@ -28,7 +31,8 @@ pub fn step(bounds: &Bounds, factors: &Factors, target_ppm: u32, from: Day) -> R
     }
 }
 
-/// How often the direction changes in the latest run of automatic steps, followed by a step to `next_ppm`.
+/// Counts the changes of direction among the automatic steps since the last manual one, including a further step to
+/// `next_ppm`.
 fn reversals(steps: &[Step], next_ppm: u32) -> usize {
     let (earlier, run) = steps.split_at(steps.iter().rposition(|step| !step.automatic).map_or(0, |at| at + 1));
     let start = earlier.last().map_or(ONE, |step| step.factor_ppm);

@@ -13,12 +13,13 @@ use crate::domains::services::{Standard, TierDefinition};
 use serde::de::DeserializeOwned;
 use std::ops::RangeInclusive;
 
-/// The most steps within 30 days.
+/// The maximum number of changes of a customer's price factor within 30 days.
 const MAX_STEPS: usize = 64;
-/// A step starts at most this many days ahead, because no earlier one can follow it.
+/// A price change starts at most this many days ahead. Changes must start in order, so a distant one would block all
+/// others until then.
 const MAX_DAYS_AHEAD: i64 = 2;
 
-/// What limits the automatic steps of one customer.
+/// The limits on automatic changes of one customer's price factor (docs/pricing.md, "Automatic pricing").
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     pub(super) policy: PolicySpec,
@@ -27,12 +28,14 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// `floor_ppm` is the least factor at which every price covers its unit cost.
+    /// Collects one customer's limits. `floor_ppm` is the smallest price factor at which every price covers its unit
+    /// cost.
     pub fn new(policy: PolicySpec, has_contract: bool, floor_ppm: u32) -> Self {
         Self { policy, has_contract, floor_ppm }
     }
 
-    /// The factors that an automatic step may set on this day, or why there may be no such step.
+    /// The range of price factors that an automatic step starting on day `from` may set, or the reason why no step is
+    /// allowed.
     pub(super) fn allowed(&self, before: &AdjustmentSpec, from: Day) -> Result<RangeInclusive<u32>, String> {
         let Self { policy, has_contract, floor_ppm } = *self;
         if !policy.auto_pricing && !mutant!(PricingSwitchIgnored) {
@@ -63,13 +66,15 @@ impl Bounds {
     }
 }
 
-/// The factors that differ from this one by at most this share of it.
+/// The range of price factors within `share_ppm` millionths of `factor_ppm`, in either direction.
 pub(super) fn around(factor_ppm: u32, share_ppm: u32) -> RangeInclusive<u32> {
     let reach = (u64::from(factor_ppm) * u64::from(share_ppm.min(ONE)) / u64::from(ONE)) as u32;
     factor_ppm - reach..=factor_ppm.saturating_add(reach)
 }
 
-/// The register's check of one change. `bounds` is `None` for an administrator, who is bound only by the history.
+/// Validates one change of a price factor for the register. Every change must append one step that starts on a future
+/// day, or past usage could be repriced. An automatic step must also stay within `bounds`, which is `None` for an
+/// administrator's change.
 pub fn check(
     before: &AdjustmentSpec,
     after: &AdjustmentSpec,
@@ -103,7 +108,8 @@ impl Declared for AdjustmentSpec {
     const KIND: &'static str = ADJUSTMENT;
     const SINCE: u32 = audit::SINCE;
 
-    /// It does not refer to its customer, who could otherwise never be deleted.
+    /// Checks the adjustment's name and limits. It declares no dependency on its customer: an adjustment is never
+    /// deleted, so the customer could not be either.
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         customer_name(&id.name)?;
         if self.steps.len() > MAX_STEPS {
@@ -142,7 +148,7 @@ fn bounds(
     after: &AdjustmentSpec,
 ) -> Result<Bounds, Broken> {
     let mut bounds = Bounds::new(spec(objects, &PolicySpec::id())?.unwrap_or_default(), customer.contract, 0);
-    // Only a cut needs the whole price list.
+    // Only a price cut can cross the floor, so an increase skips loading the price list.
     if let Some(step) = after.steps.last().filter(|step| step.factor_ppm < before.factor_ppm()) {
         let prices = objects.all(PRICE)?.into_values().filter_map(|spec| serde_json::from_slice(&spec).ok());
         let settings: BillingSpec = spec(objects, &ObjectId::new(BILLING, SETTINGS))?.unwrap_or_default();

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub const DECISION: &str = "pricing-decision";
 const MAX_TEXT_BYTES: usize = 1_024;
 
-/// A customer has at most one proposal for each topic.
+/// The topics of pricing proposals. A customer has at most one proposal for each topic.
 pub mod topic {
     pub const ALL: [&str; 7] = [TIER, PRICE, CONTRACT, OVERAGE, CAP, CONCURRENCY, SCENARIO];
     pub const TIER: &str = "tier";
@@ -19,7 +19,7 @@ pub mod topic {
     pub const CAP: &str = "cap";
     pub const CONCURRENCY: &str = "concurrency";
     pub const SCENARIO: &str = "scenario";
-    /// The topic of a scenario, not of a customer.
+    /// The topic of a proposed traffic shift. It belongs to a scenario and not to a customer, so it is not in `ALL`.
     pub const TRAFFIC: &str = "traffic";
 }
 
@@ -28,12 +28,12 @@ pub mod topic {
 #[non_exhaustive]
 pub struct DecisionSpec {
     pub verdict: Verdict,
-    /// The change that was decided on, in words.
+    /// A description of the change that the administrator decided on.
     pub change: String,
-    /// The optimizer's reason.
+    /// The optimizer's reason for the proposal.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// The number of the snapshot behind the proposal.
+    /// The number of the audit snapshot whose usage the proposal was computed from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<u64>,
 }
@@ -62,7 +62,8 @@ impl Declared for DecisionSpec {
     const SINCE: u32 = audit::SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        // A name with a slash would show the reason, and the margin in it, to a tenant.
+        // Slashes are refused, because an object named `TENANT/NAME` would show its reason, and the margin in it, to
+        // that tenant.
         let is_named =
             |(name, topic)| customer_name(name).is_ok() && (topic::ALL.contains(&topic) || topic == topic::TRAFFIC);
         if !id.name.rsplit_once('.').is_some_and(is_named) {

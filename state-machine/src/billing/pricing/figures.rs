@@ -1,4 +1,4 @@
-//! What the optimizer knows of one customer, and the outcome under other prices.
+//! The optimizer's input for one customer, and the simulation of that customer's outcome under other prices.
 
 use super::adjustment::{Factors, ONE};
 use crate::billing::economics::{Item, Outcome, ScenarioSpec, Totals};
@@ -7,31 +7,33 @@ use crate::billing::{CustomerSpec, Day, Money, Quantity, mul_div};
 use std::collections::BTreeMap;
 
 pub(super) const MILLION: i128 = ONE as i128;
-/// The value of a customer's `market` whose prices are negotiated.
+/// The value of `market` that marks a customer's prices as negotiated.
 const ENTERPRISE: &str = "enterprise";
-/// Costs are compared on every tenth day, from 90 days back to 30 days ahead.
+/// The days on which costs are sampled to measure their volatility, as offsets: about every tenth day, from 90 days
+/// back to 30 days ahead.
 const VOLATILITY_DAYS: [i32; 13] = [-90, -80, -70, -60, -50, -40, -30, -20, -10, -1, 10, 20, 30];
-/// A larger move counts as this much, so that one outlier does not double a price.
+/// The cap on cost volatility, 50 %, so that one outlier cannot double a proposed price.
 const MAX_VOLATILITY_PPM: i128 = 500_000;
 
-/// One customer's recent usage, rated as one month under the terms that apply next. Past prices play no part, so the optimizer never
-/// answers a margin that an earlier change has already corrected.
+/// One customer's recent usage, rated as one month under the terms that apply next. Past prices play no part, so the
+/// optimizer never reacts to a margin that an earlier change has already corrected.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Figures {
     pub customer: CustomerSpec,
     pub factor_ppm: u32,
-    /// The least factor at which every price covers its unit cost.
+    /// The smallest price factor at which every price covers its unit cost.
     pub floor_ppm: u32,
-    /// Usage, service hours and SLA credits.
+    /// The rated lines for the customer's usage, service hours and SLA credits.
     pub lines: Vec<Line>,
     pub has_unpriced_usage: bool,
     /// The p95 latency that the customer's tier promises.
     pub target_ms: Option<u32>,
-    /// Usage events.
+    /// The number of jobs, which is the event count of the meter with the most events.
     pub jobs: u64,
     pub jobs_of_busiest_day: u64,
-    /// How far providers' prices for this usage move, as a share of its cost.
+    /// The volatility of providers' prices for this usage: the range of its cost over time, in millionths of the
+    /// current cost.
     pub volatility_ppm: u32,
     pub multiplier_milli: u32,
     /// The built-in tiers with a higher multiplier, the lowest first.
@@ -40,7 +42,7 @@ pub struct Figures {
     pub(super) decimals: u32,
 }
 
-/// The sum of one meter's lines.
+/// The total quantity, cost and revenue of one meter's lines.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct MeterSum {
     pub quantity: Quantity,
@@ -48,18 +50,20 @@ pub(super) struct MeterSum {
     pub revenue: Money,
 }
 
-/// A change of prices by `to` ÷ `from`.
+/// A simulated price change, which multiplies prices by `to` ÷ `from`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Repricing {
     pub from: u32,
     pub to: u32,
-    /// A tier does not change overage prices; a factor does.
+    /// Whether the change is one of the tier, which leaves overage prices alone. A change of the price factor affects
+    /// them too.
     pub is_tier: bool,
     pub elasticity_milli: u32,
 }
 
 impl Figures {
-    /// Rates the usage as if all of it happened on `day`. It counts the jobs of the meter with the most events.
+    /// Rates a customer's usage as if all of it had happened on `day`, and derives the figures that the optimizer
+    /// needs.
     pub fn new(
         book: &PriceBook,
         name: &str,
@@ -93,7 +97,8 @@ impl Figures {
         }
     }
 
-    /// Lines are not rounded here, because a small customer's margin would be mostly rounding. `None` on overflow.
+    /// The customer's cost, revenue and penalty under its current terms, or `None` on overflow. Lines are not rounded
+    /// here, because rounding would dominate a small customer's margin.
     pub fn outcome(&self) -> Option<Outcome> {
         self.simulate(&ScenarioSpec::default(), None)
     }
@@ -106,7 +111,7 @@ impl Figures {
         self.customer.contract || self.customer.market.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(ENTERPRISE))
     }
 
-    /// Without all prices and costs, the margin is unreliable.
+    /// Whether all usage has both a price and a cost. Otherwise the margin is unreliable.
     pub(super) fn is_complete(&self) -> bool {
         !self.has_unpriced_usage && !self.usage().any(|line| line.is_cost_missing)
     }
@@ -122,7 +127,8 @@ impl Figures {
         meters
     }
 
-    /// Service hours and their credits keep their prices.
+    /// Simulates the customer's outcome under a scenario and an optional price change. The price change affects only
+    /// usage, not service hours or their credits.
     pub(super) fn simulate(&self, scenario: &ScenarioSpec, repricing: Option<Repricing>) -> Option<Outcome> {
         let (region, target_ms, decimals) = (self.customer.region.clone(), self.target_ms, self.decimals);
         let mut totals = Totals { region, target_ms, decimals, ..Totals::new(&self.name) };
@@ -149,7 +155,8 @@ impl Figures {
     }
 }
 
-/// The distance between the highest and the lowest cost of each line, as a share of the total cost. `None` on overflow.
+/// The volatility of costs: the sum of each line's range between its highest and lowest sampled cost, in millionths of
+/// the total cost. Returns `None` on overflow.
 fn volatility_ppm(book: &PriceBook, lines: &[Line], day: Day) -> Option<u32> {
     let (mut spread, mut total) = (Money::ZERO, Money::ZERO);
     for (line, now) in lines.iter().filter_map(|line| Some((line, line.cost.filter(|cost| cost.0 > 0)?))) {

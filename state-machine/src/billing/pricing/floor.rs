@@ -1,12 +1,13 @@
-//! The least price factor at which no price is below its unit cost.
+//! Computes the price floor: the smallest price factor at which no price is below its unit cost.
 
 use super::adjustment::{MAX_FACTOR, ONE};
 use crate::billing::{CustomerSpec, Day, Dimensions, Money, PriceSpec, Quantity, mul_div_rem};
 
-/// The price list from one day on. Every entry counts, because a customer may start to use any of them.
+/// The price list from a given day on, from which price floors are computed. Every entry counts, because a customer may
+/// start to use any of them.
 #[derive(Debug, Clone)]
 pub struct Floor {
-    /// By name, which breaks ties between entries.
+    /// The price entries, sorted by name, which breaks ties between entries of equal rank.
     prices: Vec<PriceSpec>,
     from: Day,
     /// The highest ratio of a cost to the list price of the same usage.
@@ -14,7 +15,7 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// `prices` are ordered by name.
+    /// Finds the highest ratio of cost to price from day `from` on. `prices` must be sorted by name.
     pub fn new(prices: Vec<PriceSpec>, from: Day) -> Self {
         let (floor, mut highest) = (Self { prices, from, ratio_ppm: 0 }, 0);
         for sold in floor.prices.iter().filter(|it| it.price.is_some()) {
@@ -42,7 +43,8 @@ impl Floor {
         self.prices.iter().filter(move |it| it.cost.is_some() && it.meter == meter)
     }
 
-    /// Whether some usage has this price and this cost. If any has, so has the usage with the fewest dimensions, on the first day.
+    /// Whether any usage gets its price from `sold` and its cost from `bought`. It suffices to test the usage that has
+    /// only the dimensions they match, on the first day on which both apply.
     fn meet(&self, sold: &PriceSpec, bought: &PriceSpec) -> bool {
         let dimensions: Dimensions = sold.matches.clone().into_iter().chain(bought.matches.clone()).collect();
         let day = sold.from.max(bought.from);
@@ -59,7 +61,7 @@ fn overlap(a: &PriceSpec, b: &PriceSpec) -> bool {
     a.matches.iter().all(|(name, value)| b.matches.get(name).is_none_or(|other| other == value))
 }
 
-/// Cost ÷ price. No factor lowers a price of zero, so that sets no floor.
+/// The ratio of cost to price in millionths, rounded up. It is 0 for a price of zero, which no factor can lower.
 fn ratio_ppm(bought: &PriceSpec, price: Money, per: Quantity) -> i128 {
     let cost = rounded_up(bought.cost.unwrap_or_default().0, per.0, bought.per.0);
     if price.is_zero() { 0 } else { cost.and_then(|cost| rounded_up(cost, ONE.into(), price.0)).unwrap_or(i128::MAX) }

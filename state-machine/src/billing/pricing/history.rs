@@ -10,24 +10,25 @@ use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
 use std::cmp::Reverse;
 
-/// The most entries of one customer's history.
+/// The maximum number of entries in one customer's pricing history.
 pub const MAX_HISTORY: usize = 100;
 
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The version that the change wrote.
+    /// The version of the decision or adjustment object that this change wrote.
     pub object: Object,
     pub topic: &'static str,
-    /// `None` for a step without a decision.
+    /// The administrator's verdict, or `None` for a change of the price factor without a decision, such as an automatic
+    /// one.
     pub verdict: Option<Verdict>,
     pub change: String,
     pub reason: String,
-    /// For a new price factor, its first day and the factor that it replaced.
+    /// If this change set a new price factor: the day on which it starts, and the previous factor.
     pub step: Option<(Day, u32)>,
 }
 
-/// The latest entries, newest first.
+/// A customer's latest price changes and pricing decisions, newest first.
 pub fn history(records: &dyn Records, customer: &str) -> Result<Vec<Entry>, Broken> {
     let mut entries = Vec::new();
     for topic in topic::ALL {

@@ -1,4 +1,5 @@
-//! The optimizer: from one customer's figures to proposals. It is a pure function in integers, so all clouds get the same bytes.
+//! The optimizer, which computes pricing proposals from one customer's figures. It is a pure function in integer
+//! arithmetic, so all clouds get the same bytes.
 
 use super::adjustment::{MAX_FACTOR, MIN_FACTOR};
 use super::bounds::around;
@@ -10,17 +11,19 @@ use crate::base::time::DAY_MS;
 use crate::billing::economics::{ALL, Change, Outcome, ScenarioSpec};
 use crate::billing::{Money, Quantity};
 
-/// A new price aims this far inside the band between the thresholds, so that noise does not take the margin out again.
+/// A new price aims at a margin this far inside the policy's low or high threshold, so that noise does not push the
+/// margin across it again.
 const HEADROOM_PPM: i64 = 50_000;
-/// Proposed factors are multiples of this.
+/// The granularity of proposed price factors: each is a multiple of this value.
 const GRAIN_PPM: u32 = 1_000;
-/// The largest price cut that is proposed at once. Nobody knows how demand answers a larger one.
+/// The largest price cut in one proposal, 10 %. The response of demand to a larger cut is unpredictable.
 const MAX_CUT_PPM: u32 = 100_000;
 /// The assumed ratio of the peak request rate to the mean of the busiest day.
 const PEAK_RATIO: u64 = 4;
 const SAME_USAGE: &str = "usage stays the same";
 
-/// Alternatives: each effect is simulated without the other proposals. `None` on overflow.
+/// Computes the pricing proposals for one customer, or `None` on overflow. They are alternatives: each one's effect is
+/// simulated without the others.
 pub fn propose(figures: &Figures, policy: &PolicySpec, scenarios: &[(String, ScenarioSpec)]) -> Option<Vec<Proposal>> {
     let provider_cost = [(ALL.into(), Change::from_ppm(figures.volatility_ppm.into())?)].into();
     let stress = ScenarioSpec { provider_cost, ..ScenarioSpec::default() };
@@ -32,18 +35,19 @@ pub fn propose(figures: &Figures, policy: &PolicySpec, scenarios: &[(String, Sce
     Some(proposals.into_iter().chain([rules.scenario(scenarios)]).flatten().collect())
 }
 
-/// Each rule returns `None` where it does not apply.
+/// The optimizer's rules for one customer. Each rule is a method that returns a proposal, or `None` if it does not
+/// apply.
 struct Rules<'a> {
     figures: &'a Figures,
     policy: &'a PolicySpec,
-    /// Providers' prices rise by as much as they move.
+    /// A stress scenario in which providers' prices rise by their measured volatility.
     stress: ScenarioSpec,
     now: Outcome,
     low: i64,
 }
 
 impl Rules<'_> {
-    /// The lowest tier that restores the margin, or else the highest.
+    /// Proposes the lowest of the higher tiers that restores the margin, or the highest tier if none does.
     fn tier(&self) -> Option<Proposal> {
         let Figures { customer, higher_tiers, multiplier_milli: from, .. } = self.figures;
         let under = |to: u32, elasticity_milli| {
@@ -69,7 +73,8 @@ impl Rules<'_> {
         self.price(factor_ppm, reason).filter(|_| factor_ppm > self.figures.factor_ppm)
     }
 
-    /// Only if the margin stays high should providers' prices move again, and never below unit cost.
+    /// Proposes a price cut if the margin would stay above the high threshold even under the stress scenario. The cut
+    /// never takes a price below its unit cost.
     fn cut(&self) -> Option<Proposal> {
         let (figures, high) = (self.figures, i64::from(self.policy.high_margin_ppm));
         let stressed = figures.simulate(&self.stress, None)?.margin_ppm()?;
@@ -92,7 +97,8 @@ impl Rules<'_> {
         Some(self.proposal(topic, Action::Factor { previous_ppm: self.figures.factor_ppm, factor_ppm }, reason, after))
     }
 
-    /// Prices the usage beyond an included quantity for a margin in the middle of the band.
+    /// Proposes an overage price for usage beyond an included quantity. It aims at a margin midway between the policy's
+    /// thresholds.
     fn overage(&self) -> Option<Proposal> {
         let (customer, factor) = (&self.figures.customer, i128::from(self.figures.factor_ppm));
         let cost_share = MILLION - i128::from(self.policy.low_margin_ppm + self.policy.high_margin_ppm) / 2;
@@ -113,10 +119,11 @@ impl Rules<'_> {
         meters.filter_map(propose).max_by_key(|proposal| proposal.after.revenue)
     }
 
-    /// Stops the meter with the largest loss from growing.
+    /// Proposes a monthly cap, at the current quantity, on the meter with the largest loss.
     fn cap(&self) -> Option<Proposal> {
         let customer = &self.figures.customer;
-        // Usage that is partly included earns more per unit as it grows.
+        // Skip meters that have a cap or an included quantity. The latter earn more per unit as usage grows, so a cap
+        // would not help.
         let is_open = |meter: &str| !customer.caps.contains_key(meter) && !customer.included.contains_key(meter);
         let meters = self.figures.meters().into_iter().filter(|(meter, _)| is_open(meter));
         let (meter, MeterSum { quantity, cost, revenue }) = meters.max_by_key(|(_, it)| it.cost.0 - it.revenue.0)?;
@@ -129,7 +136,8 @@ impl Rules<'_> {
         (cost > revenue && quantity.0 > 0 && !customer.contract).then_some(proposal)
     }
 
-    /// By Little's law, the requests in flight at the peak if each takes as long as its tier allows.
+    /// Proposes a concurrency limit for a customer that is owed SLA credits. By Little's law, the limit is the peak
+    /// request rate times the tier's latency target.
     fn concurrency(&self) -> Option<Proposal> {
         let Figures { customer, target_ms, jobs_of_busiest_day, .. } = self.figures;
         let busy_ms = jobs_of_busiest_day.checked_mul(u64::from((*target_ms)?) * PEAK_RATIO)?;
@@ -144,7 +152,7 @@ impl Rules<'_> {
         (self.now.penalty > Money::ZERO && is_new && !customer.contract).then_some(proposal)
     }
 
-    /// The price that withstands the worst of the declared scenarios.
+    /// Proposes the price factor that restores the margin under the worst of the declared scenarios.
     fn scenario(&self, scenarios: &[(String, ScenarioSpec)]) -> Option<Proposal> {
         let harmful = scenarios.iter().filter_map(|(name, spec)| {
             let outcome = self.figures.simulate(spec, None)?;
@@ -195,7 +203,8 @@ impl Rules<'_> {
         money.round(self.figures.decimals).unwrap_or(money).fixed(self.figures.decimals)
     }
 
-    /// The least factor that reaches this margin at the same usage; `None` if none does.
+    /// Binary search for the smallest price factor that reaches this margin under a scenario, at unchanged usage.
+    /// Returns `None` if no factor does.
     fn factor_for(&self, scenario: &ScenarioSpec, margin_ppm: i64) -> Option<u32> {
         let reaches = |grains: u32| {
             self.repriced(scenario, grains * GRAIN_PPM, 0).and_then(|it| it.margin_ppm()) >= Some(margin_ppm)

@@ -11,11 +11,12 @@ pub const PRICING: &str = "pricing";
 /// The name of the one `pricing` object.
 pub const POLICY_NAME: &str = "cluster";
 
-// A policy can tighten these bounds, and never widen them.
+// The loosest bounds on automatic price changes. A policy can tighten them, but never widen them.
 const MAX_STEP_PPM: u32 = 50_000;
 const MAX_CHANGE_PPM: u32 = 100_000;
 const MIN_DAYS_APART: u32 = 7;
-/// The thresholds are at least this far apart, so that one step cannot cross the band between them.
+/// The minimum distance between the low and the high margin threshold, so that one price step cannot jump from one to
+/// the other.
 const MIN_BAND_PPM: u32 = 100_000;
 const MAX_ELASTICITY_MILLI: u32 = 10_000;
 
@@ -24,14 +25,15 @@ const MAX_ELASTICITY_MILLI: u32 = 10_000;
 #[non_exhaustive]
 pub struct PolicySpec {
     pub auto_pricing: bool,
-    /// The largest automatic step.
+    /// The largest automatic step, in millionths of the current price factor.
     pub max_step_ppm: u32,
-    /// The largest automatic change within 30 days.
+    /// The largest total automatic change within 30 days, in millionths of the price factor.
     pub max_change_ppm: u32,
     pub days_apart: u32,
     pub low_margin_ppm: u32,
     pub high_margin_ppm: u32,
-    /// The assumed loss of volume, in percent, for each percent of price. Only simulated effects use it.
+    /// The assumed price elasticity in thousandths: 1,000 means that usage falls by 1 % for each 1 % of price increase.
+    /// It affects only simulated effects.
     pub elasticity_milli: u32,
 }
 
@@ -54,7 +56,7 @@ impl PolicySpec {
         ObjectId::new(PRICING, POLICY_NAME)
     }
 
-    /// The defaults if none is declared.
+    /// Reads the current pricing policy, or returns the defaults if none is declared.
     pub fn read(records: &dyn Records) -> Result<Self, Broken> {
         Ok(spec_at(records, PRICING, POLICY_NAME, NOW)?.unwrap_or_default())
     }

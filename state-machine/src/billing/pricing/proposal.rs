@@ -1,4 +1,4 @@
-//! What the optimizer proposes: a change, its reason and its simulated effect.
+//! The optimizer's proposals. Each has a change of a customer's terms, its reason and its simulated effect.
 
 use super::adjustment::ONE;
 use crate::base::wire::sha256;
@@ -13,13 +13,13 @@ pub struct Proposal {
     pub topic: &'static str,
     pub action: Action,
     pub reason: String,
-    /// What `before` and `after` take for granted.
+    /// The assumption under which `before` and `after` were simulated, in words.
     pub assuming: String,
     pub before: Outcome,
     pub after: Outcome,
 }
 
-/// The change that an approval makes.
+/// The change to a customer's terms that approving a proposal makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "set", rename_all = "kebab-case", rename_all_fields = "camelCase")]
 #[non_exhaustive]
@@ -32,7 +32,8 @@ pub enum Action {
 }
 
 impl Proposal {
-    /// `CUSTOMER.TOPIC.HASH`. The hash covers the action, so an approval by id cannot make another change than the one that was read.
+    /// The proposal's id, `CUSTOMER.TOPIC.HASH`. The hash covers the action, so an approval by id cannot apply a
+    /// different change than the administrator saw.
     pub fn id(&self, customer: &str) -> String {
         let hash = sha256(&serde_json::to_vec(&self.action).expect("actions are plain JSON"));
         format!("{customer}.{}.{}", self.topic, hex::encode(&hash.0[..3]))
@@ -40,7 +41,8 @@ impl Proposal {
 }
 
 impl Action {
-    /// Changes the customer's terms. A factor is not among them: it is a step of the customer's `adjustment`.
+    /// Applies this action to a customer's spec. A `Factor` action changes nothing here, because price factors are
+    /// stored in the customer's `adjustment` object.
     pub fn apply(&self, customer: &mut CustomerSpec) {
         match self.clone() {
             Self::Factor { .. } => {}
@@ -49,7 +51,7 @@ impl Action {
             Self::Cap { meter, quantity } => customer.caps.extend([(meter, quantity)]),
             Self::Concurrency { limit } => customer.concurrency = Some(limit),
         }
-        // Approved terms start tomorrow, whatever day an earlier change named.
+        // Approved terms start tomorrow, so clear any start day that an earlier change set.
         if matches!(self, Self::Tier { .. } | Self::Overage { .. }) {
             customer.terms_from = None;
         }
@@ -73,7 +75,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Millionths with at most this many decimals, rounded half to even.
+/// Formats a value in millionths as a decimal number with at most this many decimals, rounded half to even.
 pub fn decimal(ppm: i64, decimals: u32) -> String {
     let number = Money(i128::from(ppm) * i128::from(ONE));
     number.round(decimals).unwrap_or(number).to_string()
