@@ -63,7 +63,7 @@ pub async fn run(globals: &Globals, command: &Demo) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| failed(format!("cannot find this program: {error}")))?;
     let demo = Arc::new(tercet_demo::Demo::new(&program, command.data_dir.as_deref()).map_err(Failure::usage)?);
     let ended = tokio::select! {
-        // First, so that the signals are handled before a process starts.
+        // The signal branch is polled first, so that signal handlers are installed before any process starts.
         biased;
         () = stopped() => Ok(()),
         ended = show(globals, command, &demo) => ended,
@@ -86,7 +86,7 @@ async fn show(globals: &Globals, command: &Demo, demo: &Arc<tercet_demo::Demo>) 
     options.listen = command.listen;
     options.banner = Some(BANNER.into());
     options.controls = Some(Arc::new(Switches(demo.clone())));
-    // Otherwise a key that the environment names would sign.
+    // Use the demo's own account key, not one that the environment names.
     options.account_key = Some(context.folder().join(tercet::objects::KEY_FILE));
     let server = Server::bind(&context, options).await?;
     if globals.is_json() {

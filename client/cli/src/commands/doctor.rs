@@ -69,7 +69,8 @@ fn text(report: &Report) -> String {
             Status::Problem => (Colour::Red, "PROBLEM"),
         };
         out += &format!("{}  {check:<12}  {}\n", paint(colour, &format!("{word:<7}")), escape(summary));
-        // One node that is down leaves most checks unmade, and all for the same reason.
+        // An `Unknown` finding's fix is shown only once, because one node that is down blocks most checks for the same
+        // reason.
         if let Some(fix) =
             fix.as_ref().filter(|fix| shown.insert((&fix.how, &fix.command)) || *status != Status::Unknown)
         {

@@ -28,12 +28,13 @@ pub fn run(exec: &Exec) -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)
         .map_err(|error| Failure::usage(format!("cannot set the parent-death signal of this process: {error}")))?;
-    // Linux keeps that over exec. The parent may have ended just before.
+    // Linux keeps the parent-death signal across exec. The parent may have exited before it was set, so check that now.
     if nix::unistd::getppid().as_raw() != exec.parent {
         return Err(Failure::usage("the command was not started, because its supervisor process has exited"));
     }
     if let Some(group) = &exec.group {
-        // Without it the command ends as far as this user may end it.
+        // Joining the cgroup is best effort. Without it, the keeper can kill only the processes that this user may
+        // signal.
         let _ = Group::at(group).take(std::process::id());
     }
     let (program, arguments) = exec.command.split_first().expect("clap requires a command");

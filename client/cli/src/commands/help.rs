@@ -3,7 +3,7 @@
 
 use clap::{Arg, Command};
 
-/// Of a duration's value, in every help text.
+/// The placeholder for a duration's value in every help text.
 const DURATION: &str = "DURATION";
 const SPELLINGS: &str = "[such as 500ms, 3s, 1m30s; a bare number is seconds]";
 

@@ -47,7 +47,7 @@ pub struct History {
 pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let id = cluster.id(&command.kind, command.name.as_deref())?;
-    // One more tells what changed in the last one that is shown.
+    // One extra version is fetched, to compute the changes of the oldest version shown.
     let limit = command.limit.max(1);
     let versions = cluster.client.object_history(&globals.reading(), &id, limit + 1).await?;
     if versions.is_empty() {
@@ -72,7 +72,8 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     output::print(&output::table(&["version", "changed", "by", "what", "why"], rows))
 }
 
-/// A rollout's revisions as their service versions. Its failure is left out, because the reason of the change states it.
+/// Shortens a rollout's spec to the service versions of its revisions. Its failure is left out, because the reason of
+/// the change states it.
 fn brief(spec: Spec) -> Spec {
     let Ok(rollout) = serde_json::from_value::<RolloutSpec>(Value::Object(spec.clone())) else { return spec };
     let version = |revision: &RevisionRef| Value::from(format!("v{}", revision.version));

@@ -23,9 +23,9 @@ use tokio::process::{ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-/// How often orphans that ended are collected.
+/// How often exited orphan processes are reaped.
 const COLLECT: Duration = Duration::from_secs(5);
-/// How often the clock is looked at, which goes on while the machine sleeps.
+/// How often the deadline is checked against the boot clock, which keeps running while the machine is suspended.
 const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
@@ -55,23 +55,23 @@ pub struct Keep {
     command: Vec<OsString>,
 }
 
-/// Ends with the command's exit code.
+/// Runs the keeper, and exits with the command's exit code.
 pub async fn run(keep: &Keep) -> Result<(), Failure> {
     let trouble = |what: &str, error: &dyn std::fmt::Display| Failure::usage(format!("{what}: {error}"));
     take_name(c"role-keeper");
-    // What its parent left behind is still ours to end.
+    // Become a subreaper, so that descendants whose parent has exited can still be killed.
     adopt_orphans().map_err(|error| trouble("cannot become a subreaper for orphaned processes", &error))?;
-    // The command is asked to end; this process waits for it.
+    // The keeper ignores SIGTERM, because it must outlive the command.
     let _ignored = signal(SignalKind::terminate()).map_err(|error| trouble("cannot handle signals", &error))?;
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
-    // The input comes first, so a deadline proves that it is complete.
+    // The command's input precedes the first deadline on stdin, so a deadline proves that the input is complete.
     let input = if keep.input { orders.next_line().await.ok().flatten() } else { None };
-    // Nothing starts whose time is over, or which nobody watches any more.
+    // The command does not start if its deadline has passed, or if the lease holder has closed stdin.
     let first = orders.next_line().await.ok().flatten();
     let Some(mut until) = first.as_deref().and_then(time_of).filter(|until| *until > boottime()) else {
         return Err(Failure::new(1, ""));
     };
-    // Root can end whatever the command becomes.
+    // Root needs no cgroup, because it can kill the command even after the command changes its user.
     let group = match &keep.group {
         Some(made) => Some(Group::at(made)),
         None if keep.inner || nix::unistd::geteuid().is_root() => None,
@@ -82,7 +82,7 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
     let mut inner = child.stdin.take();
     if let Some(input) = input {
         if let Some(mut stdin) = inner.take_if(|_| keep.inner) {
-            // The command need not read it.
+            // The input is written in a separate task, because the command may never read it.
             tokio::spawn(async move { stdin.write_all(&hex::decode(input).unwrap_or_default()).await });
         } else if let Some(inner) = &mut inner {
             let _ = timeout(until.saturating_sub(boottime()), inner.write_all((input + "\n").as_bytes())).await;
@@ -96,7 +96,7 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
             break None;
         }
         tokio::select! {
-            // A second keeper that was killed has left something behind.
+            // If the inner keeper was killed by a signal, the command may still run, so this counts as not ended.
             status = child.wait() => break status.ok().filter(|status| keep.inner || status.code().is_some()),
             order = orders.next_line() => {
                 let order = order.ok().flatten();
@@ -125,19 +125,20 @@ pub async fn run(keep: &Keep) -> Result<(), Failure> {
         None => child.wait().await.map_err(|error| trouble("cannot wait for the command", &error))?,
     };
     use std::os::unix::process::ExitStatusExt;
-    // Codes of signals are told as shells do.
+    // Death by a signal is reported as 128 plus the signal's number, as shells do.
     match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) {
         0 => Ok(()),
         code => Err(Failure::new(u8::try_from(code).unwrap_or(1), "")),
     }
 }
 
-/// What this keeper starts: the second one, or the command.
+/// Builds this keeper's child process: the inner keeper, or the command itself.
 fn next(keep: &Keep, group: Option<&Group>) -> std::io::Result<Command> {
     let mut next = Command::new(this_program()?);
     if keep.inner {
         next.arg("exec-child").arg(std::process::id().to_string());
-        // Reading from a terminal stops whoever is not in its foreground.
+        // The command inherits the holder's stdin unless that is a terminal, because a background process that reads a
+        // terminal is stopped.
         let input = || File::open(format!("/proc/{}/fd/0", keep.parent)).ok().filter(|input| !input.is_terminal());
         let input = if keep.hook || keep.input { None } else { input() };
         next.stdin(if keep.input { Stdio::piped() } else { input.map_or_else(Stdio::null, Stdio::from) });
@@ -153,17 +154,18 @@ fn next(keep: &Keep, group: Option<&Group>) -> std::io::Result<Command> {
     Ok(next)
 }
 
-/// Tells the second keeper, if this is the first one.
+/// Forwards an order to the inner keeper, if this is the outer one.
 async fn pass_on(inner: &mut Option<ChildStdin>, order: Option<&str>) {
     if let (Some(inner), Some(order)) = (inner, order) {
         let line = format!("{order}\n");
-        // One that has ended cannot be told, and one that hangs must not keep this one from its clock.
+        // Errors are ignored and the write has a timeout, so an inner keeper that has exited or hangs cannot make this
+        // one miss the deadline.
         let _ = timeout(LOOK, async { inner.write_all(line.as_bytes()).await.is_ok() && inner.flush().await.is_ok() })
             .await;
     }
 }
 
-/// Until when an order allows the command to run, on the clock of [`boottime`].
+/// Parses an `until` order into the command's deadline, on the clock of [`boottime`].
 fn time_of(order: &str) -> Option<Duration> {
     order.strip_prefix("until ")?.parse().ok().map(Duration::from_millis)
 }

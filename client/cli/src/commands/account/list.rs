@@ -32,7 +32,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     output::print(&output::table(&["account", "rights", "keys", "tokens"], rows))
 }
 
-/// What somebody may do, in words.
+/// Describes an account's rights in words.
 pub fn rights(account: &Account, administrates: bool) -> String {
     let name = |right: &Right| serde_json::to_value(right).map_or_else(|_| String::new(), |right| output::text(&right));
     let mut all: Vec<String> =

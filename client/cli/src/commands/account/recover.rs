@@ -42,7 +42,7 @@ pub struct Recover {
     root_keys: Vec<PathBuf>,
 }
 
-/// What the account's token is called that is made if there is none here.
+/// The name of the token that is created if the account has no token here.
 const TOKEN: &str = "recovered";
 
 pub async fn run(globals: &Globals, command: &Recover) -> Result<(), Failure> {

@@ -110,7 +110,8 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     done
 }
 
-/// A rotation, which begins with deleting the key file, keeps the options that it does not name: a device's agent must stay a witness.
+/// Returns the agent's options. Those that the command does not set keep their declared values, so that a key rotation
+/// (which starts by deleting the key file) leaves a device's agent a witness.
 async fn options(cluster: &Cluster<'_>, command: &Create, tenant: &TenantId) -> Result<Options, Failure> {
     let mut kept = Options { weight: DEFAULT_WEIGHT, witness: false, stale_ms: DEFAULT_STALE.as_millis() as u64 };
     let context = &cluster.context;
@@ -132,7 +133,8 @@ async fn options(cluster: &Cluster<'_>, command: &Create, tenant: &TenantId) -> 
     })
 }
 
-/// The file may have been moved to the agent's machine on purpose, so it is not replaced.
+/// Warns if an agent's signing key is not here. The file is not replaced, because it may have been moved to the agent's
+/// machine on purpose.
 fn warn_if_key_is_missing(cluster: &Cluster<'_>, tenant: &TenantId, agent: &HolderId) {
     let file = AgentKey::find(&cluster.context, tenant, agent);
     let key = AgentKey::signing_path(&file);
@@ -146,7 +148,7 @@ fn warn_if_key_is_missing(cluster: &Cluster<'_>, tenant: &TenantId, agent: &Hold
     }
 }
 
-/// An agent that has a key keeps it.
+/// Gives a declared agent a signing key, unless it has one.
 async fn add_key(globals: &Globals, cluster: &Cluster<'_>, command: &Create, tenant: &TenantId) -> Result<(), Failure> {
     let id = ObjectId::new(AGENT, format!("{tenant}/{}", command.id));
     let steps = async || {
@@ -179,7 +181,7 @@ async fn add_key(globals: &Globals, cluster: &Cluster<'_>, command: &Create, ten
     })
 }
 
-/// Whether the agent could be declared: its tenant has to be, too.
+/// Declares the agent, and its tenant if needed. Returns false if they cannot be declared.
 async fn declare(
     cluster: &Cluster<'_>,
     author: &Author,

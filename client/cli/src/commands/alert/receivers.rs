@@ -29,7 +29,7 @@ Each node reads notifications.toml, which is beside its cluster.toml. Give all n
 Nodes reload it within 30 s, and at once for this command. Exit code 3 means that a file has errors. URLs are never shown.")]
 pub struct Receivers {}
 
-/// One node's file.
+/// The receivers that one node has configured.
 #[derive(Serialize)]
 pub struct File<'a> {
     pub cloud: &'a CloudId,
@@ -59,7 +59,8 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     check(&files)
 }
 
-/// The files of all nodes, or of those of `--cloud`, and the nodes that did not answer. It warns of those, and of files that differ.
+/// Reads the receivers of all nodes, or of the nodes of `--cloud`, and also returns the nodes that did not answer. It
+/// warns about those nodes, and about files that differ.
 pub async fn read<'a>(globals: &Globals, client: &'a Client) -> Result<(Vec<File<'a>>, Vec<&'a NodeId>), Failure> {
     let clouds = client.clouds().iter().filter(|cloud| globals.cloud.as_ref().is_none_or(|only| *only == cloud.name));
     let nodes: Vec<_> = clouds.flat_map(|cloud| cloud.nodes.iter().map(|node| (&cloud.name, node))).collect();
@@ -71,7 +72,7 @@ pub async fn read<'a>(globals: &Globals, client: &'a Client) -> Result<(Vec<File
             Err(error) => failed.push((&address.id, error)),
         }
     }
-    // A refusal says more than a node that is down.
+    // If no node answered, report a refusal in preference to a connection error, since it is more informative.
     if let Some((_, error)) = failed.iter().min_by_key(|(_, error)| error.is_retryable()).filter(|_| files.is_empty()) {
         return Err(error.clone().into());
     }

@@ -15,12 +15,12 @@ use tercet_core::ids::CloudId;
 use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep};
 
-/// Longer than a node waits for an outside service by default.
+/// The default wait, which exceeds a node's default timeout for an external anchoring service.
 const DEFAULT_WAIT: Duration = Duration::from_secs(45);
 /// How long a cloud has to report its anchors before the next one is chosen.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(250);
-/// A second cloud that can verify a proof does so within this time.
+/// How long to wait for a second cloud to verify a proof.
 const ADOPTION_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
@@ -120,7 +120,8 @@ async fn ask_clouds(globals: &Globals, client: &Client) -> Result<Vec<(CloudId, 
     Ok(answered)
 }
 
-/// Requests one anchor, and follows it for as long as that takes only seconds. With `wait`, it follows it to its receipt.
+/// Requests one anchor, and follows its progress while each step takes only seconds. With `wait`, it follows it until
+/// there is a receipt.
 async fn send(
     globals: &Globals,
     client: &Client,

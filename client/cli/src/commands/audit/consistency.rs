@@ -1,8 +1,9 @@
-//! Whether today's log extends the snapshots that an auditor kept (PROTOCOL.md, section 21).
+//! Checks that the current log extends the snapshots that an auditor kept (PROTOCOL.md, section 21).
 //!
-//! Two things must hold. The chain of digests leads from a kept snapshot to the latest certified one, which covers usage and invoices.
-//! And a consistency proof leads from its log to the latest log, because clouds that act together can chain any root. A [`Proof`]
-//! holds what both take, so it shows a rewrite to a third party as well as it shows an extension.
+//! Two things must hold. The chain of digests leads from a kept snapshot to the latest certified one, which covers
+//! usage and invoices. And a consistency proof leads from its log to the latest log, because colluding clouds can chain
+//! any root. A [`Proof`] holds the data for both checks, so it can prove either a rewrite or an extension to a third
+//! party.
 
 use super::verify::{Shown, refuse};
 use crate::declared::Cluster;
@@ -33,19 +34,19 @@ pub struct Proof {
     /// The certificate of the latest snapshot.
     #[serde(with = "hex")]
     certificate: Vec<u8>,
-    /// From the earliest kept number up to the latest snapshot, without that one.
+    /// The snapshots from the earliest kept number up to, but excluding, the latest one.
     snapshots: Vec<Snapshot>,
-    /// One for each kept size.
+    /// One consistency proof for the log size of each kept snapshot.
     prefixes: Vec<LogPrefix>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Fault {
-    /// The proof shows another history.
+    /// The proof shows that the log was rewritten.
     Rewritten(String),
     /// The latest snapshot is older than a kept one.
     Behind(String),
-    /// The proof shows nothing.
+    /// The proof is invalid, so it shows neither an extension nor a rewrite.
     Invalid(String),
 }
 
@@ -62,7 +63,7 @@ impl Proof {
         serde_json::from_str(&tercet_core::text::decode(bytes).ok()?).ok()
     }
 
-    /// Its latest snapshot, as the start of the next check.
+    /// Returns the proof's latest snapshot, from which the next check starts.
     pub fn latest(&self, trust: &TrustBundle) -> Result<Kept, String> {
         let (snapshot, _) = certified_snapshot(&self.certificate, trust).map_err(|why| why.to_string())?;
         Ok(Kept { snapshot, is_certified: true })
@@ -88,7 +89,7 @@ impl Proof {
         }
         let certificate = client.snapshot_certificate(&Route::Prefer(cloud.clone()), number).await?.to_vec();
         let mut proof = Self { certificate, snapshots: Vec::new(), prefixes: Vec::new() };
-        // Only a certified number may decide how much is fetched.
+        // Verify the latest snapshot first, so that a forged number cannot make this command fetch without bound.
         let latest = proof.latest(trust).map_err(|why| Failure::new(REFUSED, why))?.snapshot;
         let first = kept.iter().map(|it| it.snapshot.number).min().unwrap_or(1).max(1);
         let count = latest.number.saturating_sub(first) as usize;
@@ -121,8 +122,8 @@ pub fn offline(proof: &Proof, kept: &[Kept], trust: &TrustBundle) -> Result<Show
     }
 }
 
-/// Asks every cloud, or the one in `--cloud`. One proof of a rewrite decides. Success takes a quorum, because one cloud alone could
-/// keep showing the old history.
+/// Checks consistency with every cloud, or with the one in `--cloud`. One proof of a rewrite fails the check. Success
+/// needs a quorum, because one cloud alone could keep showing the old history.
 pub async fn online(
     cluster: &Cluster<'_>,
     kept: &[Kept],
@@ -170,7 +171,7 @@ fn rewritten(cloud: &CloudId, why: &str, proof: &Proof, save: Option<&Path>) -> 
     refuse(format!("the audit log was REWRITTEN: {why}. {cloud} gave the proof; {evidence}"))
 }
 
-/// `before` are the snapshots that lead up to `latest`.
+/// Checks that `latest` extends every kept snapshot. `before` holds the snapshots that lead up to `latest`.
 fn extends(latest: &Snapshot, before: &[Snapshot], prefixes: &[LogPrefix], kept: &[Kept]) -> Result<(), Fault> {
     let chain = Vec::from_iter(before.iter().chain([latest]));
     if !chain.is_sorted_by(|one, next| next.succeeds(one)) {

@@ -16,7 +16,7 @@ use tercet_core::certificate::{Certificate, TrustBundle};
 use tercet_core::ids::{EventKey, TenantId};
 use tercet_core::quote::word;
 
-/// What the server answers while no snapshot covers an event.
+/// The error code that the server returns while no snapshot covers an event.
 const TOO_NEW: &str = "missing_reference";
 
 #[derive(Debug, Args)]
@@ -138,7 +138,8 @@ fn subject(
     Ok((command.tenant.tenant(&cluster.context)?, key))
 }
 
-/// An export never starts auditing, which cannot be turned off again.
+/// Whether the export may request a snapshot. Auditing must be on already: an export never starts it, because it cannot
+/// be turned off again.
 async fn may_request(cluster: &Cluster<'_>, command: &Export) -> bool {
     let is_on = cluster.client.snapshots(&Route::Any, None, 1).await.is_ok_and(|list| list.auditing);
     let Ok(author) = command.account.author(&cluster.context) else { return false };
@@ -150,7 +151,7 @@ async fn may_request(cluster: &Cluster<'_>, command: &Export) -> bool {
 
 /// Writes each receipt that stock tools read as `OUT.snapshot-N.SUFFIX`, and the bytes that it stamps as `OUT.snapshot-N`.
 pub fn stock_files(verified: &Verified, out: &Path) -> Result<Vec<PathBuf>, Failure> {
-    // Nothing belongs beside a pipe or a device, nor beside /dev/stdout when that leads to a file.
+    // No companion files are written beside a pipe or a device, nor beside /dev/stdout when it is redirected to a file.
     let is_file = out.is_file()
         && !out.parent().is_some_and(|folder| folder == Path::new("/dev") || folder == Path::new("/dev/fd"));
     let mut written = Vec::new();

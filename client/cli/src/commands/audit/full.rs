@@ -23,7 +23,7 @@ use tercet_core::ids::CloudId;
 
 /// How long the other clouds get to name their latest snapshot.
 const ASK_OTHERS: Duration = Duration::from_secs(3);
-/// Without a terminal, progress is a line this often.
+/// The interval between progress lines when there is no terminal.
 const TELL: Duration = Duration::from_secs(10);
 
 pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> Result<Shown, Failure> {
@@ -47,7 +47,7 @@ pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> R
                 None => fault.to_string(),
             };
             faults += 1;
-            // A cloud may just not have a body yet, so a wrong one matters more.
+            // Report a wrong body in preference to a missing one, which the cloud may simply not have received yet.
             if first.as_ref().is_none_or(|(known, _)| *known == Fault::Missing && fault != Fault::Missing) {
                 first = Some((fault, format!("{}: {what}", name(position, row))));
             }
@@ -87,7 +87,7 @@ fn name(position: u64, row: &Row) -> String {
 
 /// Adds the epochs and signer sets that are new since a trust bundle was written. The same root keys must have signed them.
 pub async fn current_trust(cluster: &Cluster<'_>, mut trust: TrustBundle) -> TrustBundle {
-    // Without an answer, the bundle may still suffice.
+    // A failed refresh is ignored, because the existing trust bundle may be enough.
     let _ = cluster.client.refresh_trust(&cluster.globals.reading(), &mut trust).await;
     trust
 }
@@ -97,7 +97,7 @@ pub struct Walk<'a> {
     cluster: &'a Cluster<'a>,
     cloud: CloudId,
     snapshot: Snapshot,
-    /// The snapshots up to that one.
+    /// The chain of snapshots that leads up to `snapshot`.
     chain: Vec<Snapshot>,
     replay: Replay,
     /// The rows of the last page that the cloud says are erased.
@@ -107,7 +107,7 @@ pub struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Up to this snapshot, or else the latest one that any cloud can prove.
+    /// Starts reading the log up to snapshot `number`, or else up to the latest snapshot that any cloud can prove.
     pub async fn start(cluster: &'a Cluster<'a>, trust: &TrustBundle, number: Option<u64>) -> Result<Self, Failure> {
         let cloud = chosen(cluster).await?;
         let snapshot = match number {
@@ -181,7 +181,8 @@ impl<'a> Walk<'a> {
         Ok(self.cluster.client.audit_rows_with_erased(&route, self.snapshot.number, from, MAX_ROWS, bodies).await?)
     }
 
-    /// A root only says that a page is wrong. Another cloud's page says where.
+    /// Builds the error for a page that does not match the Merkle root. It compares the page with another cloud's, to
+    /// name the first wrong position.
     async fn blame(&self, wrong: &Page) -> Failure {
         let (cloud, from) = (&self.cloud, self.replay.position());
         for other in self.cluster.client.clouds().iter().filter(|other| other.name != *cloud) {
@@ -214,7 +215,8 @@ async fn chosen(cluster: &Cluster<'_>) -> Result<CloudId, Failure> {
     Ok(preferred.clone())
 }
 
-/// Asks the other clouds as well, so that the checked one cannot hide recent snapshots.
+/// Returns the latest certified snapshot. The other clouds are asked too, so that the audited cloud cannot hide recent
+/// snapshots.
 async fn latest(cluster: &Cluster<'_>, trust: &TrustBundle, cloud: &CloudId) -> Result<Snapshot, Failure> {
     let quick = cluster.globals.client(&cluster.context, Patience::once(ASK_OTHERS))?;
     let others = quick.clouds().iter().map(|other| &other.name).filter(|other| *other != cloud);

@@ -6,7 +6,7 @@ use crate::session::Globals;
 use clap::Args;
 use tercet_api::snapshots::{MAX_SNAPSHOTS, SnapshotView};
 
-/// Hexadecimal digits of a digest in a table.
+/// How many hexadecimal digits of a digest a table shows.
 const SHORT_DIGEST: usize = 16;
 
 #[derive(Debug, Args)]

@@ -132,7 +132,8 @@ fn rewound(from: Cursor, resume: Cursor) -> Failure {
     Failure::new(REFUSED, format!("{why}; {advice}")).resuming_from(resume)
 }
 
-/// A bare position beyond the renewal of all clouds may be from before a restore. It certainly is if the log was shorter than that.
+/// Checks a position without a fingerprint that lies beyond the renewal of all clouds, and so may predate a restore. It
+/// fails if the log was shorter than the position, and otherwise warns.
 fn check_position(globals: &Globals, from: Cursor, renewed: Cursor, was_short: bool) -> Result<(), Failure> {
     if was_short {
         return Err(rewound(from, renewed));

@@ -1,5 +1,5 @@
-//! The anchors in a bundle, and what an auditor demands of them. Receipts are not signed, so anybody can leave them out: only a demand
-//! makes their absence a failure.
+//! Verifies the anchor receipts in a bundle against an auditor's requirements. Receipts are not signed, so anybody can
+//! leave them out, and a missing one is a failure only if the auditor requires it.
 
 use super::verify::refuse;
 use crate::exit::Failure;
@@ -30,11 +30,11 @@ pub struct Demands {
     anchored_by: Option<WallMillis>,
 }
 
-/// `None` is any method.
+/// An anchoring method that the auditor requires. `None` accepts any method.
 #[derive(Debug, Clone, Copy)]
 struct Wanted(Option<Method>);
 
-/// What one receipt shows.
+/// The result of verifying one anchor receipt.
 #[derive(Debug, Serialize)]
 pub struct Anchored {
     pub kind: String,
@@ -42,7 +42,7 @@ pub struct Anchored {
     digest: Hash,
     pub says: String,
     pub unchecked: Option<String>,
-    /// Set once nothing is unchecked.
+    /// The time that the receipt proves. It is set only once the receipt is fully verified.
     time: Option<WallMillis>,
 }
 

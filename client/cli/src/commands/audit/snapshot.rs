@@ -68,7 +68,8 @@ pub async fn take(cluster: &Cluster<'_>, account: &AccountArgs) -> Result<Snapsh
                    see `tercet audit list` and `tercet alert list`";
         Failure::new(WAITING, why)
     })?;
-    // The next command may ask another cloud. Once all have the snapshot, it is also about to be final.
+    // Wait until every cloud has the snapshot, because the next command may ask another cloud. By then it is also about
+    // to be final.
     let is_whole = made.told.done.len() == cluster.client.clouds().len();
     let number = view.number;
     let has_it = |list: &SnapshotList| list.latest >= number;

@@ -57,7 +57,7 @@ pub struct Verify {
     demands: Demands,
 }
 
-/// What is printed: fields for people, and the same as JSON.
+/// One part of the output: text fields for people, and the same data as JSON.
 pub type Shown = (Vec<(&'static str, String)>, Value);
 
 pub async fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
@@ -101,7 +101,8 @@ pub fn refuse(why: String) -> Failure {
     Failure::new(REFUSED, format!("REFUSED: {why}"))
 }
 
-/// A proof of a rewrite must not replace the file that it contradicts.
+/// Refuses a `--save-proof` path that names an input file, so that a proof of a rewrite cannot overwrite the evidence
+/// that it contradicts.
 fn check_save_path(command: &Verify) -> Result<(), Failure> {
     let real = |path: &Option<PathBuf>| path.as_deref().and_then(|path| Path::canonicalize(path).ok());
     match real(&command.save_proof) {
@@ -140,7 +141,8 @@ fn open(bytes: &[u8], trust: &TrustBundle) -> Result<Verified, String> {
     })
 }
 
-/// In JSON, the first part is the document, and each further one a member of it.
+/// Prints the parts of the result. In JSON, the first part is the top-level object, and each further part is a member
+/// of it.
 fn print(globals: &Globals, parts: Vec<(&str, Shown)>) -> Result<(), Failure> {
     let (mut fields, mut document) = (Vec::new(), Value::Null);
     for (name, (more, value)) in parts {

@@ -17,7 +17,7 @@ use tercet_backup::{Error, Passphrase, Reader, SALT_BYTES, Summary, Writer, is_a
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Begins the name of a backup that is being written.
+/// The file name prefix of a backup that is still being written.
 const DRAFT_PREFIX: &str = ".tercet-unfinished-backup-";
 
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let passphrase = super::passphrase(command.passphrase_file.as_deref())?;
     let (context, client) = globals.asking()?;
     let (name, fed_id) = (command.file.display().to_string(), context.trust_bundle()?.genesis.fed_id());
-    // Without a key, the node says whether it needs one.
+    // Without an account key the request is sent unsigned, and the node refuses it if it needs a signature.
     let has_key = command.account.account_key.is_some() || key_path(&context, None).exists();
     let author = (has_key && command.policy.is_none()).then(|| command.account.author(&context)).transpose()?;
     let unwritable = |error: io::Error| Failure::new(OTHER, format!("cannot write {name}: {error}"));
@@ -94,7 +94,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         }
     }
     match summary {
-        // Stdout may be the backup itself.
+        // No summary is printed, because stdout may carry the backup itself.
         _ if !is_file => Ok(()),
         Some(summary) => super::show(globals, &command.file, &summary),
         None => super::show_encrypted(globals, &command.file, &receipt, bytes),
@@ -142,7 +142,7 @@ fn open(path: &Path, is_for_age: bool) -> io::Result<(File, Option<Draft>)> {
         }
         _ => {}
     }
-    // A link stays one: the file that it names is replaced.
+    // If the path is a symbolic link, the file that it points to is replaced, and the link stays.
     let target = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let folder = target.parent().unwrap_or(Path::new("/"));
     std::fs::metadata(folder)?;
@@ -172,7 +172,7 @@ fn remove_abandoned_drafts(folder: &Path) {
 struct Copied {
     receipt: Receipt,
     bytes: u64,
-    /// Of a backup that could be read and verified here.
+    /// The backup's summary, if it could be read and verified here.
     summary: Option<Summary>,
 }
 
@@ -181,7 +181,8 @@ enum Failed {
     Write(io::Error),
 }
 
-/// Writes the trailer only after everything was verified, so whoever reads a pipe cannot take a failed backup for a complete one.
+/// Copies and verifies a backup. The trailer is written only after verification, so the reader of a pipe cannot mistake
+/// a failed backup for a complete one.
 fn copy(input: impl Read, out: File, passphrase: Option<&Passphrase>, is_json: bool) -> Result<Copied, Failed> {
     let mut salt = [0; SALT_BYTES];
     getrandom::fill(&mut salt).map_err(|error| Failed::Write(io::Error::other(error.to_string())))?;
@@ -215,7 +216,7 @@ fn copy_encrypted(input: impl Read, mut out: File, is_json: bool) -> Result<Copi
     }
 }
 
-/// A download for a thread outside the runtime.
+/// Adapts an async download to blocking reads, for a thread outside the runtime.
 struct Blocking {
     download: Download,
     runtime: Handle,

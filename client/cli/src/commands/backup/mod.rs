@@ -51,7 +51,7 @@ pub fn status_line(answers: &[Backups], clouds: usize) -> String {
 }
 
 fn passphrase(file: Option<&Path>) -> Result<Option<Passphrase>, Failure> {
-    // The permissions of a pipe say nothing.
+    // Permissions are checked only for a regular file, since those of a pipe are meaningless.
     if let Some(file) = file.filter(|file| file.is_file()) {
         tercet::context::expect_private(file).map_err(|error| Failure::usage(error.to_string()))?;
     }

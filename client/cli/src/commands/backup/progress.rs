@@ -9,7 +9,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 pub struct Progress {
     bar: ProgressBar,
     begun: Instant,
-    /// `None` if stderr is reserved for JSON.
+    /// When progress was last printed, or `None` if stderr is reserved for JSON.
     told: Option<Instant>,
 }
 

@@ -19,12 +19,13 @@ use tercet_bench::load::Progress;
 use tercet_bench::usage::Usage;
 use tokio::time::sleep;
 
-/// The pause between cuts under load. A run is shorter than the usual minute, and must not leave its auditing for later.
+/// The pause between cuts under load. A run is shorter than the usual minute between cuts, and must still include the
+/// cost of auditing.
 const CUT_PAUSE: Duration = Duration::from_secs(1);
 const CUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the third cloud and the stores get to finish a run's work.
 const SETTLE: Duration = Duration::from_secs(1);
-/// Snapshots at each length; the median time is reported.
+/// How many snapshots are taken at each log length. The median time is reported.
 const SNAPSHOTS: usize = 3;
 
 #[derive(Debug, Args)]
@@ -55,7 +56,7 @@ pub struct Audit {
 struct Throughput {
     events: u64,
     final_per_second: f64,
-    /// Of all nodes together, including the last cut.
+    /// The CPU time per event, summed over all nodes and including the last cut.
     cpu_us_per_event: Option<f64>,
 }
 
@@ -64,9 +65,9 @@ struct Throughput {
 struct Snapshots {
     log_size: u64,
     seconds: f64,
-    /// Of all nodes together, for one snapshot.
+    /// The CPU time of one snapshot, summed over all nodes.
     cpu_ms: Option<u64>,
-    /// Of the largest node.
+    /// The resident memory of the largest node.
     rss_bytes_before: Option<u64>,
     rss_bytes_after: Option<u64>,
 }
@@ -74,7 +75,7 @@ struct Snapshots {
 struct Bench<'a> {
     cluster: Cluster<'a>,
     command: &'a Audit,
-    /// Of the nodes on this machine.
+    /// The process ids of the nodes on this machine.
     pids: Vec<u32>,
 }
 

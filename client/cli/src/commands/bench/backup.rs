@@ -25,7 +25,7 @@ const CLOUDS: [&str; 3] = ["aws", "azure", "gcp"];
 /// How often memory is sampled, and how often the cluster is asked.
 const SAMPLE: Duration = Duration::from_millis(10);
 const POLL: Duration = Duration::from_millis(250);
-/// A cluster whose counts stand still for so long has failed.
+/// The benchmark fails if the cluster's event counts do not change for this long.
 const STALLED: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
@@ -59,9 +59,9 @@ struct Run {
 struct Step {
     step: &'static str,
     seconds: f64,
-    /// Of the command.
+    /// The peak resident memory of the measured command.
     peak_rss_bytes: Option<u64>,
-    /// How much the node that sent the backup grew.
+    /// The growth in memory of the node that sent the backup.
     node_growth_bytes: Option<u64>,
 }
 
@@ -180,7 +180,8 @@ impl Bench<'_> {
         Ok(Step { step, seconds: rounded(begun.elapsed().as_secs_f64()), peak_rss_bytes, node_growth_bytes })
     }
 
-    /// Waits until every cloud is ready and has at least so many SEALED events. Returns how many the last of them has.
+    /// Waits until every cloud is ready and has at least `count` SEALED events. Returns the count of the cloud that is
+    /// furthest behind.
     async fn until_sealed(&self, count: u64) -> Result<(u64, ClusterStatus), Failure> {
         let (_, client) = self.globals.asking()?;
         let (mut seen, mut since) = (0, Instant::now());

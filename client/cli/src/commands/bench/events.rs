@@ -27,11 +27,11 @@ const REQUEST: Duration = Duration::from_secs(15);
 /// How many clients share a connection to each node, and the most connections.
 const CLIENTS_PER_CONNECTION: u32 = 64;
 const MAX_CONNECTIONS: u32 = 16;
-/// The pause before a request is sent again that no cloud could take.
+/// The pause before retrying a request that no cloud could accept.
 const RETRY: Duration = Duration::from_millis(200);
-/// What an event of a batch takes at most beside its payload, in bytes.
+/// The maximum size of an event in a batch without its payload, in bytes.
 const MEMBERS_BYTES: u64 = 256;
-/// What shells tell of a program that Ctrl-C ended.
+/// The exit code that shells report for a program ended by Ctrl-C.
 const INTERRUPTED: i32 = 130;
 
 #[derive(Debug, Args)]
@@ -74,12 +74,12 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     tercet::duration::parse_at_least(text, load::SLOT)
 }
 
-/// What all clients share.
+/// The state that all benchmark clients share.
 struct Shared {
-    /// Several, because a server takes only so many requests on one connection.
+    /// Several connections, because a server limits the concurrent requests on each.
     connections: Vec<Arc<Client>>,
     signer: Signer,
-    /// Makes this run's ids new.
+    /// A random name that makes this run's event ids unique.
     run: String,
     wait: Wait,
     /// How long a request may take.
@@ -88,14 +88,15 @@ struct Shared {
     payload_bytes: usize,
     /// The only cloud that is asked, if one was named.
     cloud: Option<CloudId>,
-    /// Each client's current request, since making it again would cost as much as sending it.
+    /// Each client's current request. It is cached for retries, since building it again would cost as much as sending
+    /// it.
     made: Vec<Mutex<Option<Numbered>>>,
 }
 
 /// A request with its number in its client's order.
 type Numbered = (u32, Arc<Made>);
 
-/// A request as it is sent, also again after a refusal.
+/// A prepared request, which is resent unchanged after a refusal.
 enum Made {
     One(Draft),
     Batch(Vec<BatchItem>),
@@ -111,15 +112,16 @@ async fn connect(globals: &Globals, command: &Events) -> Result<Arc<Shared>, Fai
     let context = globals.context()?;
     let signer = command.sign.signer(&context)?;
     let count = match command.batch {
-        // What callers of one client submit at the same time goes together.
+        // Single events share one client, which batches concurrent submissions by itself.
         1 => 1,
         _ => command.clients.div_ceil(CLIENTS_PER_CONNECTION).min(MAX_CONNECTIONS),
     };
     let limit = globals.timeout.unwrap_or(REQUEST);
-    // Everybody is asked once: a refusal is counted, and a client comes back when it is told to.
+    // The client library must not retry: the benchmark counts each refusal, and retries after the delay that the server
+    // names.
     let connect = |_| globals.client(&context, Patience::once(limit));
     let connections = (0..count).map(connect).collect::<Result<Vec<_>, Failure>>()?;
-    // Nodes that are just starting are waited for.
+    // This request does retry, so that nodes that are still starting do not fail the run.
     connections[0]
         .send_for(&Route::Any, &tercet::http::Call::get(&["v1", "status"]), Patience::interactive(limit))
         .await?;
@@ -188,7 +190,7 @@ pub async fn run(globals: &Globals, command: Events) -> Result<(), Failure> {
     report(globals, &command, &shared, (&measured, progress.refused.load(Relaxed)), &used.end())
 }
 
-/// The first Ctrl-C ends the load, the second one the program, which may still wait for answers.
+/// Handles Ctrl-C: the first stops the load and waits for outstanding responses, and the second exits at once.
 async fn stop_on_interrupt(progress: Arc<Progress>) {
     if tokio::signal::ctrl_c().await.is_ok() {
         tercet::tell!("stopping: waiting for outstanding responses; press Ctrl-C again to exit immediately");
@@ -198,13 +200,14 @@ async fn stop_on_interrupt(progress: Arc<Progress>) {
     }
 }
 
-/// What each node used during a run, as far as it runs on this machine.
+/// The resource usage of each node on this machine during a run.
 struct Used {
     begun: Instant,
     nodes: Vec<(String, u32, Usage)>,
 }
 
-/// One node: milliseconds of CPU, and memory at the end; nothing of a process that has ended.
+/// A node's name, its CPU time in milliseconds and its final memory usage. The figures are `None` if the process has
+/// exited.
 type NodeUsed<'a> = (&'a str, Option<(u64, Usage)>);
 
 impl Used {
@@ -214,7 +217,7 @@ impl Used {
         Self { begun: Instant::now(), nodes: known.collect() }
     }
 
-    /// Until the last answer, which is later than the end of the load.
+    /// Returns the elapsed time and each node's usage up to the last response, which arrives after the load has ended.
     fn end(&self) -> (Duration, Vec<NodeUsed<'_>>) {
         let used = |pid, before: &Usage| {
             let now = Usage::of(pid)?;
@@ -232,7 +235,7 @@ impl Shared {
         let made = self.make(number, round)?;
         let clouds = self.connections[0].clouds();
         let home = self.cloud.clone().unwrap_or_else(|| clouds[number as usize % clouds.len()].name.clone());
-        // All clouds do the work of each event, so one that has too much to do speaks for the others.
+        // An overloaded cloud causes no failover. Every cloud processes every event, so the others are as busy.
         let mut route = Route::Only(home.clone());
         loop {
             let error = match self.send(&route, number, &made).await {
@@ -244,7 +247,7 @@ impl Shared {
             if let Some(pause) = pause_of(&error) {
                 return Ok(Answered::Refused(pause));
             }
-            // Such as a cloud that elects a leader.
+            // Other retryable errors, such as a leader election, are retried until the time limit.
             if !error.is_retryable() || begun.elapsed() + RETRY >= self.limit {
                 return Err(error.to_string());
             }
@@ -302,14 +305,14 @@ impl Shared {
     }
 }
 
-/// When to come back, if the cluster had too much to do.
+/// Returns the retry delay if the error is `overloaded`.
 fn pause_of(error: &tercet::Error) -> Option<Duration> {
     let tercet::Error::Refused(problem) = error else { return None };
     let named = problem.extra.get("retryAfterS").and_then(serde_json::Value::as_u64);
     (problem.code == "overloaded").then(|| Duration::from_secs(named.unwrap_or(1)))
 }
 
-/// A JSON text of so many bytes that no compression shortens much: base64 digits of a generator with this seed.
+/// Returns an incompressible JSON string of `bytes` bytes: base64 digits from a generator with the given seed.
 fn payload(bytes: usize, (number, round, at): (u32, u32, u32)) -> String {
     let mut state = u64::from(number) << 40 ^ u64::from(round) << 12 ^ u64::from(at);
     let digits = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -335,7 +338,7 @@ fn report(
     (took, used): &(Duration, Vec<NodeUsed<'_>>),
 ) -> Result<(), Failure> {
     let (latency, level) = (total.latency_ms(), shared.wait.as_str().to_uppercase());
-    // Of one core.
+    // CPU usage as a share of one core.
     let share = |cpu_ms: u64| cpu_ms as f64 / 1000.0 / took.as_secs_f64();
     if globals.is_json() {
         let nodes = used.iter().map(|(node, used)| match used {

@@ -43,7 +43,7 @@ pub enum Command {
     Usage(usage::Args),
 }
 
-/// Makes the names of one run new.
+/// Returns a random name that makes one run's ids unique.
 fn run_name() -> Result<String, Failure> {
     let mut run = [0; 6];
     getrandom::fill(&mut run)
@@ -73,7 +73,7 @@ fn write_plot(path: Option<&Path>, svg: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// To hundredths.
+/// Rounds to two decimals.
 fn rounded(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }

@@ -59,7 +59,7 @@ pub async fn run(globals: &Globals, command: Objects) -> Result<(), Failure> {
 struct Shared {
     client: Arc<Client>,
     author: Author,
-    /// Makes this run's names new.
+    /// A random name that makes this run's object names unique.
     run: String,
     height: u64,
     batch: u32,

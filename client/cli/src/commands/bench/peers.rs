@@ -25,7 +25,7 @@ pub struct Peers {
     options: Vec<OsString>,
 }
 
-/// Becomes that program. Without it there is only this command's own help.
+/// Replaces this process with `tercet-peers`. If that program is missing, only this command's own help is available.
 pub fn run(globals: &Globals, command: Peers) -> Result<(), Failure> {
     let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
     let Some(folder) = beside.filter(|folder| folder.join(PROGRAM).is_file()) else {
@@ -46,7 +46,7 @@ pub fn run(globals: &Globals, command: Peers) -> Result<(), Failure> {
     if globals.is_json() {
         peers.arg("--output=json");
     }
-    // It measures the very programs of this build.
+    // `tercet-peers` must measure the programs of this build, so it is told where they are.
     peers.args(command.options).env("TERCET_PROGRAMS", &folder);
     Err(Failure::new(OTHER, format!("cannot start {PROGRAM}: {}", peers.exec())))
 }

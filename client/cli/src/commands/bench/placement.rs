@@ -18,13 +18,13 @@ use tercet_core::ids::CloudId;
 use tercet_core::services::{Device, DeviceId, Known, RegionTable, Request, STEPS, Standard, Vendor, choose};
 
 const MIN_DEVICES: u32 = 1_000;
-/// All are in memory at once.
+/// The largest fleet. All its devices are held in memory at once.
 const MAX_DEVICES: u32 = 10_000_000;
 const NETWORKS: u64 = 5_000;
 const STATES: [&str; 9] = ["NY", "MN", "WA", "TX", "FL", "OH", "IL", "CA", "AK"];
 const COUNTRIES: [&str; 16] =
     ["DE", "FR", "SE", "GB", "IE", "JP", "KR", "BR", "IN", "SG", "AU", "ZA", "NO", "PL", "ES", "IT"];
-/// A time is the median of so many.
+/// How many rounds are timed. The median is reported.
 const ROUNDS: usize = 5;
 
 #[derive(Debug, Args)]
@@ -53,14 +53,15 @@ struct Run {
     choose_ms: f64,
     pass_ms: f64,
     ratio: f64,
-    /// `None` where the system does not tell.
+    /// The extra memory that the run used, or `None` if the system does not report it.
     extra_bytes: Option<u64>,
     optimal: bool,
 }
 
 pub fn run(globals: &Globals, command: &Placement) -> Result<(), Failure> {
     let devices = fleet(command.devices);
-    // Taken once: what a smaller run has freed, a larger one would use unseen.
+    // The baseline is taken once. A larger run reuses the memory that a smaller one freed, so a fresh baseline would
+    // hide it.
     let before = Usage::of(std::process::id());
     let smaller = (0..).map(|power| MIN_DEVICES * 10_u32.pow(power)).take_while(|size| *size < command.devices);
     let runs = smaller.chain([command.devices]).map(|size| measure(&devices[..size as usize], before));
@@ -134,7 +135,7 @@ fn fleet(count: u32) -> Vec<Device> {
 }
 
 fn draw(runs: &[Run]) -> String {
-    // In microseconds, since a pass over the smallest fleet may lie below where an axis can begin.
+    // The plot uses microseconds, because a pass over the smallest fleet may be too short for an axis in milliseconds.
     let line = |name: &str, ms: fn(&Run) -> f64| {
         (name.to_owned(), runs.iter().map(|run| (run.devices as f64, ms(run) * 1e3)).collect())
     };

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tercet::picker::{Chance, Endpoint, Picker, Policy};
 use tercet_bench::plot::{self, Axis};
 
-/// Requests a second. The last is nine tenths of what the places can serve while one is slow.
+/// The simulated request rates per second. The last is 90 % of the endpoints' capacity while one of them is slow.
 const RATES: [u32; 5] = [150, 225, 300, 360, 420];
 const SLOWDOWN: u32 = 3;
 const ROUTERS: [(&str, Router); 3] = [
@@ -21,7 +21,7 @@ const ROUTERS: [(&str, Router); 3] = [
     ("two-choices", Router::Picker(Policy::TwoChoices)),
     ("least-latency-plus-load", Router::Picker(Policy::LeastLatencyPlusLoad)),
 ];
-/// Among so many endpoints so many picks are timed.
+/// The number of endpoints, and the number of picks, for timing the picker.
 const ENDPOINTS: u32 = 100;
 const PICKS: u32 = 500_000;
 

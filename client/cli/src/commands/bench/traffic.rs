@@ -6,29 +6,31 @@ use std::time::{Duration, Instant};
 use tercet::picker::{Chance, Endpoint, Pick, Picker, Policy};
 
 pub const CLIENTS: usize = 30;
-/// Each with the way there and back in milliseconds. The nearest is the one that slows down.
+/// The simulated endpoints, each with its round-trip time in milliseconds. The nearest one is the one that slows down.
 const PLACES: [(&str, u64); 3] = [("aws", 10), ("azure", 30), ("gcp", 50)];
-/// So many requests a place serves at a time: 200 a second.
+/// How many requests an endpoint serves concurrently, which gives 200 per second.
 const WORKERS: usize = 16;
 /// The mean work of a request: half of it is fixed, half exponential.
 const WORK: Duration = Duration::from_millis(80);
-/// How often the clients learn what `/health` says.
+/// How often the clients poll `/health`.
 const HEALTH: Duration = Duration::from_secs(5);
-/// The slowdown and the measuring both begin after this, so the time to notice it counts.
+/// The slowdown and the measurement both begin after this time, so the time to detect the slowdown is measured too.
 const WARM_UP: Duration = Duration::from_secs(60);
 const MEASURED_SECONDS: usize = 120;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Router {
     Picker(Policy),
-    /// Sees every queue and every speed, and takes the place that would answer a mean request first.
+    /// The ideal router: it knows every queue and speed, and picks the endpoint that would answer an average request
+    /// first.
     AllKnowing,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Served {
     pub p99_ms: f64,
-    /// How much of a second's requests went to that second's busiest place: a third is even, 1 is a herd.
+    /// The share of each second's requests that went to that second's busiest endpoint: a third is an even spread, and
+    /// 1 is a thundering herd.
     pub busiest_share: f64,
 }
 
@@ -88,12 +90,12 @@ struct Place {
     name: &'static str,
     way: Duration,
     work: Duration,
-    /// From when on each worker has nothing to do, the earliest first.
+    /// The time at which each worker becomes idle, earliest first.
     free: [Instant; WORKERS],
 }
 
 impl Place {
-    /// What a mean request would take now.
+    /// The latency of an average request sent now.
     fn latency(&self, now: Instant) -> Duration {
         self.free[0].saturating_duration_since(now) + self.work + self.way
     }
@@ -102,7 +104,7 @@ impl Place {
         self.free.iter().filter(|free| **free > now).count() as f64 / WORKERS as f64
     }
 
-    /// When the client has the answer to a request of so many times the mean work.
+    /// Queues a request of `size` times the mean work, and returns when the client gets its response.
     fn serve(&mut self, now: Instant, size: f64) -> Instant {
         let done = self.free[0].max(now) + self.work.mul_f64(size);
         self.free[0] = done;
@@ -111,7 +113,7 @@ impl Place {
     }
 }
 
-/// With a mean of 1.
+/// Draws from an exponential distribution with a mean of 1.
 fn exponential(chance: &mut Chance) -> f64 {
     const STEPS: u64 = 1 << 53;
     (STEPS as f64 / (1 + chance.below(STEPS)) as f64).ln()

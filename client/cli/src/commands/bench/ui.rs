@@ -80,7 +80,7 @@ struct PageTimes {
 struct TabLoad {
     tabs: u32,
     page_loads_per_second: f64,
-    /// Of all nodes together.
+    /// The request rate, summed over all nodes.
     node_requests_per_second: f64,
 }
 
@@ -127,7 +127,7 @@ pub async fn run(globals: &Globals, command: &Ui) -> Result<(), Failure> {
     report(globals, (services, events), &pages, &tabs.await?)
 }
 
-/// Returns how many services there are once all are placed.
+/// Creates services up to the requested number, and returns their count once all are placed.
 async fn fill_services(cluster: &Cluster<'_>, command: &Ui, tenant: &str) -> Result<u64, Failure> {
     let existing = cluster.client.dashboard(&Route::Any).await?.diversity_metrics.placed_services;
     let (missing, run, clouds) =
@@ -180,7 +180,7 @@ fn operation(kind: &str, name: String, spec: &Value) -> Operation {
     Operation { kind: kind.into(), name, replaces: None, spec: serde_json::value::to_raw_value(spec).ok() }
 }
 
-/// Returns how many events there are.
+/// Submits events up to the requested number, and returns their count.
 async fn fill_events(cluster: &Cluster<'_>, command: &Ui) -> Result<u64, Failure> {
     let status: tercet_api::status::Status =
         cluster.client.send(&Route::Any, &Call::get(&["v1", "status"])).await?.json()?;
@@ -243,7 +243,7 @@ impl Browser {
         Ok(Self { http, home, cookie: cookie.into() })
     }
 
-    /// The time that it took, and the size. A page that shows an error is no measurement.
+    /// Loads a page, and returns the time taken and its size. An error page fails the benchmark.
     async fn load(&self, page: &str) -> Result<(Duration, u64), Failure> {
         let (url, begun) = (self.home.join(page).map_err(failed)?, Instant::now());
         let answer = self.http.get(url).header(COOKIE, &self.cookie).send().await.map_err(failed)?;

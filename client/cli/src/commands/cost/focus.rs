@@ -21,10 +21,10 @@ const ACCOUNT: &str = "BillingAccountId";
 const SERVICE: &str = "ServiceName";
 const CLASS: &str = "ChargeClass";
 const RESOURCE: &str = "ResourceId";
-/// What a restatement leaves alone.
+/// The columns that identify a row. A restated bill leaves them unchanged.
 const IDENTITY: [&str; 8] =
     [RESOURCE, CHARGED, SERVICE, CLASS, "SubAccountId", "SkuId", "SkuPriceId", "ChargeCategory"];
-/// Its names in different versions of FOCUS.
+/// The names of the provider column in different versions of FOCUS.
 const PROVIDER: [&str; 3] = ["ProviderName", "ServiceProviderName", "Provider"];
 /// The service of rows that name none, and of the smallest services if a bill cannot list all.
 const OTHER: &str = "Other";
@@ -37,10 +37,10 @@ const SAMPLE_ROWS: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct Bills {
-    /// By the name of their object.
+    /// The bills, by the name of their object.
     pub bills: BTreeMap<String, Bill>,
     pub failed: u64,
-    /// The first bill of which a file repeats much of what an earlier file has, and that file.
+    /// The first bill for which a file repeats many rows of an earlier file, and the name of that file.
     pub overlap: Option<(String, String)>,
 }
 
@@ -54,12 +54,13 @@ pub struct Bill {
     /// How many of the rows correct a closed period.
     pub corrections: u64,
     services: BTreeMap<String, Sum>,
-    /// The rows of earlier files, and those of the file that is being read.
+    /// Samples of the rows in earlier files, and in the file that is being read.
     earlier: Sample,
     current: Sample,
 }
 
-/// The smallest hashes of some rows. Two samples hold the same part of the rows that they share, however many there are.
+/// A sample of rows: their smallest hashes (a MinHash sketch). Two samples pick the same ones among the rows that they
+/// share, whatever the file sizes.
 #[derive(Debug, Default)]
 struct Sample(BTreeSet<u64>);
 
@@ -79,7 +80,7 @@ struct Layout {
 }
 
 impl Bills {
-    /// Adds the rows of one file. `report` hears of each bad row.
+    /// Adds the rows of one file, and calls `report` for each bad row.
     pub fn read(
         &mut self,
         input: &Input,
@@ -159,7 +160,7 @@ impl Sample {
         }
     }
 
-    /// Whether at least half of the rows of the smaller one are in the other.
+    /// Whether at least half of the rows of the smaller sample are in the other.
     fn shares_half(&self, other: &Self) -> bool {
         let full = [self, other].into_iter().filter(|it| it.0.len() == SAMPLE_ROWS);
         let end = full.filter_map(|it| it.0.last().copied()).min().unwrap_or(u64::MAX);
@@ -168,7 +169,7 @@ impl Sample {
     }
 }
 
-/// Equal for two spellings of one account. Spreadsheets drop the leading zeros of a number.
+/// Normalizes a billing account's id for comparison, because spreadsheets drop the leading zeros of a number.
 pub fn account_key(account: &str) -> String {
     numbers::value(account, None).unwrap_or_else(|_| account.to_lowercase())
 }
@@ -211,7 +212,7 @@ impl Bill {
         Money(self.services.values().fold(0, |total, sum| total.saturating_add(sum.picos())))
     }
 
-    /// The fields of its object.
+    /// Returns the spec of this bill's object.
     pub fn spec(&self) -> Value {
         let Self { provider, account, month, currency, rows, services, .. } = self;
         let mut services: BTreeMap<_, _> = services.iter().map(|(name, sum)| (&**name, Money(sum.picos()))).collect();
@@ -243,12 +244,13 @@ impl Layout {
         let (cost, period, currency) = (required(&[COST])?, required(&[PERIOD])?, required(&[CURRENCY])?);
         let provider = required(&PROVIDER)?;
         let [account, service, class] = [ACCOUNT, SERVICE, CLASS].map(|name| sheet.column(name));
-        // Without a resource and a time, only their amounts tell rows apart.
+        // Without resource and time columns, rows differ only in their amounts, so all columns but the invoice id
+        // identify a row.
         let identity = match sheet.column(RESOURCE).and(sheet.column(CHARGED)) {
             Some(_) => IDENTITY.iter().filter_map(|name| sheet.column(name)).collect(),
             None => Vec::from_iter((0..sheet.header.len()).filter(|at| Some(*at) != sheet.column("InvoiceId"))),
         };
-        // Billing periods begin on the first, so only the days of charges show which comes first.
+        // Billing periods begin on the 1st, so only the charge dates show whether the day or the month comes first.
         let charged = sheet.column(CHARGED).unwrap_or(period);
         let (mut marks, mut orders) = (Evidence::default(), [Evidence::default(), Evidence::default()]);
         // FOCUS has a decimal point and no thousands separator, so `1.234` is ambiguous only beside other spellings.

@@ -74,7 +74,8 @@ pub async fn run(globals: &Globals, command: &Import) -> Result<(), Failure> {
     }
 }
 
-/// Refuses a plan that changes a stored bill unasked. With `--replace`, it adds the deletion of the bills that a restatement has dropped.
+/// Refuses a plan that changes a stored bill without `--replace`. With it, the plan also deletes the bills that a
+/// restatement has dropped.
 async fn restate(
     cluster: &Cluster<'_>,
     command: &Import,

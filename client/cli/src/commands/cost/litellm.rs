@@ -17,7 +17,7 @@ use tercet_core::billing::{
 use tercet_core::declared::ObjectId;
 use tercet_core::quote::shown;
 
-/// The table's field for a meter of this name.
+/// Maps a meter's name to its field in LiteLLM's table.
 const FIELDS: [(&str, &str); 8] = [
     ("input-tokens", "input_cost_per_token"),
     ("prompt-tokens", "input_cost_per_token"),

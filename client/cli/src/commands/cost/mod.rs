@@ -28,13 +28,13 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// A text as part of an object's name.
+/// Converts text into a form that is valid in an object's name.
 fn slug(text: &str, max_bytes: usize) -> String {
     let words = text.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase().chars().take(max_bytes).collect()
 }
 
-/// Keeps the names of objects apart whose slugs are equal.
+/// Returns a short hash that distinguishes object names with equal slugs.
 fn suffix(identity: &serde_json::Value) -> String {
     hex::encode(&tercet_core::wire::sha256(identity.to_string().as_bytes()).0[..4])
 }

@@ -35,7 +35,7 @@ pub async fn run(globals: &Globals, command: &Detect) -> Result<(), Failure> {
     cluster.put(&command.change, [(id, json!({ "memoryBytes": memory, "cpuMilli": cores.get() * 1000 }))]).await
 }
 
-/// In bytes, rounded down to whole MiB.
+/// Returns the memory available to services, in bytes, rounded down to whole MiB.
 fn usable_memory(meminfo: &str, system_percent: u64) -> Option<u64> {
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;

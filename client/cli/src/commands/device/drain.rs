@@ -66,7 +66,8 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
         }
     }
     let abandons = command.abandon_volumes.is_some();
-    // An alert about one service must not cost another its data.
+    // Every service whose volumes would be lost must be named, so that acting on an alert about one service cannot
+    // destroy another's data.
     if let Some(named) = command.abandon_volumes.as_ref().filter(|named| pinned.len() > 1 || !named.is_empty())
         && let Some(other) = pinned.iter().find(|service| !named.contains(service))
     {
@@ -109,7 +110,8 @@ pub async fn run(globals: &Globals, command: &Drain) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A replica's assignment ends only after it has left DNS and the TTL has passed. The agent then reports until the container has stopped.
+/// Waits until the drained device's replicas have stopped. A replica's assignment ends only after it has left DNS and
+/// the TTL has passed. The agent then reports until the container has stopped.
 async fn wait(
     cluster: &Cluster<'_>,
     fleet: &Fleet,
@@ -153,7 +155,7 @@ async fn wait(
         lines.into_iter().filter(|line| said.insert(line.clone())).for_each(|line| tercet::tell!("{line}"));
         sleep(POLL).await;
     }
-    // No rollout waits for the TTL of a service without an image.
+    // A service without an image has no rollout that waits for the DNS TTL, so this command waits for it.
     if has_unmanaged {
         let zones = cluster.specs::<tercet_core::traffic::ZoneDefinition>(ZONE).await?;
         sleep(Duration::from_millis(zones.values().map(|zone| zone.ttl_ms + TTL_MARGIN_MS).max().unwrap_or(0))).await;

@@ -92,8 +92,8 @@ pub async fn run(globals: &Globals, command: &Enrol) -> Result<(), Failure> {
     put
 }
 
-/// The names of the account and the agent are derived from the device's. If either exists for another purpose, the machine would
-/// receive its key.
+/// Refuses to enrol a device if its derived account or agent name is already used for another purpose, because the
+/// machine would receive that key.
 async fn check_names(cluster: &Cluster<'_>, device: &HolderId, account: &str, agent: &str) -> Result<(), Failure> {
     let spec = async |kind: &str, name: &str| cluster.spec(&ObjectId::new(kind, name)).await;
     let was_enrolled = cluster.object(&ObjectId::new(ENROLMENT, device.as_str())).await?.is_some();

@@ -125,7 +125,7 @@ pub async fn attest(globals: &Globals, command: &Attest) -> Result<(), Failure> 
 pub async fn pin(globals: &Globals, command: &Pin) -> Result<(), Failure> {
     let (cluster, mut files) = (Cluster::of(globals)?, read(&command.files)?);
     if let Some(key) = &command.test_key {
-        // A plan writes nothing.
+        // With `--plan`, a missing key file is not created, and a dummy seed is used.
         let seed = if command.change.plan && !key.exists() { [0; 32] } else { seed(&read_or_make_key(key)?) };
         files.push(hardware::test_root(&seed));
     }
@@ -165,7 +165,7 @@ fn refusal(why: String) -> Failure {
     Failure::new(REFUSED, format!("the attestation is refused: {why}"))
 }
 
-/// The verifier knows no paths, and names a file by its size.
+/// Puts the file's path into an error of the verifier, which identifies a file only by its size.
 fn with_file_name(why: String, paths: &[PathBuf], files: &[Vec<u8>]) -> String {
     let mut named = paths.iter().zip(files).filter_map(|(path, file)| {
         Some(format!("{} {}", path.display(), why.strip_prefix(&format!("the file of {} bytes ", file.len()))?))
@@ -180,7 +180,7 @@ fn read(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, Failure> {
     paths.iter().map(|path| read_file(path)).collect()
 }
 
-/// A key of its own, which only the holder of this one can compute.
+/// Derives the seed of the test key from `key`, so that only the holder of `key` can compute it.
 fn seed(key: &SigningKey) -> [u8; 32] {
     sha256(&key.sign(b"tercet/v1/test-root").0).0
 }

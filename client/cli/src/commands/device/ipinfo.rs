@@ -29,9 +29,9 @@ pub struct Record {
     pub country: Option<String>,
     pub region: Option<String>,
     pub city: Option<String>,
-    /// The free plan's `AS15169 Google LLC`.
+    /// The network as the free plan reports it, such as `AS15169 Google LLC`.
     pub org: Option<String>,
-    /// Paid plans have this instead.
+    /// The network as paid plans report it, in place of `org`.
     pub asn: Option<Asn>,
 }
 
@@ -46,7 +46,7 @@ pub struct Asn {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Cache {
-    /// The server that everything here came from.
+    /// The URL of the server that the cached records came from.
     url: String,
     failures: u32,
     /// No request is sent before this time.
@@ -67,9 +67,9 @@ pub struct Ipinfo {
 
 enum Fault {
     Token(String),
-    /// With the pause that the server asks for, in milliseconds.
+    /// The quota is exhausted. The value is the pause that the server asks for, in milliseconds.
     Quota(u64),
-    /// Only this address is affected.
+    /// The lookup failed for this address only.
     Address(String),
     Server(String),
 }
@@ -104,7 +104,7 @@ impl Ipinfo {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
-        // A longer pause can only come from a clock that was wrong.
+        // A stored pause of more than a day is ignored, since it can only come from a wrong clock.
         if (1..=DAY_MS).contains(&self.cache.paused_until.0.saturating_sub(now.0)) {
             return Err(format!(
                 "requests are paused after failures; try again after {}",

@@ -63,7 +63,7 @@ pub async fn run(globals: &Globals, _: &List) -> Result<(), Failure> {
     output::print(&output::table(&["DEVICE", "CLOUD", "STATUS", "MEMORY", "CPU", "SERVICES"], rows))
 }
 
-/// What services reserve, and of how much.
+/// Formats the amount that services reserve, and the device's capacity.
 fn share(reserved: Option<u64>, capacity: Option<u64>, format: fn(u64) -> String) -> String {
     match (reserved.unwrap_or(0), capacity) {
         (0, None) => "-".into(),

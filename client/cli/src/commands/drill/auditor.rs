@@ -43,7 +43,7 @@ pub async fn run(globals: &Globals, command: &Auditor) -> Result<(), Failure> {
         [one, two, three] if one != two && two != three && one != three => [one, two, three],
         _ => return Err(Failure::usage("the auditor needs three different keys; give --key once for each provider")),
     };
-    // Nobody knows when the next finding comes, so none waits for a batch to fill.
+    // The batch size is 1, because the next finding may be a long time away.
     let mut recorder = command.record.start(globals, &new_run()?.0, 1).await?;
     let hear = |kind| signal(kind).map_err(|error| Failure::new(OTHER, format!("no signals: {error}")));
     let (mut interrupt, mut terminate) = (hear(SignalKind::interrupt())?, hear(SignalKind::terminate())?);
@@ -51,7 +51,7 @@ pub async fn run(globals: &Globals, command: &Auditor) -> Result<(), Failure> {
     let (mut auditor, mut counts) = (auditor::Auditor::new(keys, command.quorum), Counts::default());
     loop {
         tokio::select! {
-            // What has arrived is still judged.
+            // A signal closes the channel, so the answers that have already arrived are still judged.
             _ = interrupt.recv() => signals.close(),
             _ = terminate.recv() => signals.close(),
             finding = auditor.next(&mut signals) => {

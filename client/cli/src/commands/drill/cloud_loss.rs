@@ -26,10 +26,10 @@ use tercet_drill::report::Verdict;
 use tokio::time::{Instant, sleep, timeout};
 
 pub const DRILL: &str = "cloud-loss";
-/// Between two looks, and how long one may take.
+/// The pause between two probes, and the timeout of one.
 const PAUSE: Duration = Duration::from_millis(50);
 const LOOK: Duration = Duration::from_secs(2);
-/// How long the cloud may take to be back.
+/// How long the cloud may take to recover after it is resumed.
 const RETURN: Duration = Duration::from_secs(120);
 /// The keys of a report's gaps, and their names in a verdict.
 const CHECKS: [(&str, &str); 4] = [("events", "events"), ("roles", "roles"), ("services", "services"), ("dns", "DNS")];
@@ -64,9 +64,9 @@ pub struct Report {
     id: String,
     started_at: String,
     cloud: CloudId,
-    /// Of events, roles, services and DNS, as far as there are any.
+    /// The interruption of events, roles, services and DNS, for those that the cluster has.
     gaps: BTreeMap<String, Gap>,
-    /// From when it was put back until an event was SEALED.
+    /// The time from resuming the cloud until an event was SEALED.
     back_ms: Option<u64>,
 }
 
@@ -74,11 +74,11 @@ pub struct Report {
 #[serde(rename_all = "camelCase")]
 struct Gap {
     ms: u64,
-    /// Whether it worked in the end, without that cloud.
+    /// Whether the interruption ended while the cloud was still paused.
     ended: bool,
 }
 
-/// A cloud that stays, from which all is watched.
+/// A surviving cloud, from which the drill observes the cluster.
 struct Lookout {
     client: Client,
     cloud: CloudId,
@@ -230,7 +230,7 @@ impl Lookout {
         Ok(services.into_iter().filter(|service| service.has_quorum).map(|service| service.name).collect())
     }
 
-    /// Whether no host sends anybody to that cloud, and the DNS answers so.
+    /// Whether every host's route, and the DNS answers for it, avoid the lost cloud.
     async fn avoids(&self, lost: &CloudId) -> Option<bool> {
         for host in self.client.routes(&self.route(), None, None).await.ok()?.hosts {
             let answered = || host.shares.iter().filter(|share| share.permille > 0);
@@ -266,7 +266,7 @@ async fn gap(is_there: bool, time: Duration, is_well: impl AsyncFn() -> bool) ->
     Some(Gap { ms: longest.as_millis() as u64, ended })
 }
 
-/// A shell that lets the nodes go on when its input ends, so also when this process is killed.
+/// A shell that resumes the paused nodes when its stdin closes, which also happens if this process is killed.
 struct Stopped(Child);
 
 impl Stopped {
@@ -284,7 +284,7 @@ impl Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        // This closes its input first.
+        // `wait` closes the shell's stdin first, which makes it resume the nodes.
         let _ = self.0.wait();
     }
 }
@@ -294,7 +294,8 @@ fn address(node: &NodeLine) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// The number that a node tells is that of some other process here, if the node runs elsewhere.
+/// Returns a node's process id, after checking that the process here really is that node. The id of a remote node would
+/// name an unrelated local process.
 fn own_process(node: &NodeLine) -> Result<Pid, Failure> {
     let own = || {
         let pid = Pid::from_raw(node.pid?.try_into().ok()?);

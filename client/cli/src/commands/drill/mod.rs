@@ -82,11 +82,12 @@ struct Judged<'a, R> {
 }
 
 impl PartArgs {
-    /// Listens, and says where.
+    /// Binds the listener, and prints its address.
     async fn listen(&self, globals: &Globals, usual: SocketAddr) -> Result<TcpListener, Failure> {
         let address = self.listen.unwrap_or(usual);
         if self.in_drill {
-            // A thread of its own, so that it works whatever the part waits for.
+            // Exit when stdin closes. A separate thread does this, so it works whatever the rest of the process is
+            // blocked on.
             std::thread::spawn(|| {
                 let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
                 std::process::exit(0)
@@ -119,7 +120,7 @@ fn up_to_providers() -> RangedU64ValueParser<usize> {
     (1..=PROVIDERS as u64).into()
 }
 
-/// An id that sorts by time, and the time.
+/// Returns a run id that sorts by time, and the current time.
 fn new_run() -> Result<(String, String), Failure> {
     let now = tercet::clock::now().to_rfc3339();
     let luck = getrandom::u32().map_err(|error| Failure::new(OTHER, format!("no random bytes: {error}")))?;

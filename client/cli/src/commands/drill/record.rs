@@ -27,10 +27,10 @@ pub struct RecordArgs {
 pub struct Recorder {
     source: String,
     count: u64,
-    /// A pipe holds little, so a slow federation slows the findings down.
+    /// The pipe to the import. Its small buffer gives backpressure, so a slow federation slows the findings down.
     lines: Option<pipe::Sender>,
     import: JoinHandle<Ended>,
-    /// For room in the pipe, and at the end for FINAL.
+    /// The timeout for writing to the pipe, and for the final wait for FINAL.
     patience: Duration,
 }
 
@@ -44,7 +44,7 @@ impl RecordArgs {
         }
         let (context, client) = globals.asking()?;
         let signer = self.sign.signer(&context)?;
-        // A cluster that does not run at all is a mistake to tell at once, not an outage to sit out.
+        // Fail at once if the cluster is not running at all. That is likely a mistake, not an outage to wait out.
         client.send(&Route::Any, &tercet::http::Call::get(&["v1", "status"])).await?;
         let why = |error| Failure::new(OTHER, format!("cannot open a pipe: {error}"));
         let (input, lines) = std::io::pipe().map_err(why)?;
@@ -76,13 +76,13 @@ impl Recorder {
         let lines = self.lines.as_mut().expect("nothing is added after a failure");
         match timeout(self.patience, lines.write_all(format!("{event}\n").as_bytes())).await {
             Ok(Ok(())) => Ok(()),
-            // The import has stopped, and knows why.
+            // The pipe is closed, so the import has stopped. `settle` returns its error.
             Ok(Err(_)) => self.settle().await,
             Err(_) => Err(self.late()),
         }
     }
 
-    /// Returns the source of the events.
+    /// Waits until all findings are FINAL, and returns the `source` of their events.
     pub async fn finish(mut self) -> Result<String, Failure> {
         self.settle().await?;
         Ok(self.source)

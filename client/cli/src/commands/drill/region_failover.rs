@@ -15,7 +15,7 @@ use tercet_drill::plan::{MAX_REQUESTS, Plan};
 use tercet_drill::report::Report;
 use tercet_drill::{history, page};
 
-/// How often progress is told where nothing can be drawn.
+/// The interval between progress lines when there is no terminal.
 const TELL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
@@ -72,7 +72,7 @@ pub async fn run(globals: &Globals, command: &RegionFailover) -> Result<(), Fail
     let sent = send_all(&mut drill, plan, &mut recorder).await;
     let mut report = drill.stop().await;
     sent?;
-    // The counts are known: they are shown and kept, whatever else fails.
+    // The report is shown and stored even if recording the findings fails.
     let recorded = match recorder {
         Some(recorder) => {
             tercet::tell!("waiting until the findings are FINAL");

@@ -69,7 +69,8 @@ pub fn read(paths: &[PathBuf], month: Option<Month>) -> Result<(Objects, Books),
     Ok((objects, builder.books))
 }
 
-/// Other kinds may lack keys that `tercet apply` would generate.
+/// Whether an object's kind affects billing. Other kinds are skipped, because they may lack keys that `tercet apply`
+/// would generate.
 fn is_billed(entry: &Entry) -> bool {
     ["billing", "price", "customer", "scenario"].contains(&entry.id.kind.as_str())
 }
@@ -99,7 +100,7 @@ fn totals(entry: &Entry, meters: &Meters, day: Day) -> Result<(Vec<Used>, Option
     Ok((used, p95_ms))
 }
 
-/// Each key is a meter with its quantity, or a dimension of those meters.
+/// Parses one line of usage. Each key is a meter with its quantity, or a dimension of those meters.
 fn line(values: &Value, meters: &Meters, day: Day) -> Result<Vec<Used>, String> {
     let values = values.as_object().ok_or_else(|| format!("write `{EXAMPLE}`"))?;
     let values: BTreeMap<String, String> =

@@ -7,7 +7,7 @@ use tercet_core::quote::escape;
 use tercet_economics::figures::{chance, margin, money, percent, points};
 use tercet_economics::{Analysis, Comparison, Driver, Range};
 
-/// The characters of a bar that stands for all revenue.
+/// The width, in characters, of a bar that stands for all revenue.
 const REVENUE_WIDTH: i64 = 40;
 const DRIVER_WIDTH: i64 = 20;
 

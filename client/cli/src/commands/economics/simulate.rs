@@ -128,7 +128,7 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
         output::file(path, tercet_economics::html(&analysis).as_bytes())?;
     }
     if let Some(path) = &command.changes {
-        // Otherwise the file of an earlier run would stay.
+        // The file is written even without changes, so that the file of an earlier run does not remain.
         output::file(path, analysis.changes.file.as_deref().unwrap_or("# No object needs to change.\n").as_bytes())?;
     }
     if globals.is_json() {
@@ -152,7 +152,7 @@ pub async fn run(globals: &Globals, command: &Simulate) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Shows a progress bar on a terminal.
+/// Runs the analysis, with a progress bar on a terminal.
 pub fn analyse_with_progress(
     books: &Books,
     scenario: &ScenarioSpec,
@@ -223,7 +223,7 @@ impl Assumed {
     }
 }
 
-/// `NAME=VALUE`, or a value alone for all.
+/// Parses `NAME=VALUE`. A value without a name applies to all names.
 fn selected(text: &str) -> (String, &str) {
     let (name, value) = text.rsplit_once('=').unwrap_or((ALL, text));
     (name.trim().to_lowercase(), value)
@@ -245,13 +245,13 @@ fn parse_p95(text: &str) -> Result<(String, u32), String> {
     Ok((name, parse_duration(value)?.as_millis().try_into().map_err(|_| "the latency is too long")?))
 }
 
-/// In millionths.
+/// Parses a percentage into millionths.
 fn parse_share(text: &str) -> Result<u32, String> {
     let ppm = text.parse::<Change>().ok().and_then(|change| u32::try_from(change.ppm()).ok());
     ppm.filter(|ppm| *ppm <= 1_000_000).ok_or_else(|| "write a percentage from 0% to 100%, such as 10%".into())
 }
 
-/// Economists write it with a minus sign or without.
+/// Parses a price elasticity. The sign is ignored, because economists write it either way.
 fn parse_elasticity(text: &str) -> Result<f64, String> {
     let number = text.trim().parse::<f64>().ok().map(f64::abs).filter(|number| *number <= 10.0);
     number.ok_or_else(|| "write a number from 0 to 10, such as 0.5".into())

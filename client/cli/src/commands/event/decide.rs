@@ -74,7 +74,7 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     Err(Failure::new(TIMED_OUT, why))
 }
 
-/// A decision cannot be taken back, so what it names has to be there.
+/// Checks that the content that a decision names exists, because a decision cannot be undone.
 fn check(
     globals: &Globals,
     tenant: &TenantArgs,

@@ -34,7 +34,8 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     let (tenant, key) = (command.key.tenant.tenant(&cluster.context)?, command.key.key()?);
     let why = command.change.why()?;
-    // One cloud could give the tag of another event.
+    // The tag is read from a quorum, because one lying cloud could return another event's tag and get that event
+    // erased.
     let (client, of) = (&cluster.client, (&tenant, &key));
     let read = |route| async move { client.event_erasure(&route, of.0, of.1).await };
     let part = |it: &EventErasure| Some((it.tag, it.order.is_some(), it.obstacle.is_some()));
@@ -58,7 +59,7 @@ pub async fn run(globals: &Globals, command: &Erase) -> Result<(), Failure> {
         }
         let author = command.change.account.author(&cluster.context)?;
         match send_one(&cluster, &author, &why, plan.after, plan.steps).await {
-            // Somebody else gave the same order at the same time.
+            // A concurrent request has ordered the same erasure, which counts as success.
             Err(failure) if failure.is("change_conflict") && cluster.object(&id).await?.is_some() => {}
             sent => _ = sent?,
         }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 const ASK: Duration = Duration::from_secs(6);
 /// The pause between two rounds of questions.
 const POLL: Duration = Duration::from_millis(300);
-/// While waiting, progress is a line this often.
+/// The interval between progress lines while waiting.
 const TELL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ pub async fn report(cluster: &Cluster<'_>, subject: &Subject<'_>, wait: bool) ->
     let answers = loop {
         let mut answers = join_all(client.clouds().iter().map(|cloud| Answer::of(&client, cloud, subject))).await;
         if answers.iter().all(|answer| matches!(answer, Answer::Missing { .. })) {
-            // A refusal says more than a cloud that is down.
+            // Report a refusal in preference to a cloud that is down, since it is more informative.
             answers.sort_by_key(|answer| matches!(answer, Answer::Missing { error, .. } if error.code().is_some()));
             if let Some(Answer::Missing { error, .. }) = answers.pop() {
                 return Err((*error).into());
@@ -147,7 +147,7 @@ fn progress(answers: &[Answer]) -> String {
     format!("gone from {} of {} nodes", nodes().filter(|node| node.stage == Stage::Gone).count(), nodes().count())
 }
 
-/// Goes by the cloud that is furthest.
+/// Summarizes the erasure according to the cloud that is furthest along.
 fn summary(subject: &Subject<'_>, answers: &[Answer]) -> String {
     let rank = |answer: &&Answer| match answer {
         Answer::Event(event) => Some(u64::from(event.order.is_some()) + u64::from(event.erased)),

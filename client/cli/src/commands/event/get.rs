@@ -110,7 +110,7 @@ fn marks(view: &EventView) -> String {
 }
 
 pub fn shortened(text: &str) -> String {
-    /// What fits on a screen; `-o json` shows all.
+    /// How many characters of a payload are shown. `-o json` shows all of it.
     const MAX_CHARS: usize = 200;
     match text.char_indices().nth(MAX_CHARS) {
         None => text.to_owned(),

@@ -16,7 +16,7 @@ use tercet::import::{BadLine, DEFAULT_BATCH, Ended, Options, Progress, Summary, 
 
 /// How many bad lines are printed; all are counted.
 const MAX_SHOWN: u64 = 20;
-/// How often progress is redrawn, and how often it is told where nothing can be drawn.
+/// How often the progress bar is redrawn, and how often a progress line is printed without a terminal.
 const REDRAW: Duration = Duration::from_millis(200);
 const TELL: Duration = Duration::from_secs(10);
 
@@ -49,7 +49,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     let signer = command.sign.signer(&context)?;
     let (input, length) = open(&command.file)?;
     let client = globals.client(&context, Patience::interactive(crate::session::DEFAULT_TIMEOUT))?;
-    // A cluster that does not run at all is a mistake to tell at once, not an outage to sit out.
+    // Fail at once if the cluster is not running at all. That is likely a mistake, not an outage to wait out.
     client.send(&Route::Any, &tercet::http::Call::get(&["v1", "status"])).await?;
     let options = Options {
         batch: command.batch as usize,
@@ -148,7 +148,7 @@ pub fn bar(length: Option<u64>) -> ProgressBar {
     bar
 }
 
-/// Draws until it is stopped; where there is no terminal it tells a line now and then.
+/// Redraws the progress bar until the future is dropped. Without a terminal, it prints a line periodically.
 pub async fn draw(progress: Arc<Progress>, bar: ProgressBar, begun: Instant) {
     let mut told = Instant::now();
     loop {

@@ -74,7 +74,7 @@ pub async fn run(globals: &Globals, command: List) -> Result<(), Failure> {
 
 /// Prints a list whose end is not known yet.
 enum Printer {
-    /// One object, as if it were written at once.
+    /// Prints one JSON object in parts, with the same text as if it were printed at once.
     Json {
         any: bool,
     },
@@ -95,7 +95,7 @@ impl Printer {
                 let mut out = String::new();
                 for event in events {
                     out.push_str(if std::mem::replace(any, true) { ",\n    " } else { "\n    " });
-                    // No string holds a line break in JSON.
+                    // Indenting by replacing line breaks is safe, because JSON strings contain none.
                     out.push_str(&format!("{event:#}").replace('\n', "\n    "));
                 }
                 out

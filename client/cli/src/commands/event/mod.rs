@@ -21,7 +21,7 @@ use tercet_core::events::Level;
 use tercet_core::ids::{CloudId, EventKey, Hash};
 use tercet_core::quote::{option, word};
 
-/// For so long an event that a cloud does not know may be one that another cloud has just taken.
+/// How long to wait for an unknown event, which another cloud may have just accepted.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
 
 /// Submit, read, import and erase events, and resolve conflicts
@@ -114,9 +114,9 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// A command about this event, to be pasted.
+/// Returns a `tercet event` command line for this event that the user can paste.
 fn command(globals: &Globals, tenant: &TenantArgs, verb: &str, key: &EventKey) -> String {
-    // An id that begins with a dash would be taken for an option, unless it stands behind all of them.
+    // An id that begins with a dash goes last, after `--`, so that it is not parsed as an option.
     let (first, last) = match key.id().starts_with('-') {
         true => (String::new(), format!(" -- {}", word(key.id()))),
         false => (format!(" {}", word(key.id())), String::new()),
@@ -125,7 +125,7 @@ fn command(globals: &Globals, tenant: &TenantArgs, verb: &str, key: &EventKey) -
     globals.command(tenant, &format!("event {verb}{first}{source}")) + &last
 }
 
-/// Why a wait ended below its level.
+/// Returns the error for a wait that ended before the event reached the wanted level.
 fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key: &EventKey) -> Failure {
     if level == Level::Quarantined {
         let why =
@@ -138,7 +138,7 @@ fn missed(globals: &Globals, tenant: &TenantArgs, wait: Wait, level: Level, key:
     Failure::new(TIMED_OUT, format!("{why}; see `tercet status`")).with_key(key)
 }
 
-/// An operator's decision; confirm and reject differ in one word.
+/// Sends an operator's decision to confirm or reject an event.
 async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result<(), Failure> {
     let args = &answer.key;
     let what =

@@ -71,7 +71,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     };
     if !wait.is_met_by(receipt.level) {
         let limit = globals.timeout.unwrap_or(DEFAULT_WAIT);
-        // The cloud that took it knows it first; another one can tell the level as well.
+        // Prefer the cloud that accepted the event, since it learns the level first. Any other cloud can answer too.
         let near = Route::Prefer(receipt.origin_cloud.clone());
         match client.wait_for(&near, signer.tenant(), &draft.key, wait, Some(limit)).await {
             Ok(view) => receipt.learn(&view),
@@ -110,7 +110,7 @@ impl Submit {
                 let raw = RawValue::from_string(text.into_owned()).map_err(|error| {
                     Failure::usage(format!("the payload is not JSON: {error}; for other payloads pass --content-type"))
                 })?;
-                // What RFC 8785 cannot write, such as 1e400, no cloud takes.
+                // Refuse JSON that RFC 8785 cannot canonicalize, such as 1e400, because no cloud would accept it.
                 canonicalise(raw.get().as_bytes())
                     .map_err(|error| Failure::usage(format!("invalid payload: {error}")))?;
                 Payload::Json(raw)

@@ -14,12 +14,12 @@ pub fn money(amount: Money, currency: &str) -> String {
     amount.fixed(settings.decimals())
 }
 
-/// Such as `Tax 19 % on 100.00`.
+/// Returns the title of a tax line, such as `Tax 19 % on 100.00`.
 pub fn tax_title(tax: &Tax, currency: &str) -> String {
     format!("Tax {} % on {}", decimal(i64::from(tax.rate_ppm) * 100, 6), output::decimal(&money(tax.net, currency)))
 }
 
-/// What follows a line's item if it corrects an invoice.
+/// Returns the suffix that names the invoice that a line corrects, or an empty string.
 pub fn corrects(line: &Line) -> String {
     line.corrects.as_ref().map(|number| format!(" (corrects {number})")).unwrap_or_default()
 }
@@ -50,7 +50,7 @@ pub fn table(lines: &[Line], currency: &str, with_costs: bool) -> String {
     output::table(&header, lines.iter().map(row))
 }
 
-/// `None` if there is no unpriced usage, or all of it was cancelled.
+/// Formats the table of unpriced usage. Returns `None` if there is none, or all of it was cancelled.
 pub fn unpriced(title: &str, usage: &[Unpriced]) -> Option<String> {
     let outstanding = Vec::from_iter(usage.iter().filter(|it| it.is_outstanding()));
     let row = |it: &Unpriced| {
@@ -73,7 +73,7 @@ fn quantity(quantity: Quantity) -> String {
     output::decimal(&quantity.to_string())
 }
 
-/// Such as `0.0013 per 1,000 × 2.5 (silver)`.
+/// Formats a line's price, such as `0.0013 per 1,000 × 2.5 (silver)`.
 fn price(line: &Line) -> String {
     if line.kind == LineKind::Credit {
         return format!("of {}", Money(-line.unit_price.0));

@@ -127,7 +127,7 @@ async fn open_month(cluster: &Cluster<'_>) -> Result<Month, Failure> {
     open.ok_or_else(|| Failure::new(REFUSED, "there is no invoice yet; invoicing starts with the first meter"))
 }
 
-/// The customers that have an invoice for the month, by two clouds, so that one cannot leave any out.
+/// Returns the customers that have an invoice for the month. Two clouds must agree, so that one cannot leave any out.
 async fn all_customers(cluster: &Cluster<'_>, month: Month) -> Result<Vec<String>, Failure> {
     let (mut customers, mut after) = (Vec::new(), None);
     loop {
@@ -149,7 +149,7 @@ async fn all_customers(cluster: &Cluster<'_>, month: Month) -> Result<Vec<String
     Ok(customers)
 }
 
-/// Only a draft is exported on one cloud's word.
+/// Reads an invoice. A draft may come from one cloud, but a closed invoice needs two clouds to agree.
 async fn read(cluster: &Cluster<'_>, customer: &str, month: Option<Month>) -> Result<InvoiceView, Failure> {
     if let route @ Route::Only(_) = cluster.globals.reading() {
         let named = cluster.client.invoice(&route, customer, month).await?;
@@ -160,7 +160,7 @@ async fn read(cluster: &Cluster<'_>, customer: &str, month: Option<Month>) -> Re
     Ok(cluster.client.confirmed_invoice(customer, month).await?)
 }
 
-/// Writes one file, and returns what `-o json` says of each invoice in it. A page or a bundle holds one invoice.
+/// Writes one file, and returns the `-o json` summary of each invoice in it. A page or a bundle holds one invoice.
 async fn write(
     Cluster { globals, context, client }: &Cluster<'_>,
     command: &Export,
@@ -201,7 +201,7 @@ async fn write(
     Ok(views.iter().map(summary).collect())
 }
 
-/// What the invoice itself says comes first, because its bundle proves that.
+/// Details in the invoice itself take precedence over the letterhead, because the invoice's bundle proves them.
 impl Letterhead {
     fn seller(&self, invoice: &Invoice) -> Vec<String> {
         invoice.seller.as_ref().map_or_else(|| self.issuer.clone(), party)
@@ -260,12 +260,13 @@ fn total(view: &InvoiceView) -> String {
     amount(view, view.invoice.payable())
 }
 
-/// With the decimals of the invoice's currency.
+/// Formats an amount with the decimals of the invoice's currency.
 fn amount(view: &InvoiceView, amount: Money) -> String {
     super::lines::money(amount, &view.invoice.currency)
 }
 
-/// What the customer pays for `line.per` units: the price with the tier's multiplier and the customer's factor.
+/// Returns the customer's price for `line.per` units: the unit price with the tier's multiplier and the customer's
+/// factor.
 fn rate(line: &Line) -> Money {
     let factors = i128::from(line.multiplier_ppm) * i128::from(line.factor_ppm);
     line.unit_price.scale(factors, MILLION * MILLION).unwrap_or(line.unit_price)

@@ -158,7 +158,7 @@ fn small(line: &str) -> String {
     if line.is_empty() { String::new() } else { format!("<small>{}</small>", text(line)) }
 }
 
-/// Text between tags. Bidirectional controls are escaped too, because they could reverse the digits beside them.
+/// Escapes text for HTML. Bidirectional controls are escaped too, because they could reverse the digits beside them.
 fn text(text: &str) -> String {
     escape(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -73,7 +73,7 @@ pub fn focus(views: &[InvoiceView], letterhead: &Letterhead) -> Vec<u8> {
     write(&FOCUS, views.iter().flat_map(|view| focus_rows(view, letterhead)))
 }
 
-/// The amounts add up to what is payable.
+/// Returns an invoice's CSV rows. Their amounts add up to the payable total.
 fn csv_rows(view: &InvoiceView) -> Vec<Vec<String>> {
     let invoice = &view.invoice;
     let head = |kind: &str| [label(&view.number), view.status.as_str().into(), label(&invoice.customer), kind.into()];
@@ -96,7 +96,7 @@ fn csv_rows(view: &InvoiceView) -> Vec<Vec<String>> {
         let rated = if line.kind == LineKind::Credit { Default::default() } else { rated };
         [&head(kind)[..], &what, &rated, &[amount(view, line.amount), invoice.currency.clone()]].concat()
     });
-    // Its amount is empty, not zero.
+    // Unpriced usage gets an empty amount, not zero.
     let unpriced = invoice.unpriced.iter().filter(|it| it.is_outstanding()).map(|it| {
         let what = [label(&it.meter), label(&details(&it.dimensions)), it.from.to_string(), it.to.to_string()];
         let empty: [String; 5] = Default::default();
@@ -174,12 +174,13 @@ fn pricing(line: &Line) -> [String; 8] {
     [cost.clone(), cost, quantity, unit.into(), decimal(blocks.to_string()), block, rate.clone(), rate]
 }
 
-/// Readers that infer a column's type take digits without a point for integers.
+/// Appends `.0` to a whole number, so that readers that infer a column's type do not take it for an integer.
 fn decimal(number: String) -> String {
     if number.contains('.') { number } else { number + ".0" }
 }
 
-/// Puts an apostrophe before what a spreadsheet would run. Where its list separator is a semicolon, a cell may begin after one.
+/// Prefixes an apostrophe to text that a spreadsheet would run as a formula. Text after a semicolon is guarded too,
+/// because some locales use it as the list separator.
 fn text(text: &str) -> String {
     let is_formula =
         |part: &str| part.trim_start_matches(|char: char| char.is_whitespace() || char == '"').starts_with(FORMULA);
@@ -187,7 +188,8 @@ fn text(text: &str) -> String {
     escape(text).split(';').map(guarded).collect::<Vec<_>>().join(";")
 }
 
-/// Like [`text`], and also for what a spreadsheet would turn into a number or a date, such as the customer `007`.
+/// Like [`text`], and also guards text that a spreadsheet would turn into a number or a date, such as the customer
+/// `007`.
 fn label(label: &str) -> String {
     let is_value = numbers::read(label).is_some() || times::read(label).is_ok();
     if is_value { format!("'{}", escape(label)) } else { text(label) }
