@@ -152,13 +152,14 @@ enum Command {
     DemoReplica(demo::Replica),
 }
 
-/// Behind the nouns, which stand in the order of their names.
+/// The display order that puts a command after the nouns, which are listed alphabetically.
 const LAST: usize = 1000;
 
-/// Makes these folders subcommands.
+/// Declares the given folders as modules and subcommands.
 macro_rules! nouns {
     ($($noun:ident),*) => {
-        // Help comes from the nouns: a comment here would stand above all commands.
+        // This enum has no doc comment, because clap would print it above all commands. Each noun supplies its own
+        // help.
         #[derive(Debug, Subcommand)]
         #[allow(non_camel_case_types, reason = "each has the name of its folder")]
         enum Noun {

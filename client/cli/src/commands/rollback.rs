@@ -64,7 +64,8 @@ pub async fn run(globals: &Globals, command: &Rollback) -> Result<(), Failure> {
     carry_out(&cluster, &command.change, plan).await
 }
 
-/// Skips the versions that failed or were overtaken. Nothing is known against one without an image, or from before the oldest rollout.
+/// Returns the latest earlier version that worked, skipping those that failed or were superseded. A version without an
+/// image, or from before the oldest known rollout, is assumed to have worked.
 async fn last_working(cluster: &Cluster<'_>, id: &ObjectId) -> Result<u64, Failure> {
     let rollouts: Vec<_> =
         rollout::history(cluster, &id.name, MAX_OBJECTS).await?.iter().filter_map(rollout::spec).collect();

@@ -64,7 +64,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
     ))
 }
 
-/// With the file that says which cluster that is, also if no node answers.
+/// The JSON output. It names the context file, which identifies the cluster even if no node answers.
 #[derive(Serialize)]
 struct Shown<'a> {
     context: String,
@@ -72,7 +72,7 @@ struct Shown<'a> {
     /// The cloud that the other two see as down.
     down: Option<tercet_core::ids::CloudId>,
     alerts: Vec<Alert>,
-    /// Of each cloud that answered.
+    /// The backup records of each cloud that answered.
     backups: Vec<tercet_api::backups::Backups>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
@@ -91,7 +91,7 @@ fn alert_lines(alerts: &[Alert]) -> String {
     }
 }
 
-/// Days before their end from which on certificates are talked about.
+/// How many days before a certificate expires the status warns about it.
 const CERTIFICATE_DAYS: i64 = 30;
 
 fn refuses_token(node: &NodeLine) -> bool {
@@ -105,7 +105,7 @@ fn token_refused(by: &str, file: &Path) -> String {
     )
 }
 
-/// Events by which clouds differ at any moment under load.
+/// How far the clouds' event counts normally differ under load.
 const UNDER_WAY: u64 = 10_000;
 
 fn draw(status: &ClusterStatus, token_file: &Path) -> String {
@@ -130,7 +130,7 @@ fn draw(status: &ClusterStatus, token_file: &Path) -> String {
         let counts = status.counts.iter().map(|(name, count)| format!("{name} {}", grouped(*count)));
         out.push_str(&counts.collect::<Vec<_>>().join("   "));
         let events = |counts: &BTreeMap<String, u64>| counts.get("events").copied().unwrap_or_default();
-        // More than what is under way with any load.
+        // A cloud is reported as catching up only if the gap exceeds the events that are normally in flight.
         let usual = events(&status.counts) + events(&status.counts) / 100 + UNDER_WAY;
         if status.clouds.iter().any(|cloud| events(&cloud.counts) > usual) {
             out.push_str("   (counts of the cloud that is furthest behind; it is catching up)");
@@ -171,7 +171,7 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
         CloudState::Convicted if up == 0 => (Colour::Red, "○", "DOWN"),
         CloudState::NotReady | CloudState::Convicted => (Colour::Red, "○", "NOT READY"),
     };
-    // A learner, or a node that catches up, answers and does not serve yet.
+    // Only ready nodes count, because a learner or a node that is catching up answers but does not serve yet.
     let up = if cloud.ready { cloud.nodes.iter().filter(|node| node.reachable && node.ready).count() } else { up };
     let head = cloud.size.map_or_else(|| "log unknown".into(), |size| format!("log {}", grouped(size)));
     let mut text = format!("{} {:<8} ", paint(colour, sign), cloud.cloud.as_str());
@@ -191,7 +191,7 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
     text.trim_end().to_owned()
 }
 
-/// "aws" if aws audited everything, else how much is missing.
+/// Formats a mirror's audit progress: its cloud's name, followed by the number of unaudited leaves if there are any.
 fn audit(cloud: &CloudStatus, mirror: &tercet::status::MirrorStatus) -> String {
     match (cloud.size, mirror.audited) {
         (Some(size), Some(audited)) if audited >= size => mirror.by.to_string(),
@@ -200,7 +200,7 @@ fn audit(cloud: &CloudStatus, mirror: &tercet::status::MirrorStatus) -> String {
     }
 }
 
-/// What will trouble people later, or confuses them now.
+/// Returns warnings about conditions that will cause trouble later, or are confusing now.
 fn warnings(status: &ClusterStatus, token_file: &Path) -> Vec<String> {
     let nodes = || status.clouds.iter().flat_map(|cloud| &cloud.nodes);
     let named = |wanted: &dyn Fn(&NodeLine) -> bool| {
@@ -235,10 +235,10 @@ fn warnings(status: &ClusterStatus, token_file: &Path) -> Vec<String> {
     out
 }
 
-/// Milliseconds without anything becoming FINAL that are worth a word.
+/// How long an event may wait for FINAL before the status warns, in milliseconds.
 const STALLED_MS: u64 = 5_000;
 
-/// What holds events up though all clouds are up.
+/// Explains why events are delayed although all clouds are up.
 fn overload(status: &ClusterStatus) -> Option<String> {
     let nodes = status.clouds.iter().flat_map(|cloud| &cloud.nodes);
     let waits = || nodes.clone().filter_map(|node| Some((&node.id, node.finality?)));
@@ -255,7 +255,7 @@ fn overload(status: &ClusterStatus) -> Option<String> {
     Some(format!("Overloaded: {names} refuses events for now; accepted ones become FINAL after {}.", seconds(latest)))
 }
 
-/// What the lamps mean for events, in one sentence.
+/// Explains in one sentence what the clouds' states mean for events.
 fn meaning(status: &ClusterStatus) -> String {
     let cut: Vec<&str> = status
         .clouds

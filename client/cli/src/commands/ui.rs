@@ -70,7 +70,7 @@ pub async fn serve(globals: &Globals, server: Server, no_open: bool) -> Result<(
             if !globals.is_json() {
                 tercet::tell!("A browser that is not signed in asked for the dashboard. If it is yours, open:");
             }
-            // A closed stdout is no reason to stop serving those who are signed in.
+            // A closed stdout must not stop the server for users who are signed in.
             let _ = print(&link);
         }
     };

@@ -16,7 +16,7 @@ use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
 use tercet_core::register::{CHANGES, MOTIONS};
 
-/// What no offline check can see.
+/// The note that tells the user what an offline check cannot detect.
 const REVIEW_NOTE: &str =
     "REVIEW cannot be seen offline: only the clouds know whether one of the signers was later caught lying";
 
@@ -104,7 +104,7 @@ fn refuse(error: VerifyError) -> Failure {
 
 fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle) -> Result<(), Failure> {
     let (content, envelope) = (&verified.content, &verified.envelope);
-    // What a change or a motion says is what its certificate is for.
+    // For a change or a motion, the payload is shown too, since it is the point of the certificate.
     let is_change = content.tenant.is_reserved() && [CHANGES, MOTIONS].contains(&content.key.source());
     let change = is_change.then(|| serde_json::from_slice::<serde_json::Value>(&content.payload).ok()).flatten();
     if globals.is_json() {

@@ -88,22 +88,22 @@ pub async fn run(globals: &Globals, command: Watch) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints a message; `false` if it is not for people.
+/// Prints a message. Returns false if the text output omits it.
 fn show(globals: &Globals, all: bool, cloud: &CloudId, is_live: bool, message: &Message) -> Result<bool, Failure> {
     let data: Value = serde_json::from_str(&message.data).unwrap_or_else(|_| Value::String(message.data.clone()));
     if globals.is_json() {
-        // One message a line, so that it can be read while it streams.
+        // Each message is one JSON line, so that the output can be parsed while it streams.
         let line = json!({ "cloud": cloud, "id": message.id, "event": message.event, "data": data });
         return output::print(&line.to_string()).map(|()| true);
     }
     let Some(Line { level, event, who }) = line(&message.event, &data, all) else { return Ok(false) };
     let when = if is_live { now() } else { "earlier".into() };
-    // Aligned without its colour, which has a width of its own.
+    // The padding is computed before colouring, because colour codes would count towards the width.
     let (room, level) = (" ".repeat(11_usize.saturating_sub(level.len())), paint(colour(&level), &level));
     output::print(&format!("{when:<20}  {cloud:<8}  {level}{room}  {event:<24}  {who}")).map(|()| true)
 }
 
-/// To the second, in UTC.
+/// Formats the current time in UTC, to the second.
 fn now() -> String {
     let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
     let now = WallMillis(now).to_rfc3339();
@@ -119,10 +119,10 @@ fn colour(level: &str) -> Colour {
     }
 }
 
-/// What somebody wants to know at night.
+/// The columns of one line of text output.
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
-    /// An event's level, or what else happened, in a word.
+    /// One word: an event's level, or the kind of another fact.
     level: String,
     event: String,
     who: String,
@@ -169,7 +169,7 @@ fn line(name: &str, data: &Value, all: bool) -> Option<Line> {
         "reset" => {
             new("RESET", String::new(), "earlier messages are no longer available; see `tercet event list`".into())
         }
-        // What the clouds tell each other, and each vote on a role.
+        // Traffic between clouds and single votes are shown only with `--all`.
         "mirror-advanced" | "note-due" | "voted" | "lease-voted" if !all => None,
         _ => {
             let members = data.as_object().into_iter().flatten().filter(|(name, _)| *name != "index");

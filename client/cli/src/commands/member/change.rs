@@ -155,7 +155,7 @@ async fn complete(
             return Err(Failure::new(TIMED_OUT, why));
         }
         match client.take_member_step(change, &plan, fed, root_key).await {
-            // An earlier attempt of this request, or somebody else, took a step meanwhile.
+            // An earlier attempt of this request, or another operator, has taken a step meanwhile.
             Err(error) if error.code() == Some("change_conflict") => {}
             taken => taken?,
         }
@@ -164,7 +164,8 @@ async fn complete(
     }
 }
 
-/// Catches a mistyped address or a node that was not started, before its name is used up.
+/// Checks that the new node answers. This catches a mistyped address or a node that was not started, before its name is
+/// used up.
 async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure> {
     let ListedNode { node, client_addr, .. } = new;
     let url = format!("https://{client_addr}")
@@ -174,7 +175,7 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
     let named = match client.transport().attempt(node.as_str(), &url, &status, PROBE_TIMEOUT).await {
         Ok(answer) => answer.json::<Value>()?.get("node").cloned(),
         Err(Attempt::Refused { problem, .. }) => problem.extra.get("node").cloned(),
-        // The usual advice is to correct cluster.toml, which does not list this node.
+        // Replace the usual advice to correct cluster.toml, which does not list this node.
         Err(Attempt::Unsent(why) | Attempt::Lost(why)) if why.starts_with(tercet::certificates::OTHER_HOST) => {
             return Err(Failure::usage(format!(
                 "the certificate at {client_addr} does not name that host; use the addresses that `tercetd join` printed for {node}"
@@ -191,7 +192,8 @@ async fn expect_running(client: &Client, new: &ListedNode) -> Result<(), Failure
             return Err(Failure::usage(format!("{node} does not answer at {client_addr}: {why}. {advice}")));
         }
     };
-    // A voter's addresses cannot be corrected later. A node that is still starting does not name itself.
+    // Check that the address belongs to this node, because a voter's addresses cannot be corrected later. A node that
+    // is still starting does not report its name.
     match named.as_ref().and_then(Value::as_str).filter(|name| *name != node.as_str()) {
         Some(other) => Err(Failure::usage(format!(
             "{client_addr} is the client address of {other}, not of {node}; use the addresses that `tercetd join` printed for {node}"

@@ -64,7 +64,7 @@ pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     output::print(&output::table(&header, history.entries.iter().map(row)))
 }
 
-/// All pages, as one cloud has them.
+/// Reads all pages of the pricing history from one cloud.
 pub async fn read(
     globals: &Globals,
     client: &Client,

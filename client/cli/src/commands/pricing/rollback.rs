@@ -51,7 +51,7 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     let refuse = |why: &str| Failure::new(REFUSED, format!("{why}; see `tercet pricing history {customer}`"));
     let entry = history.entries.iter().find(|entry| entry.verdict != Verdict::Rejected.as_str());
     let entry = entry.ok_or_else(|| refuse("there is no change to take back"))?;
-    // Otherwise a repeated command would restore the change.
+    // Refuse to roll back a rollback implicitly, or a repeated command would restore the change.
     if id.is_none() && entry.verdict == Verdict::RolledBack.as_str() {
         return Err(refuse("the latest change was already taken back; name an earlier one with --change"));
     }
@@ -81,14 +81,14 @@ pub async fn run(globals: &Globals, Rollback { customer, id, change }: &Rollback
     carry_out(&cluster, change, Plan { steps, after, ..Plan::default() }).await
 }
 
-/// Takes back what the entry's change did to these objects.
+/// Returns the updates that undo a history entry's change to these objects.
 async fn as_before(cluster: &Cluster<'_>, ids: Vec<ObjectId>, entry: &PricingEntry) -> Result<Vec<Update>, Failure> {
     let (mut updates, mut is_found) = (Vec::new(), false);
     for id in ids {
         let versions = cluster.client.agreed_history(&id, MAX_OBJECTS).await?.into_inner();
         let Some(at) = versions.iter().position(|version| version.change == entry.id) else { continue };
         let Some((now, changed)) = spec_of(versions.first()).zip(spec_of(versions.get(at))) else { continue };
-        // A shift creates the route of a host that has none.
+        // There may be no earlier version, because a traffic shift creates the route of a host that has none.
         let restored = undo(now.clone(), &changed, &spec_of(versions.get(at + 1)).unwrap_or_default());
         updates.extend((restored != now).then(|| Update::new(id, versions.into_iter().next(), &restored)));
         is_found = true;

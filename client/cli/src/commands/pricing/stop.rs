@@ -24,7 +24,7 @@ pub struct Stop {
 pub async fn run(globals: &Globals, Stop { change }: &Stop) -> Result<(), Failure> {
     let cluster = Cluster::of(globals)?;
     cluster.put(change, [(PolicySpec::id(), json!({ "autoPricing": false }))]).await?;
-    // Pricing has stopped, whether or not this can be read.
+    // Pricing has stopped already, so a failure to read the history is not an error.
     let Ok(history) = history::read(globals, &cluster.client, None, None).await else { return Ok(()) };
     let mut seen = BTreeSet::new();
     let latest = history.entries.iter().filter(|entry| entry.from.is_some() && seen.insert(&entry.customer));

@@ -19,7 +19,7 @@ use tercet_core::traffic::{ENDPOINT, ROUTE};
 use tercet_core::wire::sha256;
 use tercet_economics::{Assumptions, Shift};
 
-/// A decision holds at most 1,024 bytes of text.
+/// The length limit for the description of a shift, because a decision holds at most 1,024 bytes of text.
 const MAX_CHANGE_CHARS: usize = 250;
 
 #[derive(Debug, Clone, Serialize)]
@@ -41,7 +41,8 @@ fn decision(scenario: &str) -> ObjectId {
     ObjectId::new(DECISION, format!("{scenario}.{}", topic::TRAFFIC))
 }
 
-/// They rest on the latest month in which an assessed customer has usage.
+/// Returns the traffic shifts that the declared scenarios suggest, based on the latest month in which an assessed
+/// customer has usage.
 pub async fn proposals(client: &Client, route: &Route, assessed: &PricingProposals) -> Result<Vec<Proposal>, Failure> {
     let month = assessed.customers.iter().filter_map(|it| Some(it.usage.as_ref()?.to.month())).max();
     if month.is_none() || client.objects(route, Some(SCENARIO), false).await?.objects.is_empty() {

@@ -19,9 +19,10 @@ use tercet::{Error, tell};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-/// So long one request waits for messages. It is not broken off, which could leave some in flight: so long it takes to stop.
+/// The timeout of one long poll, which also bounds the time to stop. A poll is never cancelled, because that could
+/// leave messages in flight.
 const POLL: Duration = Duration::from_secs(1);
-/// A message that failed waits a second, then twice as long each time, up to this.
+/// The longest retry delay of a failed message. The delay starts at one second and doubles each time.
 const MAX_RETRY: Duration = Duration::from_secs(300);
 /// The time between SIGTERM and SIGKILL for a command whose lease was lost.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -70,7 +71,7 @@ struct Consumer<'a> {
     asked: &'a Consume,
     queue: Queue,
     lease: Duration,
-    /// Deliveries that nobody has asked for yet.
+    /// How many more messages this consumer may request.
     left: Cell<u64>,
     is_stopping: Cell<bool>,
 }
@@ -103,14 +104,16 @@ fn failed(error: impl ToString) -> Failure {
     Failure::new(OTHER, error.to_string())
 }
 
-/// Then nothing can be printed, and every command that prints would fail.
+/// Whether the reader of stdout has closed the pipe. Then nothing can be printed, and every command that prints would
+/// fail.
 fn reader_is_gone() -> bool {
     let stdout = std::io::stdout();
     let mut asked = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
     poll(&mut asked, PollTimeout::ZERO).is_ok() && asked[0].revents().is_some_and(|it| it.contains(PollFlags::POLLERR))
 }
 
-/// A consumer outlasts outages, and leases that ran out: the message comes again.
+/// Decides whether the consumer continues after an error. It continues after an outage or an expired lease, because the
+/// message is redelivered.
 fn go_on(about: &str, error: Error) -> Result<(), Failure> {
     if !error.is_retryable() && error.code() != Some("stale_receipt") {
         // A revocation may cut a long poll short with an unknown outcome, but for a consumer it is simply a refusal.
@@ -152,7 +155,7 @@ impl Consumer<'_> {
             self.run(&messages[0], asked_at).await
         };
         if handled.is_err() {
-            // Otherwise they come again when their leases are over.
+            // Return the unhandled messages at once. If that fails, they are redelivered when their leases expire.
             let _ = try_join_all(messages.iter().map(|message| self.queue.give_back(message, Duration::ZERO))).await;
         }
         handled

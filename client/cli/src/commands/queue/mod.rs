@@ -63,7 +63,8 @@ fn name(queue: &str, tenant: &TenantArgs, context: &Context) -> Result<QueueName
     }
 }
 
-/// It outlasts the move of a home, and the longest wait for a quorum.
+/// The retry budget for queue requests. It outlasts a failover of the queue's home cloud, and the longest wait for a
+/// quorum.
 fn patience(globals: &Globals) -> Patience {
     Patience::interactive(globals.timeout.unwrap_or(crate::session::DEFAULT_WAIT))
 }
@@ -89,7 +90,7 @@ fn listed(items: &[impl ToString], between: &str) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(between)
 }
 
-/// Says so if it takes long.
+/// Awaits `work`, and prints a notice if it takes long.
 async fn slowly<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     if let Ok(done) = tokio::time::timeout(std::time::Duration::from_secs(4), &mut work).await {

@@ -9,7 +9,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tercet::queues::{Message, Queue, Stage};
 use tercet_api::queues::Messages;
 
-/// Of a payload in a table.
+/// How many characters of a payload a table shows.
 const MAX_CHARS: usize = 60;
 
 #[derive(Debug, Args)]
@@ -119,7 +119,7 @@ async fn list(globals: &Globals, queue: &Queue, stage: Option<Stage>, limit: usi
     ))
 }
 
-/// Of a dead letter with the reason, as far as that still shows.
+/// Returns a message's stage. For a dead letter it adds the reason, if that can still be inferred.
 fn stage_of(message: &Message) -> String {
     match message.stage {
         Stage::Dead if !message.waits_for.is_empty() => "dead: waited too long",
@@ -129,7 +129,7 @@ fn stage_of(message: &Message) -> String {
     .into()
 }
 
-/// As JSON on one line, in which no character steers a terminal.
+/// Formats a payload as one line of JSON, with control characters escaped for the terminal.
 pub fn payload_line(message: &Message) -> String {
     let harmless = |char: char| if char.is_control() { format!("\\u{:04x}", u32::from(char)) } else { char.into() };
     match (&message.payload, &message.payload_base64) {

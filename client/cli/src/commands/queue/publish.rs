@@ -19,7 +19,7 @@ use tercet_core::quote::option;
 use tercet_core::{canonical, text};
 use tokio::sync::mpsc;
 
-/// Lines that failed are named up to here, and counted beyond.
+/// How many failed lines are printed. Further ones are only counted.
 const MAX_SHOWN: u64 = 20;
 const MAX_FILE_BYTES: u64 = 2 << 20;
 
@@ -151,7 +151,7 @@ async fn one(globals: &Globals, queue: &Queue, message: Outgoing, how: Publishin
     if globals.is_json() {
         return output::json(&accepted);
     }
-    // A repeat may be of what has long ended.
+    // A duplicate may refer to a message that was settled long ago, so look up its stage.
     let known = if accepted.new { None } else { queue.message(&accepted.id).await.ok() };
     output::print(&output::fields(&[
         ("id", accepted.id),
@@ -168,11 +168,12 @@ struct Summary {
     new: u64,
     existing: u64,
     failed: u64,
-    /// Targets of a broadcast that lack some.
+    /// The target clouds of a broadcast that still lack some messages.
     missing: BTreeSet<CloudId>,
 }
 
-/// One batch after the other, which keeps their order. A pipe that brings little is not waited for.
+/// Publishes a file's messages one batch at a time, which keeps their order. It does not wait for a slow pipe to fill a
+/// batch.
 async fn many(globals: &Globals, queue: &Queue, file: &Path, how: Publishing) -> Result<(), Failure> {
     let (input, length) = open(file)?;
     let (bar, (found, mut read), reader) = (bar(length), mpsc::channel(MAX_BATCH), queue.clone());

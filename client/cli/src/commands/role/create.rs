@@ -44,7 +44,7 @@ pub struct Create {
     account: AccountArgs,
 }
 
-/// Of a new role, unless asked otherwise.
+/// The default lease duration of a new role.
 const LEASE: Duration = Duration::from_secs(3);
 
 pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
@@ -74,12 +74,12 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         return Err(Failure::usage(format!("the context names no cloud {cloud}; see `tercet status` for the names")));
     }
     let mut exists = false;
-    // What only one cloud has is not copied to the others.
+    // An existing role's settings are reused only if two clouds have them, so one cloud cannot spread its own.
     if let Ok(known) = Views::ask(client, &spec.tenant, &spec.lease).await
         && known.expect_two().is_ok()
     {
         exists = known.silent.is_empty();
-        // Running it again neither thaws the role nor forgets who goes first.
+        // Repeating the command neither thaws the role nor forgets its preferred holder.
         let known = known.changed(|known| known.preferred = spec.preferred.clone().or(known.preferred.take()))?;
         let is_other = command.scope.is_some() && known.scope != spec.scope
             || command.lease.is_some() && known.duration_ms != spec.duration_ms;
@@ -99,7 +99,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
             None => false,
         };
         match is_declared {
-            // Who goes first is said from hour to hour, and not declared.
+            // The preferred holder is a runtime setting and is not declared, so it is sent to each cloud.
             true if command.preferred.is_some() => put_where_they_answer(client, &spec, &asked).await?,
             true => {}
             false => put_everywhere(client, &spec, &asked).await?,
@@ -131,7 +131,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     ]))
 }
 
-/// Whether the role could be declared: its tenant has to be, too.
+/// Declares the role, and its tenant if needed. Returns false if they cannot be declared.
 async fn declare(cluster: &Cluster<'_>, author: &Author, spec: &Spec, why: &str) -> Result<bool, Failure> {
     let Some(tenant) = cluster.tenancy(&spec.tenant).await? else { return Ok(false) };
     let id = ObjectId::new(ROLE, format!("{}/{}", spec.tenant, spec.lease));

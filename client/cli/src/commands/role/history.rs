@@ -33,7 +33,7 @@ pub struct History {
 pub async fn run(globals: &Globals, command: &History) -> Result<(), Failure> {
     let (context, client) = globals.asking()?;
     let tenant = command.tenant.tenant(&context)?;
-    // Of a lease of one cloud the others hear nothing.
+    // A role whose scope is one cloud has history only in that cloud.
     let views = Views::ask(&client, &tenant, &command.name).await?;
     let lease_ms = views.prevailing().lease_duration_ms;
     let route = match (globals.reading(), views.scope()) {

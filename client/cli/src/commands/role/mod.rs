@@ -93,7 +93,7 @@ struct Which {
 }
 
 impl AskedArgs {
-    /// `otherwise` is the reason if none was named.
+    /// Returns the author and reason of a change to a role. `otherwise` is the default reason.
     fn asked(&self, otherwise: Option<String>) -> Result<Asked, Failure> {
         let by = self.by.clone().unwrap_or_else(|| {
             let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
@@ -120,13 +120,13 @@ fn warn_if_unconfirmed(globals: &Globals, views: &Views, clouds: usize) {
     }
 }
 
-/// Tells every cloud that answers, and says which do not; more than half have to.
+/// Sends a role's settings to every cloud, and reports those that fail. A majority must accept them.
 async fn put_where_they_answer(client: &Client, spec: &Spec, asked: &Asked) -> Result<(), Failure> {
     Told { done: Vec::new(), failed: client.put_lease_at_majority(spec, asked).await? }.complain();
     Ok(())
 }
 
-/// Tells every cloud, and says which one did not take it.
+/// Sends a role's settings to every cloud, and fails unless all accept them.
 async fn put_everywhere(client: &Client, spec: &Spec, asked: &Asked) -> Result<(), Failure> {
     let told = everywhere::tell(client, async |cloud| client.put_lease(cloud, spec, asked).await.map(drop)).await;
     told.complain();

@@ -65,7 +65,7 @@ enum Ended {
 }
 
 pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
-    // Else it would show when this one should take over.
+    // Check the command now. Otherwise a missing program would be noticed only at failover.
     tercet::program::check(&command.command[0]).map_err(Failure::usage)?;
     let context = globals.context()?;
     let begun = Instant::now();
@@ -75,9 +75,9 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
     let holder = command.candidate.clone().map_or_else(this_machine, Ok)?;
     let (trust, name) = (context.trust_bundle()?, command.name.clone());
     let thaw = globals.command(&command.tenant, &format!("role thaw {name}"));
-    // For all of the time: a signal between two listeners would be lost.
+    // One signal listener lives for the whole run, because a signal between two listeners would be lost.
     let mut stop = std::pin::pin!(stopped());
-    // Once: after an outage the clouds need not answer yet.
+    // The candidate is created only once, because the clouds may not answer yet after an outage.
     let candidate = tokio::select! {
         candidate = Candidate::new(client, trust, tenant, name.clone(), holder.clone()) => candidate?,
         () = &mut stop => return Ok(()),
@@ -89,7 +89,7 @@ pub async fn run(globals: &Globals, command: Run) -> Result<(), Failure> {
             held = candidate.acquire(patience) => held?,
             () = tell(&candidate, &thaw) => unreachable!("it tells for as long as it is asked to"),
             () = &mut stop => {
-                // A vote that it may have would be in the way of others.
+                // Withdraw before exiting, because votes for this candidate would block other candidates.
                 candidate.withdraw().await;
                 return Ok(());
             }
@@ -145,7 +145,7 @@ async fn hold(
         ("TERCET_FENCING_TOKEN", grant.claim.token.to_string()),
         ("TERCET_GRANT", grant.to_text()),
     ];
-    // A renewal that the keeper learns of too late does not save the command.
+    // Track the keeper's deadline here too, because the keeper kills the command if a renewal reaches it too late.
     let mut deadline = boottime() + held.left();
     let mut kept = match Kept::start(&command.command, &env, held.left()).await {
         Ok(kept) => kept,
@@ -156,7 +156,8 @@ async fn hold(
     };
     loop {
         tokio::select! {
-            // What ends when the time is over did not end by itself.
+            // Expiry is checked first, so that a command that ends as the lease runs out counts as lost, not as
+            // finished.
             biased;
             () = held.ends_within(lease / 4) => {
                 kept.end(held.left()).await;
@@ -192,7 +193,7 @@ pub async fn stopped() {
     }
 }
 
-/// Turns true when this program is asked to end, and says what follows.
+/// Returns a flag that turns true when this program is asked to stop. It then prints `what`.
 pub fn stopping(what: &'static str) -> watch::Receiver<bool> {
     let (stop, stopping) = watch::channel(false);
     tokio::spawn(async move {
@@ -203,7 +204,7 @@ pub fn stopping(what: &'static str) -> watch::Receiver<bool> {
     stopping
 }
 
-/// The machine's name in the letters of an id.
+/// Returns the host name, converted into a valid holder id.
 fn this_machine() -> Result<HolderId, Failure> {
     let name = nix::unistd::gethostname()
         .map_err(|error| Failure::usage(format!("cannot read the host name: {error}; pass --candidate ID")))?;

@@ -43,7 +43,7 @@ pub struct NodeKeys {
 struct Rotation {
     cloud: CloudId,
     epoch: u32,
-    /// Of the new set.
+    /// The serial of the new signer set.
     serial: u32,
     nodes: Vec<NodeId>,
     state: &'static str,
@@ -128,7 +128,7 @@ async fn expect_running(client: &Client, rotation: &Rotation) -> Result<(), Fail
 async fn prepare(client: &Client, genesis: &Genesis, rotation: &mut Rotation) -> Result<SignerSet, Failure> {
     let Rotation { cloud, epoch, serial, nodes, .. } = &*rotation;
     let answer = client.prepare_signers(&Route::Only(cloud.clone()), Some(nodes)).await?;
-    // The root key signs what was planned, whatever a node answers.
+    // Rebuild the set from the plan and compare, so that a node cannot make the root key sign anything else.
     let set = SignerSet::unsigned(cloud.clone(), *epoch, *serial, answer.keys.clone());
     if set != answer || !set.nodes().eq(nodes) {
         return Err(Failure::new(
@@ -140,7 +140,7 @@ async fn prepare(client: &Client, genesis: &Genesis, rotation: &mut Rotation) ->
     Ok(set.signed_by(&genesis.fed_id(), &rotation.root))
 }
 
-/// The other clouds that hold a note of this set, once all do or the time is over.
+/// Waits until the other clouds hold a note signed by this set, or `limit` passes. Returns those that do.
 async fn wait_until_seen(client: &Client, genesis: &Genesis, set: &SignerSet, limit: Duration) -> Vec<CloudId> {
     let deadline = Instant::now() + limit;
     let watch = async |cloud: &CloudId| {

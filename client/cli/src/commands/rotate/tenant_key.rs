@@ -143,7 +143,7 @@ impl Rotation<'_> {
             }
         }
         if !self.command.force {
-            // Running programs have read the key file by then.
+            // Wait until running programs have reloaded the key file.
             tokio::time::sleep(2 * KEY_FILE_INTERVAL).await;
             if is_automatic {
                 self.wait_for_pending().await?;
@@ -160,7 +160,8 @@ impl Rotation<'_> {
         self.change_keys(|keys| keys.retain(|key| *key != old)).await?;
         std::fs::remove_file(previous).map_err(|error| unwritable(previous, &error))?;
         let mut text = format!("Tenant {tenant} no longer accepts its old key.");
-        // After a restore, one of them may be a key that an earlier rotation had removed.
+        // List the other accepted keys, because after a restore one of them may be a key that an earlier rotation
+        // removed.
         if !others.is_empty() {
             text += &format!(" Besides the new key {new}, it still accepts:\n");
             text.extend(others.iter().map(|key| format!("\n  {key}")));
@@ -169,8 +170,8 @@ impl Rotation<'_> {
         self.show("finished", old, Some(new), &text)
     }
 
-    /// Other clouds refuse an event of a removed key, unless a quorum has voted for it. So the events that are PENDING now must get that
-    /// far first; later ones have the new key.
+    /// Waits for the events that are PENDING now to reach a quorum. Other clouds refuse an event signed by a removed
+    /// key unless a quorum has voted for it. Later events have the new key.
     async fn wait_for_pending(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + self.cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT);
         for cloud in self.cluster.client.clouds() {
@@ -206,7 +207,8 @@ impl Rotation<'_> {
         Ok(())
     }
 
-    /// Changes the tenant's keys in the register, or else at each cloud, and in its description here.
+    /// Changes the tenant's keys in the register, or at each cloud if the tenant is not declared. It also updates the
+    /// tenant's local file.
     async fn change_keys(&self, change: impl Fn(&mut Vec<PublicKey>)) -> Result<(), Failure> {
         let Self { cluster, tenant, command, .. } = self;
         let id = ObjectId::new(TENANT, tenant.as_str());

@@ -22,12 +22,13 @@ use tercet_core::ids::{CloudId, TenantId};
 use tercet_core::traffic::{CHALLENGE, CHALLENGE_PREFIX, ChallengeSpec, ZONE, ZoneDefinition};
 use tokio::time::{Instant, sleep};
 
-/// Runs of one tenant compete for the lowest free number, and one of them wins each attempt.
+/// How often a change is attempted. Concurrent runs of one tenant compete for the lowest free number, and one wins each
+/// attempt.
 const MAX_ATTEMPTS: usize = 32;
 const MAX_NAME_SERVERS: usize = 32;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(200);
-/// The authority may ask any node, so one that answers without the record is waited for this long after two clouds have it.
+/// How long to wait for a lagging node after two clouds serve the record. The certificate authority may query any node.
 const LAGGARD_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -72,7 +73,7 @@ enum Action {
 struct Server {
     host: String,
     port: u16,
-    /// `None` for an external name server.
+    /// The cloud of this node, or `None` for an external name server.
     cloud: Option<CloudId>,
 }
 
@@ -157,7 +158,7 @@ async fn locate(cluster: &Cluster<'_>, host: &str) -> Result<(u16, Option<Tenant
     Err(Failure::new(REFUSED, format!("{host} has no route, and is in no zone that you may see; declare its route")))
 }
 
-/// Makes the change that `plan` derives from all challenges, and plans again if another run was first.
+/// Submits the change that `plan` derives from all challenges, and plans again after a conflict with another run.
 async fn change(
     cluster: &Cluster<'_>,
     account: &AccountArgs,
@@ -179,7 +180,8 @@ async fn change(
     }
 }
 
-/// A value that an abandoned run left is written again, which restarts its lifetime.
+/// Returns the step that stores a challenge. A value left by an abandoned run is written again, which restarts its
+/// lifetime.
 fn put(tenant: &TenantId, wanted: &ChallengeSpec, all: &[Agreed<Object>]) -> Step {
     let find = |name: &str| all.iter().find(|object| object.name == name);
     let mut names = (1..=all.len() + 1).map(|number| format!("{tenant}/acme-{number}"));
@@ -193,7 +195,7 @@ fn holds(object: &Object, wanted: &ChallengeSpec) -> bool {
     object.spec.as_ref().is_some_and(|spec| spec["host"] == wanted.host && spec["value"] == wanted.value)
 }
 
-/// Nodes answer DNS on the host of their client address.
+/// Returns every node as a name server. A node answers DNS on the host of its client address.
 fn nodes(client: &Client, port: u16) -> Vec<Server> {
     let nodes = client.clouds().iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)));
     let servers = nodes.filter_map(|(cloud, node)| {

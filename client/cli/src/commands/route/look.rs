@@ -134,7 +134,7 @@ fn print(globals: &Globals, all: &WeightedRoutes) -> Result<(), Failure> {
     }
 }
 
-/// `weights` is `None` unless the host has the adaptive policy.
+/// Formats a host's route and its shares. `weights` is `None` unless the host has the adaptive policy.
 fn picture(HostRoute { host, route, shares, .. }: &HostRoute, weights: Option<&[ReducedWeight]>) -> String {
     let answered = || shares.iter().filter(|share| share.permille > 0);
     let said = [

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 /// How often the clouds are asked whether a zone has changed.
 const POLL: Duration = Duration::from_millis(500);
-/// The most times that the objects are read at once because they changed meanwhile.
+/// How often a read of the zones is attempted in a row while their objects keep changing.
 const MAX_READS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -61,7 +61,7 @@ pub async fn run(globals: &Globals, command: &Publish) -> Result<(), Failure> {
     }
     let zones = watch::Sender::new(Arc::default());
     let publishing = async {
-        // Until then, every zone would count as undeclared.
+        // Wait for the first read of the zones. Before it, every zone would count as undeclared.
         let _ = zones.subscribe().changed().await;
         join_all(servers.iter().map(|server| keep(globals, &**server, zones.subscribe()))).await;
     };
@@ -145,7 +145,8 @@ async fn read(client: &Client, known: Option<u64>) -> Result<Option<Vec<Zone>>, 
         if Some(serial) == known {
             return Ok(None);
         }
-        // Each cloud gives all objects, and none of them is newer than the serial. A mix of two versions would be published for good.
+        // Each cloud must return all objects, with none newer than the serial. A mix of two versions would stay
+        // published under that serial.
         let objects = |route| async move {
             let mut all = Vec::new();
             for page in join_all(Traffic::ALL_KINDS.iter().map(|kind| client.objects(&route, Some(kind), true))).await {

@@ -61,9 +61,9 @@ struct Run<'a> {
 /// The nodes that did not take their keys.
 #[derive(Default)]
 struct Missed {
-    /// A line for each, with the reason.
+    /// One line for each such node, with the reason.
     nodes: String,
-    /// The clouds of which no node took them.
+    /// The clouds in which no node accepted the keys.
     clouds: BTreeSet<CloudId>,
 }
 
@@ -183,7 +183,8 @@ impl Run<'_> {
         Ok(missed)
     }
 
-    /// For each node of the key's cloud, why it failed. A plan only checks that the node answers.
+    /// Installs a sealing key on each node of its cloud, and returns each node's error, if any. With `--plan`, it only
+    /// checks that the nodes answer.
     async fn install(&self, key: &SealingKey) -> Result<Vec<Option<String>>, Failure> {
         let Some(root) = self.roots.keys.get(&key.cloud) else { return Ok(Vec::new()) };
         let private = PrivateKey::derive_all(&self.roots.fed, root, key.first..=key.serial());
@@ -219,7 +220,8 @@ impl Run<'_> {
                     .await?;
                 continue;
             }
-            // The command has further steps, which no cloud takes by itself.
+            // Fail if the change is still waiting. The later steps of this command depend on it, and no cloud would
+            // take them.
             in_force(&self.cluster.client.apply_edits(&self.author, &change, &self.why).await?).map_err(|_| {
                 Failure::new(
                     TIMED_OUT,
@@ -231,7 +233,8 @@ impl Run<'_> {
     }
 }
 
-/// `tercetd renew` and `tercetd join` read the current serials from this file.
+/// Writes the sealing key certificates to the cluster folder, from which `tercetd renew` and `tercetd join` read the
+/// current serials.
 fn record(context: &Context, keys: &[SealingKey]) -> Result<(), Failure> {
     let path = context.folder().join(CERTIFICATES_FILE);
     let json = serde_json::to_string_pretty(keys).expect("certificates are plain JSON") + "\n";

@@ -17,9 +17,10 @@ use tercet_core::services::rollout::RolloutSpec;
 use tercet_core::signature::SigningKey;
 use tercet_sealing::{PrivateKey, Subject, ValueKey};
 
-/// So many of a secret's latest versions are reshared, so that they can be rolled back to. Older ones are only if a rollout names them.
+/// How many of a secret's latest versions are reshared, so that a rollback to them works. An older one is reshared only
+/// if a rollout names it.
 const RECENT_VERSIONS: u64 = 32;
-/// So many histories are read at a time.
+/// How many histories are read concurrently.
 const AT_ONCE: usize = 16;
 
 /// The root keys of two or three clouds.
@@ -34,9 +35,9 @@ pub struct Roots {
 pub struct Found {
     pub edits: Vec<Edit>,
     pub reshared: Vec<String>,
-    /// Their current value is stored whole.
+    /// The secrets whose current value is stored whole, not split into shares.
     pub whole: Vec<String>,
-    /// The shares of their current value do not open.
+    /// The secrets whose current value has shares that cannot be opened.
     pub unreadable: Vec<String>,
 }
 
@@ -50,7 +51,7 @@ pub async fn find(client: &Client, roots: &Roots, keys: &[SealingKey]) -> Result
     for (secret, values) in secrets.iter().zip(values) {
         found.add(roots, keys, &secret.name, values, reshares.remove(&secret.name))?;
     }
-    // Their secrets were deleted.
+    // Delete the `reshare` objects that are left over, because their secrets were deleted.
     for left in reshares.into_values().filter(|left| left.spec.is_some()) {
         found.edits.push(Edit::new(ObjectId::new(RESHARE, &left.name), Some(left), None));
     }
@@ -58,7 +59,7 @@ pub async fn find(client: &Client, roots: &Roots, keys: &[SealingKey]) -> Result
 }
 
 impl Found {
-    /// The first of `values` is the current one.
+    /// Records the edits that one secret needs. The first of `values` is its current value.
     fn add(
         &mut self,
         roots: &Roots,

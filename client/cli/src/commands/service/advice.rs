@@ -1,5 +1,5 @@
-//! What a plan means for running services: warnings about requests that will fail, and the command that follows the rollout. Objects
-//! that the caller may not read are left out of account, because advice must never fail a command.
+//! Advice on a plan that affects running services: warnings about requests that will fail, and the command that follows
+//! the rollout. Objects that the caller may not read are ignored, because advice must never fail a command.
 
 use super::fleet;
 use super::reports::Reports;
@@ -60,7 +60,7 @@ impl Advice {
         advice
     }
 
-    /// After the plan was shown or, if `is_applied`, carried out.
+    /// Prints the advice, after the plan was shown or, if `is_applied`, carried out.
     pub fn tell(&self, is_applied: bool) {
         for warning in &self.warnings {
             tercet::tell!("warning: {warning}");
@@ -110,7 +110,7 @@ async fn gap(cluster: &Cluster<'_>, service: &str, definition: &ServiceDefinitio
     ))
 }
 
-/// `None` if the caller may not read the devices.
+/// Whether a spare device could take the service. Returns `None` if the caller may not read the devices.
 async fn has_spare(cluster: &Cluster<'_>, service: &str, device: &DeviceId) -> Option<bool> {
     let fleet = fleet::of(fleet::objects(cluster).await.ok()?).ok().filter(|it| it.devices.contains_key(device))?;
     let mut unusable = &Reports::of(cluster, &fleet).await.dead(&fleet) | &fleet.drained;

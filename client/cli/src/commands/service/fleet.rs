@@ -46,7 +46,8 @@ pub fn of(objects: Vec<Object>) -> Result<Fleet, Failure> {
     Ok(fleet)
 }
 
-/// The devices that take nothing: the drained ones, and those that `--without` names directly or by their cloud.
+/// Returns the devices that must get no replica: the drained ones, and those that `--without` names directly or by
+/// their cloud.
 pub fn without(fleet: &Fleet, names: &[String]) -> Result<BTreeSet<DeviceId>, Failure> {
     let mut unusable = fleet.drained.clone();
     for name in names.iter().map(|name| name.trim().to_lowercase()) {
@@ -64,7 +65,7 @@ pub fn without(fleet: &Fleet, names: &[String]) -> Result<BTreeSet<DeviceId>, Fa
     Ok(unusable)
 }
 
-/// What one cloud has of all this, for showing it.
+/// Reads the fleet's objects from one cloud, for display only.
 pub async fn objects(cluster: &Cluster<'_>) -> Result<Vec<Object>, Failure> {
     let (client, route) = (&cluster.client, cluster.globals.reading());
     let found = try_join_all(Fleet::KINDS.map(|kind| client.objects(&route, Some(kind), false))).await?;
@@ -72,7 +73,7 @@ pub async fn objects(cluster: &Cluster<'_>) -> Result<Vec<Object>, Failure> {
 }
 
 fn add(fleet: &mut Fleet, id: &ObjectId, spec: &Value) -> Result<(), String> {
-    // The place that a reader of JSON names is in no file.
+    // Drop the position from the JSON parser's error, since it refers to no file of the user.
     let wrong = |why: String| format!("{id}: {}", why.split(" at line 1 column").next().unwrap_or_default());
     fleet.put(id, Some(spec.to_string().as_bytes())).map_err(wrong)
 }

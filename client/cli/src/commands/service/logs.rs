@@ -238,7 +238,8 @@ fn prefix(device: &DeviceId, time: LogTime, version: u64) -> String {
     format!("{:.23}Z {device} v{version}", time.to_string())
 }
 
-/// One line that cannot move the cursor or pass for another. Tabs are common in stack traces, so they become spaces.
+/// Escapes a log line, so that it cannot move the cursor or forge another line. Tabs are common in stack traces, so
+/// they become spaces.
 pub(super) fn text(line: &str) -> String {
     escape(&line.replace('\t', "    ")).into_owned()
 }

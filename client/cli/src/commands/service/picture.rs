@@ -3,7 +3,8 @@
 use crate::output::{self, Colour, paint};
 use tercet_core::services::{CloudLoss, Demand, Device, Evidence, Judgement, Miss, NoPlace, Score};
 
-/// A table of the devices, each with what `state` says of it, and the losses below.
+/// Formats a table of the devices with the text that `state` returns for each, followed by the failures that the
+/// placement survives.
 pub fn of(
     devices: &[&Device],
     judged: &Judgement,
@@ -40,7 +41,7 @@ pub fn of(
     text + &verdict(judged, test_root)
 }
 
-/// Its score, what it misses, and what it all rests on.
+/// Formats a placement's diversity score, its unmet requirements, and the evidence that they are based on.
 pub fn verdict(judged: &Judgement, test_root: bool) -> String {
     let Score { network, vendor, power_region, country, total } = judged.score;
     let [network, vendor, power, country, total] =
@@ -62,7 +63,7 @@ pub fn verdict(judged: &Judgement, test_root: bool) -> String {
     text
 }
 
-/// Why there is no placement, with what helps where nothing but verified facts is missing.
+/// Explains why there is no placement, and adds advice if only verified facts are missing.
 pub fn of_none(why: &NoPlace) -> String {
     let lacks_only_evidence = why.obstacle.in_the_way.iter().all(|miss| miss.demand == Demand::Evidence);
     let advice = match lacks_only_evidence && why.cloud_misses.is_empty() {

@@ -22,7 +22,7 @@ use tercet_core::alerts::{self, ALERT, SILENT};
 use tercet_core::declared::ObjectId;
 use tercet_core::services::{Availability, DeviceId, Fleet, Observed, Planner};
 
-/// How often it looks whether anything changed.
+/// How often the command polls for changes.
 const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
@@ -49,11 +49,11 @@ pub struct Place {
     change: ChangeArgs,
 }
 
-/// All that matters where services run, and how long the list of links was.
+/// The declared objects that affect placement, and the register height at which they were read.
 #[derive(Default)]
 struct Declared {
     fleet: Fleet,
-    /// Also those that were deleted.
+    /// The `placement` objects by service, including deleted ones.
     placements: BTreeMap<String, Agreed<Object>>,
     /// Devices that fell silent, and that the clouds do not use again yet: they would undo a placement there.
     silent: BTreeSet<DeviceId>,
@@ -75,7 +75,7 @@ impl Declared {
     }
 }
 
-/// What is to change, and for which services there is no place.
+/// The planned changes, and the reasons why some services cannot be placed.
 struct Decided {
     plan: Plan,
     obstacles: Vec<String>,
@@ -115,7 +115,7 @@ async fn watch(cluster: &Cluster<'_>, command: &Place) -> Result<(), Failure> {
                 author = command.change.account.author(&cluster.context).unwrap_or(author);
                 match send_one(cluster, &author, &command.change.why()?, after, steps).await {
                     Ok(_) => output::print(&text.join("\n"))?,
-                    // Somebody else was first, and is looked at next time.
+                    // A concurrent change won. The next round plans again on top of it.
                     Err(failure) if failure.is("change_conflict") => {}
                     Err(failure) => tercet::tell!("{}", failure.message),
                 }
@@ -132,7 +132,7 @@ async fn watch(cluster: &Cluster<'_>, command: &Place) -> Result<(), Failure> {
 }
 
 async fn look(cluster: &Cluster<'_>, command: &Place, declared: &mut Declared) -> Result<Decided, Failure> {
-    // There may be many devices, and they rarely change.
+    // Reload the objects only when the register has grown, because there may be many devices and they rarely change.
     if cluster.height().await? != declared.height {
         *declared = Declared::of(cluster).await?;
     }
@@ -194,7 +194,8 @@ fn choose(
                         requirements.are_met_by(&fleet.named(devices))
                     });
                 }
-                // It would otherwise count as unchanged, although the user has excluded that device.
+                // A replica that is pinned to an excluded device is an obstacle. Otherwise the service would count as
+                // unchanged.
                 let excluded = fleet::without(fleet, &command.without)?;
                 let pinned = fleet.pinned(name);
                 if let Some(device) = pinned.iter().find(|it| !devices.contains(*it) || excluded.contains(*it)) {
@@ -217,14 +218,14 @@ fn choose(
             Err(why) => obstacles.push(format!("{name}: {}", picture::of_none(&why))),
         }
     }
-    // A service that is gone runs nowhere.
+    // The placement of a deleted service is deleted too.
     let gone = fleet.placements.keys().filter(|name| !fleet.services.contains_key(*name) && is_wanted(name));
     steps.extend(gone.filter_map(|name| step(name, there.get(name), None)));
     Ok(Decided { plan: Plan { steps, unchanged, after: *height, file: None, left: None }, obstacles, arrivals })
 }
 
-/// The next step towards the devices that were chosen: first the new ones start beside those that will stop, then these stop, once
-/// all others run. Where both together would break the rule it is one step.
+/// Returns the next placement on the way to the chosen devices. New replicas first start beside the old ones, which
+/// stop once all new ones run. If old and new together would fail `keeps`, the switch is one step.
 fn gently(
     running: &BTreeSet<DeviceId>,
     alive: &BTreeSet<DeviceId>,
@@ -239,7 +240,7 @@ fn gently(
     if !chosen.is_subset(running) {
         return if keeps(&both) { both } else { chosen };
     }
-    // They were started by the step before.
+    // The previous step started the chosen replicas. The old ones stop only once all of those run.
     if chosen.iter().all(runs) { chosen } else { running.clone() }
 }
 

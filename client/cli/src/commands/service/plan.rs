@@ -74,7 +74,7 @@ pub fn run(globals: &Globals, command: &Plan) -> Result<(), Failure> {
     }
 }
 
-/// The wanted services. The others are placed too, because they take room.
+/// Returns the placements of the requested services. The other services are placed too, because they use capacity.
 fn place<'a>(fleet: &'a Fleet, command: &Plan) -> Result<Vec<(&'a String, &'a ServiceSpec, Placed<'a>)>, Failure> {
     let availability = Availability::new(fleet::without(fleet, &command.without)?, BTreeSet::new());
     let (mut planner, mut all) = (Planner::new(fleet, &availability), Vec::new());

@@ -9,7 +9,7 @@ use tercet_core::agents::Status;
 use tercet_core::ids::TenantId;
 use tercet_core::services::{DeviceId, Fleet};
 
-/// What each cloud that answered knows of each agent, by `TENANT/NAME`.
+/// The agents' reports from each cloud that answered, by `TENANT/NAME`.
 pub struct Reports {
     said: BTreeMap<String, Vec<Agent>>,
     clouds: usize,
@@ -39,7 +39,8 @@ impl Reports {
         fleet.agents.get(device).and_then(|agent| self.said.get(agent)).map_or(&[], Vec::as_slice)
     }
 
-    /// Devices that more than half of all clouds do not hear any more. One cloud's word is not enough.
+    /// Returns the devices whose agent is not alive according to a majority of clouds. One cloud's report is not
+    /// enough.
     pub fn dead(&self, fleet: &Fleet) -> BTreeSet<DeviceId> {
         let is_dead = |device: &&DeviceId| {
             let silent = self.about(fleet, device).iter().filter(|agent| agent.status != Status::Alive).count();
@@ -48,7 +49,7 @@ impl Reports {
         fleet.agents.keys().filter(is_dead).cloned().collect()
     }
 
-    /// Whoever heard the device's agent last.
+    /// Returns the most recent report of the device's agent among all clouds.
     fn latest(&self, fleet: &Fleet, device: &DeviceId) -> Option<&Agent> {
         self.about(fleet, device).iter().min_by_key(|agent| agent.heard_ms_ago.unwrap_or(u64::MAX))
     }

@@ -22,7 +22,8 @@ const POLL: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_secs(2);
 /// The command gives up if no two clouds agree for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
-/// It also gives up if a stable version keeps lacking replicas for this long. The clouds move a replica sooner, if they can.
+/// The command gives up if a stable version lacks replicas for this long. The clouds move a replica sooner, if they
+/// can.
 const MAX_SHORTAGE: Duration = Duration::from_secs(90);
 /// How many steps of the rollout are searched for a replica that has just started.
 const RECENT_STEPS: usize = 16;
@@ -51,10 +52,10 @@ pub struct Follow {
     no_wait: bool,
 }
 
-/// What the command has seen of the replicas' health.
+/// The command's observations of the replicas' health.
 struct Watch {
     min_healthy: Duration,
-    /// From then on, every replica has been healthy for `min_healthy`, unless one fails before.
+    /// The time at which every replica will have been healthy for `min_healthy`, unless one fails first.
     proven_at: Instant,
     short_since: Option<Instant>,
 }
@@ -106,7 +107,7 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
         match read(&cluster, name).await {
             Ok(next) => (now, answered) = (next, Instant::now()),
             Err(failure) if failure.is("not_found") || answered.elapsed() >= MAX_SILENCE => return Err(failure),
-            // An old answer proves nothing about the time since.
+            // After a failed read, the last answer is stale, so it must not count as a complete rollout.
             Err(_) => now.state = RolloutState::Rolling,
         }
     };
@@ -117,7 +118,8 @@ pub async fn run(globals: &Globals, command: &Follow) -> Result<(), Failure> {
 }
 
 impl Watch {
-    /// An updated replica proves itself before it serves, but a new one serves at once. The history tells when the last one did.
+    /// Starts watching. An updated replica is healthy for `min_healthy` before it serves, but a new one serves at once,
+    /// so the rollout's history is searched for the latest start.
     async fn new(cluster: &Cluster<'_>, name: &str, definition: &ServiceDefinition) -> Result<Self, Failure> {
         let min_healthy = Duration::from_millis(definition.min_healthy_ms.unwrap_or(DEFAULT_MIN_HEALTHY_MS));
         let steps = history(cluster, name, RECENT_STEPS).await?;
@@ -131,7 +133,7 @@ impl Watch {
         Ok(Self { min_healthy, proven_at: Instant::now() + min_healthy.saturating_sub(age), short_since: None })
     }
 
-    /// `None` while the command should go on waiting.
+    /// Returns the rollout's outcome, or `None` while the command should keep waiting.
     fn judge(&mut self, rollout: &Rollout) -> Option<Result<(), Failure>> {
         let is_unproven = |it: &RolloutReplica| match it.stage {
             Stage::Starting => it.state != "nobody reports",
@@ -157,7 +159,7 @@ impl Watch {
     }
 }
 
-/// Replicas with volumes stay when a service is scaled down.
+/// Fails if a service has more replicas than wanted because those with volumes stay after a scale-down.
 async fn check_surplus(cluster: &Cluster<'_>, rollout: &Rollout) -> Result<(), Failure> {
     if rollout.replicas.len() <= rollout.wanted_replicas.into() {
         return Ok(());
@@ -167,7 +169,8 @@ async fn check_surplus(cluster: &Cluster<'_>, rollout: &Rollout) -> Result<(), F
     says.map_or(Ok(()), |says| Err(Failure::new(WAITING, format!("{}: {says}", rollout.name))))
 }
 
-/// Whether a replica of the service has data that must stay. The stable version goes on running if one without the volume fails.
+/// Whether a replica of the service has data that must be kept. The stable version counts too, because it keeps running
+/// if a new version without the volume fails.
 pub async fn keeps_data(cluster: &Cluster<'_>, service: &str, declared: &ServiceDefinition) -> Result<bool, Failure> {
     let rollout = cluster.object(&ObjectId::new(ROLLOUT, service)).await?;
     let Some(stable) = rollout.and_then(|it| spec(&it)?.stable).filter(|_| !declared.keeps_data()) else {
@@ -232,7 +235,8 @@ fn is_served(rollout: &Rollout) -> bool {
     rollout.state == RolloutState::Complete && (rollout.replicas.is_empty() || rollout.serving() >= wanted)
 }
 
-/// The outcome and the replicas' states need two clouds: one that lags, or lies, could call any rollout complete.
+/// Reads a rollout. Two clouds must agree on the outcome and the replicas' states, because a lagging or lying one could
+/// report any rollout as complete.
 async fn read(cluster: &Cluster<'_>, name: &str) -> Result<Rollout, Failure> {
     let read = |route| async move { cluster.client.rollout(&route, name).await };
     let progress = |it: &Rollout| {

@@ -60,7 +60,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         return add_key(globals, context, client, &command.name).await;
     }
     let (key, description) = context.tenant_files(&command.name);
-    // A tenant that is put again, as after a renewal, is as it was.
+    // A tenant that is created again, as after a renewal, keeps the settings in its local file.
     let known = described(context, &command.name)?;
     let new = wanted(&command, known.as_ref());
     let had_key = key.exists();
@@ -72,7 +72,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     let told = everywhere::tell(client, async |cloud| client.put_tenant(cloud, &tenant).await).await;
     let is_another = told.failed.iter().any(|(_, error)| error.code() == Some("tenant_fixed"));
     if fresh && is_another && told.done.is_empty() {
-        // Left here, they would be taken for the files of the tenant that exists.
+        // Remove the new files, or they would be mistaken for those of the existing tenant.
         let _ = std::fs::remove_file(&description);
         if !had_key {
             let _ = std::fs::remove_file(&key);
@@ -91,7 +91,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     told.sum_up()
 }
 
-/// The tenant as it is asked for. What its description says stays.
+/// Builds the tenant that the command asks for, and keeps the settings in its existing local file.
 pub fn wanted(command: &Create, known: Option<&Tenant>) -> NewTenant {
     let is_manual = command.manual || known.is_some_and(|known| known.confirm == Confirm::Manual);
     NewTenant {
@@ -133,7 +133,8 @@ async fn add_key(globals: &Globals, context: &Context, client: &Client, tenant: 
     told.sum_up()
 }
 
-/// `--new-key` is for who has lost both files.
+/// Fails if the tenant's local description exists. `--new-key` is only for a user who has lost both that file and the
+/// key.
 pub fn has_no_description(context: &Context, tenant: &TenantId) -> Result<(), Failure> {
     let (_, description) = context.tenant_files(tenant);
     if !description.exists() {
@@ -160,7 +161,7 @@ pub fn show_key(
     output::print(&output::fields(&rows))
 }
 
-/// What each cloud answered.
+/// Returns each cloud's result as text.
 fn states(told: &Told) -> BTreeMap<&CloudId, String> {
     told.done.iter().map(|cloud| (cloud, "ok".to_owned())).chain(told.reasons()).collect()
 }

@@ -13,7 +13,8 @@ use tercet::tenants::{describe_again, described};
 use tercet_core::declared::ObjectId;
 use tercet_core::tenants::{Confirm, Tenant, TenantSpec};
 
-/// Declares the tenant, or says that each cloud has to be told by itself: only a declared one gets a key without its secret.
+/// Declares the tenant in the register. Returns false if the caller must contact each cloud separately instead, as for
+/// `--new-key` on an undeclared tenant: only a declared one can get a key without its secret.
 pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Result<bool, Failure> {
     let (context, tenant) = (&cluster.context, &command.name);
     let id = ObjectId::new(TENANT, tenant.as_str());
@@ -32,7 +33,8 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
         return show_key(cluster.globals, context, tenant, key, &made.told).map(|()| true);
     }
     let mut shown = Tenant { id: tenant.clone(), secret: NOT_SHOWN, confirm, keys, unsigned, max_pending };
-    // Whoever goes back to a cluster without accounts puts what the file says.
+    // Keep the local description current, because a command without an account sends that file's settings to the
+    // clouds.
     if let Some(known) = described(context, tenant)? {
         shown.secret = known.secret.clone();
         if shown != known {
@@ -42,14 +44,15 @@ pub async fn run(cluster: &Cluster<'_>, author: &Author, command: &Create) -> Re
     show(cluster.globals, context, &shown, &made.told).map(|()| true)
 }
 
-/// In place of a secret that only the clouds have.
+/// The placeholder for a tenant secret that only the clouds have.
 const NOT_SHOWN: tercet_core::content::TenantSecret = tercet_core::content::TenantSecret([0; 32]);
 
 async fn steps(cluster: &Cluster<'_>, command: &Create, id: &ObjectId) -> Result<Vec<Step>, Failure> {
     let (context, tenant) = (&cluster.context, &command.name);
     let (there, known) = (cluster.object(id).await?, described(context, tenant)?);
     let Some(spec) = spec_of(there.as_deref()) else {
-        // It is new, or was put on each cloud by itself: then it is declared as its description says.
+        // The tenant is new, or was created on each cloud separately. In the latter case it is declared with the
+        // settings in its local file.
         let mut new = wanted(command, known.as_ref());
         if let (None, Some(known)) = (command.max_pending, &known) {
             new.max_pending = known.max_pending;

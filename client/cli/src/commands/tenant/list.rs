@@ -34,7 +34,7 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         }
     }
     if failures.len() == client.clouds().len() {
-        // A refusal, as of a wrong token, says more than a cloud that does not answer.
+        // Report a refusal, such as a wrong token, in preference to a cloud that does not answer.
         let refusal = failures.iter().position(|failure| failure.code == REFUSED);
         let told = failures.swap_remove(refusal.unwrap_or(0));
         return Err(if refusal.is_some() { told } else { Failure::new(NO_QUORUM, told.message) });

@@ -84,7 +84,7 @@ fn overview(all: &UsageReports) -> String {
     parts.join("\n\n")
 }
 
-/// Empty for a caller who sees no costs.
+/// Formats a report's margin. It is empty for a caller who may not see costs.
 fn margin(report: &UsageReport) -> String {
     let is_incomplete = report.lines.iter().any(|line| line.is_cost_missing);
     match (report.cost, report.margin_ppm) {

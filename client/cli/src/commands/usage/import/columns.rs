@@ -48,11 +48,11 @@ pub struct Mapping {
     pub empty_as_zero: bool,
 }
 
-/// Columns by their position.
+/// The meaning of a usage file's columns, which are identified by position.
 #[derive(Debug, Clone)]
 pub struct Columns {
     pub event_type: String,
-    /// The date first.
+    /// The columns that make up the time, with the date first.
     pub time: Vec<usize>,
     pub customer: Option<usize>,
     pub id: Option<usize>,
@@ -64,7 +64,7 @@ pub struct Columns {
 /// One member of the events' data.
 #[derive(Debug, Clone)]
 pub struct Field {
-    /// As the meter or else the header spells it.
+    /// The field's name, as the meter spells it, or else as the header does.
     pub name: String,
     pub origin: Origin,
     pub role: Role,
@@ -81,7 +81,7 @@ pub enum Origin {
 pub enum Role {
     Quantity,
     Dimension,
-    /// No meter reads it yet.
+    /// No meter reads this field yet.
     Unmetered,
 }
 

@@ -48,7 +48,7 @@ pub struct Events {
 pub struct Totals {
     pub first_day: Option<Day>,
     pub last_day: Option<Day>,
-    /// By meter.
+    /// The total quantity of each meter.
     pub quantities: BTreeMap<String, Quantity>,
     /// Events that no meter reads.
     pub unmetered: u64,

@@ -195,7 +195,7 @@ fn open(
     Ok(Source::Csv(Box::new(rows?)))
 }
 
-/// Usage that arrived a moment ago is counted first, so that it is found too.
+/// Finds the rows that are counted already. Recently submitted usage is counted first, so that it is found too.
 async fn overlap(
     cluster: &Cluster<'_>,
     tenant: &TenantId,
@@ -214,7 +214,8 @@ async fn overlap(
     })
 }
 
-/// The rows that are not sent. Where they only look like counted usage, a flag decides.
+/// Returns the rows that are not sent. For rows that only resemble counted usage, `--skip-counted` or `--count-again`
+/// decides.
 fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Overlap) -> Result<HashSet<u64>, Failure> {
     if command.skip_counted {
         certain.extend(likely);
@@ -230,10 +231,11 @@ fn left_out(command: &Import, Overlap { mut certain, likely, examples, .. }: Ove
     Ok(certain)
 }
 
-/// An erased event cannot be compared, but its key is still known. That shows whether the file has gained a column.
+/// Refuses a file that was imported before and has since gained a column. It looks up the keys that the rows had then,
+/// which works even for erased events.
 async fn check_added_fields(cluster: &Cluster<'_>, tenant: &TenantId, rows: &Rows) -> Result<(), Failure> {
     let patience = Patience::interactive(cluster.globals.timeout.unwrap_or(DEFAULT_TIMEOUT));
-    // Any content will do, because a known key has a level for each.
+    // A dummy content hash is enough, because a known key reports a level for any content.
     let content = Hash([0; 32]);
     for keys in rows.earlier_keys().chunks(MAX_LEVELS) {
         let asked: Vec<_> = keys.iter().map(|(key, _)| (key, &content)).collect();
@@ -268,7 +270,7 @@ async fn send(
         timeout: globals.timeout,
         prefer: globals.cloud.clone(),
     };
-    // The server advises a new ID, which would count the row twice.
+    // Replace the server's advice to use a new ID, which would count the row twice.
     let report = move |bad: &BadLine| match bad.why.starts_with("id_reuse") {
         true => report(&BadLine { line: bad.line, why: ID_REUSED.into() }),
         false => report(bad),
@@ -359,7 +361,7 @@ async fn warnings(cluster: &Cluster<'_>, knows_meters: bool, totals: &Totals, to
     warnings
 }
 
-/// The file's usage that has neither a price nor, for each of its customers, an overage price.
+/// Lists the file's usage that has no price, unless every customer in the file has an overage price for it.
 fn without_price(totals: &Totals, book: &PriceBook, declared: &BTreeMap<String, CustomerSpec>) -> Vec<String> {
     let has_overage = |meter: &str| {
         totals.customers.iter().all(|name| declared.get(name).is_some_and(|it| it.overage.contains_key(meter)))

@@ -23,41 +23,41 @@ const MINUTE: u128 = 60_000 * MILLISECOND;
 const DAY: u128 = 1_440 * MINUTE;
 /// The precisions in which exports write times, in nanoseconds.
 const PRECISIONS: [u128; 5] = [1, MILLISECOND, 1_000 * MILLISECOND, MINUTE, DAY];
-/// So many customers are asked for at a time.
+/// How many customers' usage is requested concurrently.
 const AT_ONCE: usize = 16;
-/// So many matching rows in a row are no chance. Exports overlap at their ends, so fewer suffice there.
+/// This many consecutive matching rows are not a coincidence. Exports overlap at their ends, so fewer suffice there.
 const RUN: usize = 10;
 const END_RUN: usize = 3;
 const MAX_EXAMPLES: usize = 5;
 
-/// Rows are numbered from 0 as the file yields them, bad ones too.
+/// The rows of a file that are counted already. Rows are numbered from 0 in file order, including bad ones.
 #[derive(Debug, Default)]
 pub struct Overlap {
-    /// Counted under the same ID, with the same values.
+    /// The rows that are counted under the same ID, with the same values.
     pub certain: HashSet<u64>,
-    /// An event with another ID says the same.
+    /// The rows that match a counted event with a different ID.
     pub likely: HashSet<u64>,
-    /// Some of the likely ones, for people.
+    /// Descriptions of some of the `likely` rows, for the user.
     pub examples: Vec<String>,
     /// Some counted events could not be compared, because they are erased or the nodes are too old.
     pub is_incomplete: bool,
 }
 
-/// What a row and a counted event have in common if they are the same usage.
+/// The values by which a row and a counted event are compared.
 struct Usage {
     key: EventKey,
     customer: String,
-    /// The hash of its customer and type.
+    /// The hash of the usage's customer and event type.
     kind: u64,
-    /// Nanoseconds since 1970.
+    /// The usage's time, in nanoseconds since 1970.
     time: u128,
-    /// The hash of what each meter reads from it.
+    /// For each meter, the hash of the values that it reads from the event.
     readings: Vec<Option<u64>>,
-    /// The hashes of the names and values of its data.
+    /// The hashes of the name and value of each field in the event's data.
     fields: Vec<(u64, u64)>,
 }
 
-/// What a row shares with a counted event.
+/// How a row matches a counted event: by key, by values, or not at all.
 #[derive(Clone, Copy, PartialEq)]
 enum Match {
     Key,
@@ -65,13 +65,13 @@ enum Match {
     None,
 }
 
-/// What a first pass learns of the file.
+/// The summary that a first pass over the file collects.
 #[derive(Default)]
 pub(super) struct Survey {
     days: BTreeMap<String, (Day, Day)>,
-    /// Hashes of kinds with a minute, of kinds with an ID, and of keys.
+    /// Three hashes for each row: of its customer and type with its minute, of those with its ID, and of its key.
     marks: HashSet<u64>,
-    /// The finest of its times, as an index of [`PRECISIONS`].
+    /// The finest precision of the file's times, as an index of [`PRECISIONS`].
     precision: Option<usize>,
 }
 
@@ -81,7 +81,8 @@ pub(super) struct Counted {
     pub meters: Vec<MeterSpec>,
     /// The hash of the time and the readings of the events whose key is in the file, by the key's hash.
     same_key: HashMap<u64, u64>,
-    /// The others. An event is taken out when a row matches it, so that it stands for one row only.
+    /// The counted events whose key is not in the file. Each is removed when a row matches it, so that it matches only
+    /// one row.
     events: Vec<Option<Usage>>,
     by_id: HashMap<u64, usize>,
     by_values: HashMap<u64, Vec<usize>>,
@@ -176,7 +177,7 @@ impl Counted {
         }
         let times = BTreeSet::from(event.coarsened(PRECISIONS[survey.precision.unwrap_or(0)]));
         let has_id = !is_derived(event.key.id()) && survey.marks.contains(&event.id());
-        // Every good row has the quantities that are not optional.
+        // Compare by the required meters where there are any, because every valid row has their quantities.
         let read = (0..self.meters.len()).filter(|at| event.readings[*at].is_some());
         let required = Vec::from_iter(read.clone().filter(|at| !self.meters[*at].optional));
         let meters = if required.is_empty() { read.collect() } else { required };
@@ -190,8 +191,8 @@ impl Counted {
         self.events.push(Some(event));
     }
 
-    /// Two busy servers have some equal rows by chance. So a match that something speaks against counts only if half of the rows match, or
-    /// a run of them, as where two exports overlap.
+    /// Matches the file's rows against the counted events. Two busy servers produce some equal rows by chance, so a
+    /// doubtful match counts only if half of the rows match, or a consecutive run does, as when two exports overlap.
     pub(super) fn compare(mut self, source: Source, tenant: &TenantId) -> Result<Overlap, Failure> {
         let (mut overlap, mut doubtful, mut matches) = (Overlap::default(), Overlap::default(), Vec::new());
         let mut repeated = HashSet::new();
@@ -202,7 +203,7 @@ impl Counted {
                 matches.push(Match::Key);
                 return overlap.certain.extend((*counted == values).then_some(number));
             }
-            // A second row with the same key is the same event, and goes the way of the first.
+            // A second row with the same key is the same event, so it is classified like the first.
             if repeated.contains(&(hash(&row.key), true)) {
                 return overlap.certain.extend([number]);
             } else if repeated.contains(&(hash(&row.key), false)) {
@@ -259,7 +260,7 @@ impl Counted {
     }
 }
 
-/// Whether the rows that are like counted events are too many, or too close together, for chance.
+/// Whether the rows that match counted events are too many, or too close together, to be a coincidence.
 fn is_beyond_chance(rows: &[Match]) -> bool {
     let runs = Vec::from_iter(rows.split(|row| *row == Match::None));
     let is_long = |(at, run): (usize, &&[Match])| {
@@ -270,7 +271,7 @@ fn is_beyond_chance(rows: &[Match]) -> bool {
 }
 
 impl Usage {
-    /// `None` for an event without a customer or a time, which no meter counts.
+    /// Extracts the values to compare. Returns `None` for an event without a customer or a time, which no meter counts.
     fn of(content: &Content, meters: &[MeterSpec]) -> Option<Self> {
         let attribute = |name: &str| content.attributes.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
         let (customer, written) = (customer_name(attribute("subject")?).ok()?, attribute("time")?);
@@ -297,7 +298,8 @@ impl Usage {
         })
     }
 
-    /// A spreadsheet cuts or rounds a time, but only cuts it to a date.
+    /// Returns this time truncated and rounded to `step`, since a spreadsheet may do either. A date is only ever
+    /// truncated.
     fn coarsened(&self, step: u128) -> [u128; 2] {
         [self.time, self.time + step % DAY / 2].map(|time| time / step * step)
     }

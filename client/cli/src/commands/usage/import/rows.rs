@@ -32,7 +32,7 @@ pub struct Rows {
     spelling: Spelling,
     pub columns: Columns,
     order: Option<Order>,
-    /// One for each field.
+    /// The spelling of numbers and dates in each field.
     styles: Vec<Style>,
     /// Without IDs: how often each row occurred. With IDs: a part of the fingerprint of each ID's first row.
     seen: HashMap<Fingerprint, u64>,
@@ -75,11 +75,11 @@ struct Identity {
     event_type: String,
     customer: String,
     time: String,
-    /// By the field's folded name.
+    /// The row's values, by each field's folded name.
     values: BTreeMap<String, String>,
 }
 
-/// What the first pass saw in one field.
+/// The observations of the first pass about one field.
 #[derive(Default)]
 struct Survey {
     marks: Evidence<Mark>,
@@ -188,7 +188,8 @@ impl Rows {
                 return Err(format!("the row ends before {}; check whether the file is truncated", field.name));
             }
             if let Some(value) = self.value(field, *style, cell(field, row))? {
-                // Meters ignore letter case, and so the event does not depend on the header's.
+                // Field names are lower-cased, so that the event does not depend on the header's letter case. Meters
+                // ignore case.
                 data.insert(field.name.to_lowercase(), value);
             }
         }
@@ -212,7 +213,8 @@ impl Rows {
         Ok(Identity { source, event_type, customer, time, values: values.collect() })
     }
 
-    /// The keys that some rows had if the file was imported before it gained a field, or several at its end. Each comes with those fields.
+    /// Returns the keys that sample rows would have had if the file was imported before it gained a field, or several
+    /// at its end. Each key comes with those fields.
     pub fn earlier_keys(&self) -> Vec<(EventKey, &[Field])> {
         let fields = &self.columns.fields[..];
         let written = fields.iter().take_while(|field| matches!(field.origin, Origin::Column(_))).count();
@@ -228,7 +230,8 @@ impl Rows {
         keys.collect()
     }
 
-    /// A date without a time names a day, and no zone moves it to another. The row's ID still comes from the instant in that zone.
+    /// Returns midnight UTC for a date without a time, so that no time zone moves it to another day. The row's ID still
+    /// comes from the instant in that zone.
     fn whole_day(&self, row: &Row) -> Option<String> {
         let written = Some(self.time_of(row)).filter(|it| !it.contains(':'))?;
         times::value(&written, self.order, None).ok().filter(|time| time.ends_with("T00:00:00Z"))
@@ -236,7 +239,7 @@ impl Rows {
 
     fn time_of(&self, row: &Row) -> String {
         let cells: Vec<&str> = self.columns.time.iter().map(|at| row.cells[*at].as_str()).collect();
-        // Beside a date, a column called time may hold the date again.
+        // If the second column holds a full timestamp, it is used alone, since it repeats the date.
         match cells[..] {
             [_, whole] if times::read(whole).is_ok() => whole.to_owned(),
             _ => cells.join(" "),
@@ -300,7 +303,8 @@ impl Rows {
         if id.is_empty() {
             return Err(format!("{column} is empty; {}", advice()));
         }
-        // Two contents that race to different clouds under one ID would both be quarantined.
+        // Refuse an ID that an earlier row used with other values. If both raced to different clouds, both would be
+        // quarantined.
         let part = u128::from_le_bytes(of_row) as u64;
         if *self.seen.entry(fingerprint(&json!([source, id]))).or_insert(part) != part {
             return Err(format!("{column} {} is in an earlier row with other values; {}", shown(id), advice()));
@@ -321,7 +325,7 @@ impl Survey {
         let cell = cell(field, row);
         if let Some(reading) = numbers::read(cell) {
             self.numbers += 1;
-            // `--set` says nothing about the file.
+            // Values from `--set` are no evidence of how the file spells numbers.
             if matches!(field.origin, Origin::Column(_)) {
                 self.marks.add(line, cell, &reading);
             }
@@ -345,7 +349,7 @@ fn cell<'a>(field: &'a Field, row: &'a Row) -> &'a str {
     }
 }
 
-/// Spreadsheets save `true` as `TRUE`.
+/// Normalizes a boolean to lower case, because spreadsheets save `true` as `TRUE`.
 fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"].into_iter().find(|word| cell.eq_ignore_ascii_case(word))
 }
@@ -354,7 +358,7 @@ fn derived_id(fingerprint: Fingerprint, number: u64) -> String {
     format!("{}-{number}", hex::encode(fingerprint))
 }
 
-/// Whether an ID was made up for a row that has none.
+/// Whether an ID was generated for a row that has none.
 pub fn is_derived(id: &str) -> bool {
     let is_fingerprint = |text: &str| hex::decode(text).is_ok_and(|bytes| bytes.len() == size_of::<Fingerprint>());
     id.split_once('-').is_some_and(|(fingerprint, number)| is_fingerprint(fingerprint) && number.parse::<u64>().is_ok())
