@@ -5,15 +5,15 @@ use futures::future::join_all;
 use tercet::{Client, Error};
 use tercet_core::ids::CloudId;
 
-/// What became of it.
+/// The result of sending a request to every cloud.
 pub struct Told {
-    /// Where it was done.
+    /// The clouds at which the request succeeded.
     pub done: Vec<CloudId>,
-    /// Where not, and why.
+    /// The clouds at which the request failed, each with its error.
     pub failed: Vec<(CloudId, Error)>,
 }
 
-/// Does something at all clouds at once.
+/// Runs `act` for all clouds concurrently.
 pub async fn tell(client: &Client, act: impl AsyncFn(&CloudId) -> Result<(), Error>) -> Told {
     let acted = join_all(client.clouds().iter().map(|cloud| act(&cloud.name))).await;
     let mut told = Told { done: Vec::new(), failed: Vec::new() };
@@ -27,32 +27,32 @@ pub async fn tell(client: &Client, act: impl AsyncFn(&CloudId) -> Result<(), Err
 }
 
 impl Told {
-    /// Each cloud that did not do it, and why, for people.
+    /// Returns each failed cloud with its error message.
     pub fn reasons(&self) -> impl Iterator<Item = (&CloudId, String)> {
         self.failed.iter().map(|(cloud, error)| (cloud, Failure::from(error.clone()).message))
     }
 
-    /// Says on stderr which clouds did not do it, and why.
+    /// Prints each failed cloud and its error to stderr.
     pub fn complain(&self) {
         for (cloud, why) in self.reasons() {
             tercet::tell!("cloud {cloud}: {why}");
         }
     }
 
-    /// The same for what two clouds agreed on: the others need no help.
+    /// Prints the clouds that lack a change which two clouds agreed on. They catch up by themselves.
     pub fn say_who_follows(&self) {
         for (cloud, _) in &self.failed {
             tercet::tell!("cloud {cloud} does not have the change yet, and will catch up automatically");
         }
     }
 
-    /// One failure for all clouds that did not do it.
+    /// Fails with one combined error if any cloud failed.
     pub fn sum_up(self) -> Result<(), Failure> {
         if self.failed.is_empty() {
             return Ok(());
         }
         let names = self.failed.iter().map(|(cloud, _)| cloud.as_str()).collect::<Vec<_>>().join(", ");
-        // What one cloud refuses no repetition changes.
+        // A refusal takes precedence, because repeating the command would not change it.
         match self.failed.into_iter().map(|(_, error)| Failure::from(error)).find(|failure| failure.code == REFUSED) {
             Some(refused) => Err(Failure::new(REFUSED, format!("not done on: {names}; {}", refused.message))),
             None => {

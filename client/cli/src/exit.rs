@@ -13,13 +13,13 @@ pub const OTHER: u8 = 1;
 pub const USAGE: u8 = 2;
 /// Refused, by a server or by verification.
 pub const REFUSED: u8 = 3;
-/// No cloud could take it; nothing happened.
+/// No cloud could accept the request, and nothing happened.
 pub const NO_QUORUM: u8 = 4;
-/// Only a leader answers this, and none was found.
+/// The request needs a leader, and none was found.
 pub const NOT_LEADER: u8 = 5;
-/// Time is over and it may have happened; repeating it is safe.
+/// The request timed out and may have taken effect. Repeating it is safe.
 pub const TIMED_OUT: u8 = 6;
-/// It was accepted and is not complete. The message says what it waits for, and whether it can still fail.
+/// The request was accepted but is not complete. The message says what it waits for, and whether it can still fail.
 pub const WAITING: u8 = 7;
 
 /// Why the program ends without success. An empty message prints nothing.
@@ -29,7 +29,7 @@ pub struct Failure {
     #[serde(rename = "exitCode")]
     pub code: u8,
     pub message: String,
-    /// What makes it safe to submit an event once more, after an unknown outcome.
+    /// The event key with which a submission can be retried safely after an unknown outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_with: Option<EventKey>,
     /// The whole of a server's refusal (RFC 9457).
@@ -66,7 +66,7 @@ impl Failure {
         self.problem.as_ref().is_some_and(|problem| problem.code == code)
     }
 
-    /// For people.
+    /// Returns the error message for the text output.
     pub fn text(&self) -> String {
         let Some(key) = &self.retry_with else { return self.message.clone() };
         let mut words = option("--id", key.id());
@@ -91,7 +91,7 @@ impl From<Error> for Failure {
             Error::Protocol { .. } => OTHER,
         };
         let mut message = match error.code() {
-            // The server speaks to programs that send the header themselves.
+            // The server's message is about the HTTP header, so it is replaced with advice for users of the CLI.
             Some("unauthenticated") => {
                 "the cluster refuses the token of this context; put a valid token in the token file, which `tercet status` names".into()
             }

@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     };
     let globals = cli.globals().clone();
     let ended = runtime.block_on(commands::run(cli));
-    // A thread that still reads stdin must not hold the program.
+    // Do not wait for blocking threads, because one that reads stdin may never return.
     runtime.shutdown_background();
     match ended {
         Ok(()) => {

@@ -27,7 +27,7 @@ pub enum Format {
     Json,
 }
 
-/// Whether arguments that cannot be parsed ask for JSON. What follows `--` is another program's.
+/// Whether a command line that failed to parse asks for JSON output. Arguments after `--` belong to another program.
 pub fn asks_for_json(arguments: impl Iterator<Item = OsString>) -> bool {
     let given: Vec<OsString> = arguments.take_while(|argument| argument != "--").collect();
     let ways = ["-ojson", "-o=json", "--output=json"];
@@ -62,7 +62,7 @@ pub fn error(text: &str) {
     let _ = writeln!(std::io::stderr(), "{label} {}", tercet::terminal::escape_message(text));
 }
 
-/// `999_000` millionths as `99.9 %`.
+/// Formats millionths as a percentage: `999_000` becomes `99.9 %`.
 pub fn percent(ppm: u64) -> String {
     format!("{} %", ppm as f64 / 10_000.0)
 }
@@ -93,7 +93,7 @@ fn write(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Refuses to fill a terminal with what is no text, before anything is asked for.
+/// Refuses to write binary data to a terminal. Commands call it before they send any request.
 pub fn check_binary(what: &str, out: Option<&Path>) -> Result<(), Failure> {
     if out.is_none() && std::io::stdout().is_terminal() {
         return Err(Failure::usage(format!("{what} is binary; name a file with --out, or redirect stdout")));
@@ -101,7 +101,7 @@ pub fn check_binary(what: &str, out: Option<&Path>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes what `tercet verify` reads to a file, or to stdout.
+/// Writes a proof for `tercet verify` to a file, or to stdout.
 pub fn binary(bytes: &[u8], out: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = out else { return self::bytes(bytes) };
     file(path, bytes)?;
@@ -110,7 +110,7 @@ pub fn binary(bytes: &[u8], out: Option<&Path>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a file for anybody to read; what was there stays if that fails.
+/// Writes a world-readable file atomically, so a failure leaves the old contents.
 pub fn file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     files::replace(path, bytes, Readers::Anybody)
         .map_err(|error| Failure::new(OTHER, format!("cannot write {}: {error}", path.display())))
@@ -153,7 +153,7 @@ impl Growing {
     }
 }
 
-/// Names and values, one a line; what is empty is left out.
+/// Formats names and values, one pair per line. Empty values are left out.
 pub fn fields(rows: &[(&str, String)]) -> String {
     let mut table = plain();
     for (name, value) in rows.iter().filter(|(_, value)| !value.is_empty()) {
@@ -162,7 +162,7 @@ pub fn fields(rows: &[(&str, String)]) -> String {
     trimmed(&table)
 }
 
-/// A cell is one line, so that its text cannot forge a row.
+/// Escapes each cell into one line, so that its text cannot forge a row.
 fn cells(row: &[impl AsRef<str>]) -> Vec<String> {
     row.iter().map(|cell| escape(cell.as_ref()).into_owned()).collect()
 }
@@ -232,7 +232,7 @@ pub fn level(level: Level) -> String {
     paint(colour, tercet::events::level_name(level))
 }
 
-/// 1234567 as 1,234,567.
+/// Adds thousands separators: 1234567 becomes 1,234,567.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
@@ -245,7 +245,7 @@ pub fn grouped(number: u64) -> String {
     out
 }
 
-/// `-1234.5` as `-1,234.5`.
+/// Adds thousands separators to a decimal: `-1234.5` becomes `-1,234.5`.
 pub fn decimal(number: &str) -> String {
     let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
     let (whole, fraction) = digits.split_at(digits.find('.').unwrap_or(digits.len()));

@@ -86,7 +86,8 @@ impl Globals {
         }
     }
 
-    /// With `-o json` the warning waits until the command has succeeded, so that stderr never holds more than one JSON document.
+    /// Prints the warning about a stale read in JSON mode. It is deferred until the command has succeeded, so that
+    /// stderr never holds more than one JSON document.
     pub fn warn_of_stale_json(&self) {
         if let Some(warning) = self.stale.get().filter(|_| self.is_json()) {
             tercet::tell!("{}", serde_json::json!({ "warning": warning }));
@@ -100,7 +101,8 @@ impl Globals {
         Ok((context, client))
     }
 
-    /// A command that leads to the same cluster and tenant as this one, to be pasted: `words` are quoted already.
+    /// Returns a command line for the same cluster and tenant as this command, which the user can paste. `words` must
+    /// be quoted already.
     pub fn command(&self, tenant: &TenantArgs, words: &str) -> String {
         let mut command = format!("tercet {words}");
         if let Some(context) = &self.context {
@@ -112,9 +114,9 @@ impl Globals {
         command
     }
 
-    /// The same for a text that advises commands without knowing of this one, such as an error of the library.
+    /// Adds this command's context to the commands that a text suggests, such as those in an error of the library.
     pub fn advice(&self, text: String) -> String {
-        // Commands stand in backticks.
+        // Suggested commands are enclosed in backticks.
         const OURS: &str = "\u{60}tercet ";
         match &self.context {
             Some(context) if !text.contains("--context") => {
@@ -124,7 +126,8 @@ impl Globals {
         }
     }
 
-    /// Whom a reader asks: each cloud has its own view, so a named one is not replaced by another.
+    /// Returns the route for reads. Each cloud has its own view, so a read from a named cloud never fails over to
+    /// another.
     pub fn reading(&self) -> Route {
         self.cloud.clone().map_or(Route::Any, Route::Only)
     }
@@ -159,12 +162,12 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
     read_at_most(path, MAX_FILE_BYTES)
 }
 
-/// The same with a limit of its own.
+/// Reads a file or stdin, up to `max_bytes`.
 pub fn read_at_most(path: &Path, max_bytes: u64) -> Result<Vec<u8>, Failure> {
     read_checked(path, max_bytes, |_| Ok(()))
 }
 
-/// The same, and `check` may refuse each block as it arrives.
+/// Reads a file or stdin up to `max_bytes`, and lets `check` refuse each block as it arrives.
 pub fn read_checked(
     path: &Path,
     max_bytes: u64,

@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileTypeExt;
 
-/// How long a silent stdin may take to bring its first byte. A command before this one in a pipeline may take longer.
+/// How long to wait for the first byte on stdin. An earlier command in a pipeline may take longer.
 const SILENT_MS: u16 = 250;
 
 pub fn is_piped() -> bool {
     let stdin = std::io::stdin();
-    // It may be closed.
+    // Stdin may be closed.
     let Ok(mut file) = stdin.as_fd().try_clone_to_owned().map(File::from) else { return false };
     let Ok(found) = file.metadata() else { return false };
     let kind = found.file_type();
@@ -26,7 +26,7 @@ pub fn is_piped() -> bool {
     let mut asked = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
     match poll(&mut asked, PollTimeout::from(SILENT_MS)) {
         Ok(0) => is_output_of_a_command(),
-        // The end of a socket can be read as well. Looking ahead is the same for all kinds of them.
+        // A closed socket also polls as readable, so peek for a byte. Peeking works the same for every kind of socket.
         Ok(_) if kind.is_socket() => TcpStream::from(OwnedFd::from(file)).peek(&mut [0]).is_ok_and(|bytes| bytes > 0),
         Ok(_) => asked[0].revents().is_some_and(|events| events.contains(PollFlags::POLLIN)),
         Err(_) => false,

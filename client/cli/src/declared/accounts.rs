@@ -14,7 +14,7 @@ use tercet_core::declared::ObjectId;
 use tercet_core::register::tokens::PublicToken;
 use tercet_core::signature::PublicKey;
 
-/// Two programs that make tokens of one account at once meet a few times at most.
+/// How often a change to an account is attempted. Concurrent token changes conflict a few times at most.
 const ATTEMPTS: usize = 5;
 
 /// An account with its name.
@@ -24,7 +24,7 @@ pub struct Known {
 }
 
 impl Cluster<'_> {
-    /// A new token's text, and what the clouds store of it.
+    /// Generates a token. Returns its secret text, and the public part that the clouds store.
     pub async fn new_token(&self) -> Result<(String, PublicToken), Failure> {
         let text = self.client.new_token(self.context.trust_bundle()?.genesis.fed_id()).await?;
         let public = PublicToken::of(&text);
@@ -53,7 +53,7 @@ impl Cluster<'_> {
         self.object(&id).await?.filter(|object| object.spec.is_some()).ok_or_else(missing)
     }
 
-    /// Whose key it is.
+    /// Returns the account that has this key.
     pub async fn owner(&self, key: &PublicKey) -> Result<Option<Known>, Failure> {
         Ok(self.accounts().await?.into_iter().find(|known| known.account.keys.contains(key)))
     }
@@ -68,7 +68,7 @@ impl Cluster<'_> {
         self.owner(&key).await?.ok_or_else(missing)
     }
 
-    /// Changes one account, and looks at it again if somebody else changed it meanwhile.
+    /// Changes one account, and retries on the new version after a concurrent change.
     pub async fn change_account(
         &self,
         name: &AccountId,

@@ -19,10 +19,10 @@ use tercet_api::objects::Object;
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{CloudId, HolderId, TenantId};
 
-/// So many tenants are looked at in each cloud at a time.
+/// How many tenants are queried concurrently in each cloud.
 const AT_ONCE: usize = 16;
 
-/// What stays as it is, and why.
+/// An object that cannot be adopted, and the reason.
 #[derive(Debug, Clone, Serialize)]
 pub struct Left {
     #[serde(flatten)]
@@ -33,7 +33,8 @@ pub struct Left {
 type Found = Vec<(ObjectId, Spec)>;
 
 impl Cluster<'_> {
-    /// What would be declared, and what cannot be. A secret can only be tried by giving a cloud what it has already, which a plan leaves out.
+    /// Plans the adoption, and lists the objects that cannot be adopted. A secret can be verified only by writing it to
+    /// a cloud again, which `is_plan` skips.
     pub async fn adoptable(&self, is_plan: bool) -> Result<Plan, Failure> {
         let after = self.height().await?;
         let mut declared: BTreeMap<ObjectId, Agreed<Object>> = BTreeMap::new();
@@ -50,7 +51,7 @@ impl Cluster<'_> {
                 later.push((id, said));
             }
         }
-        // What belongs to a tenant comes behind it.
+        // Tenants come first, because their roles and agents depend on them.
         later.sort_by_key(|(id, _)| id.kind != TENANT);
         for (id, said) in later {
             let tenant = ObjectId::new(TENANT, id.name.split('/').next().unwrap_or_default());
@@ -74,7 +75,7 @@ impl Cluster<'_> {
         Ok(plan)
     }
 
-    /// Everything that can be declared, as each cloud says that it is.
+    /// Returns each object that could be declared, with the spec that each cloud reports for it.
     async fn said(&self) -> Result<BTreeMap<ObjectId, Vec<(CloudId, Spec)>>, Failure> {
         let clouds = self.client.clouds();
         let mut said: BTreeMap<ObjectId, Vec<_>> = BTreeMap::new();
@@ -115,7 +116,8 @@ impl Cluster<'_> {
         Ok(roles.chain(agents).collect())
     }
 
-    /// What keeps something from being declared: no cloud shows its secret, so that has to be in a file here.
+    /// Returns the reason why an object cannot be declared, if any. No cloud reveals its secret, so that must be in a
+    /// local file.
     async fn lacks(&self, id: &ObjectId, said: &[(CloudId, Spec)], is_plan: bool) -> Result<Option<String>, Failure> {
         let (context, client, cloud) = (&self.context, &self.client, &said[0].0);
         let missing = |what: &str, path: &std::path::Path| {

@@ -25,14 +25,14 @@ pub fn rolled_back(wanted: &Object, versions: &[Object]) -> Result<Option<Spec>,
     }
     let (mut account, valid): (Account, _) = (read(wanted)?, still_valid(versions)?);
     for (name, token) in std::mem::take(&mut account.tokens) {
-        // The current entry has the current expiry.
+        // A token that is still valid keeps its current entry, and so its current expiry.
         match valid.tokens.iter().find(|(_, valid)| valid.hash == token.hash) {
             Some((name, token)) => drop(account.tokens.insert(name.clone(), token.clone())),
             None if token_of_key_entry(&name).is_some() => {}
             None => tercet::tell!("token {name:?} was revoked and stays revoked"),
         }
     }
-    // After a key rotation, only dropping the old key would leave the account without any.
+    // Keep the current keys. After a key rotation, merely dropping the old key would leave the account without any.
     if !account.keys.is_subset(&valid.keys) {
         keys_stay();
         account.keys = valid.keys;

@@ -15,7 +15,7 @@ use tercet_core::register::change::Operation;
 use tercet_core::signature::PublicKey;
 
 impl Sender<'_> {
-    /// Fails as sending the waves would.
+    /// Has the clouds check the waves without applying them. It fails with the error that sending them would give.
     pub(super) async fn dry_run(&self, waves: &[Wave], account: &AccountArgs) -> Result<(), Failure> {
         let changes: Vec<&Vec<Step>> = waves.iter().flat_map(|wave| &wave.changes).collect();
         let (judged, rest) = changes.split_at(changes.len().min(MAX_CHANGES));
@@ -40,7 +40,7 @@ impl Sender<'_> {
         let failures = answer.refusals.into_iter().map(|refusal| {
             let steps = judged.get(refusal.change).map_or(&[][..], |steps| steps.as_slice());
             let mut failure = self.refused(steps, Error::Refused(Box::new(refusal.problem)));
-            // A plan has always worded a missing reference like this.
+            // Keep the wording that plans use for a missing reference.
             for id in steps.iter().map(|step| &step.id) {
                 failure.message =
                     failure.message.replace(&format!("missing_reference: {id} names"), &format!("{id}: it names"));
@@ -50,7 +50,7 @@ impl Sender<'_> {
         summed_up(failures.collect(), changes.len(), "would fail; correct the file")
     }
 
-    /// `None` if the steps leave billing alone, or would be refused.
+    /// Returns the steps' effect on invoices, or `None` if they do not affect billing or would be refused.
     pub(super) async fn billing_effect(&self, steps: &[Step]) -> Result<Option<BillingEffect>, Failure> {
         if !steps.iter().any(|step| BILLING_KINDS.contains(&step.id.kind.as_str())) {
             return Ok(None);
@@ -100,7 +100,8 @@ impl Sender<'_> {
 }
 
 impl Cluster<'_> {
-    /// `None` if there is no key here. A key that the user names has to exist.
+    /// Returns the public key of the local account, or `None` if the default key file is missing. A key file that the
+    /// user names must exist.
     fn signing_key(&self, account: &AccountArgs) -> Result<Option<PublicKey>, Failure> {
         let path = key_path(&self.context, account.account_key.as_deref());
         if path == self.context.folder().join(KEY_FILE) && !path.exists() {

@@ -4,15 +4,16 @@ use super::kinds::{Spec, written};
 use serde_json::Value;
 use tercet_core::ids::CloudId;
 
-/// The fields of a tenant in the register that clouds show.
+/// The fields of a declared tenant that a cloud's tenant API also returns.
 const OF_TENANT: [&str; 4] = ["confirm", "keys", "maxPending", "unsigned"];
 
-/// A tenant as a cloud shows it, as far as it is declared.
+/// Extracts the declarable fields from a tenant as a cloud returns it.
 pub fn tenant_spec(shown: &Value) -> Spec {
     OF_TENANT.iter().filter_map(|name| Some(((*name).to_owned(), shown.get(name)?.clone()))).collect()
 }
 
-/// What the clouds say alike, or on what they disagree. One cloud alone could have made it up.
+/// Returns the spec that the clouds agree on, or describes their disagreement. It needs two clouds, because one could
+/// have forged it.
 pub fn agreed(kind: &str, said: &[(CloudId, Spec)]) -> Result<Spec, String> {
     let first = match said {
         [] => return Err("no cloud has it".into()),

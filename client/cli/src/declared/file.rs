@@ -20,12 +20,12 @@ const MAX_BYTES: u64 = 128 << 20;
 
 pub const NOTHING_DECLARED: &str = "nothing is declared here; write for example `[[tenant]]` and `name = \"shop\"`";
 
-/// What is wrong, and in which line.
+/// An error in a configuration file, with its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrong {
     pub line: usize,
     pub why: String,
-    /// The exit code: a file may be right, and too late.
+    /// The exit code. It is not always a usage error: a valid file may expect an outdated version.
     pub code: u8,
 }
 
@@ -41,12 +41,12 @@ pub struct Field {
     pub value: Value,
 }
 
-/// An object as a file has it. What it leaves out is not among the fields.
+/// An object as a file declares it. Fields that the file omits are absent, not defaulted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub id: ObjectId,
     pub line: usize,
-    /// The version that its author had before them.
+    /// The version of the object that the file expects to replace.
     pub version: Option<u64>,
     pub fields: BTreeMap<String, Field>,
 }
@@ -65,14 +65,14 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, Failure> {
     parse(&text_of(path)?).map_err(|wrong| Failure::usage(place(Some(path), wrong.line, &wrong.why)))
 }
 
-/// What a file says, in whatever encoding it was saved.
+/// Reads a file as text, whatever encoding it was saved in.
 pub fn text_of(path: &Path) -> Result<String, Failure> {
     let bytes = read_at_most(path, MAX_BYTES)?;
     let text = decode(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
     Ok(text.into_owned())
 }
 
-/// A text about a line, as editors and compilers write it.
+/// Prefixes a message with `path:line:`, as compilers do.
 pub fn place(path: Option<&Path>, line: usize, text: &str) -> String {
     match path {
         Some(path) if path == Path::new("-") => format!("line {line}: {text}"),
@@ -124,7 +124,7 @@ pub fn line_of(text: &str, at: usize) -> usize {
     1 + text.as_bytes()[..at.min(text.len())].iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// The same for many places of one text, which is gone through only once.
+/// Returns a function that maps a byte offset to its line. The text is scanned only once.
 fn lines_of(text: &str) -> impl Fn(usize) -> usize {
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     move |at| 1 + ends.partition_point(|end| *end < at)
@@ -186,7 +186,7 @@ fn toml_value(value: &DeValue<'_>) -> Result<Value, String> {
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
-    // Objects stand in a list, which stands under its kind.
+    // Objects are two levels deep: in a list, under their kind.
     check_json(text, text, 2)?;
     let line_at = lines_of(text);
     let line = |raw: &RawValue| line_at(offset(text, raw.get()));
@@ -216,8 +216,8 @@ fn from_json(text: &str) -> Result<Vec<Entry>, Wrong> {
     Ok(entries)
 }
 
-/// The canonical reader says more than serde_json, and refuses a name that stands twice. What has too many values for it
-/// is checked in pieces, so many levels down.
+/// Checks JSON with the canonical parser, which gives better errors than serde_json and refuses duplicate names. A text
+/// with too many values for it is checked in pieces, down to `levels` levels.
 fn check_json(text: &str, part: &str, levels: u8) -> Result<(), Wrong> {
     let line = |at| line_of(text, offset(text, part) + at);
     let wrong = |error: canonical::JsonError| Wrong::new(line(error.at), error.problem.to_string());
@@ -230,7 +230,7 @@ fn check_json(text: &str, part: &str, levels: u8) -> Result<(), Wrong> {
     } else {
         serde_json::from_str(part).map(|members: Members<'_>| members.into_values().collect())
     };
-    // What is around the pieces is checked with a 0 for each.
+    // The surrounding structure is checked with each piece replaced by 0.
     let mut frame = part.as_bytes().to_vec();
     for piece in pieces.map_err(|error| Wrong::new(line(0) + error.line() - 1, error.to_string()))? {
         check_json(text, piece.get(), levels - 1)?;
@@ -241,7 +241,7 @@ fn check_json(text: &str, part: &str, levels: u8) -> Result<(), Wrong> {
     canonical::parse(&frame).map(drop).map_err(wrong)
 }
 
-/// Where a part of a text begins in it.
+/// Returns the byte offset of `part`, which must be a slice of `text`.
 fn offset(text: &str, part: &str) -> usize {
     part.as_ptr() as usize - text.as_ptr() as usize
 }
@@ -278,7 +278,7 @@ fn printed(raw: &RawValue, line: &dyn Fn(&RawValue) -> usize) -> Result<Entry, W
     };
     let version = members.get("version").map(|raw| read_json(raw.get(), line(raw))).transpose()?;
     let mut fields = fields(spec, line)?;
-    // With its hash it is a saved version, which is complete: a field that it lacks is not set.
+    // An object with a `hash` is a saved version and therefore complete, so a field that it lacks is unset.
     if let Some(kind) = tercet_api::kinds::find(&kind).filter(|_| members.contains_key("hash")) {
         let given: Vec<&str> = fields.keys().filter_map(|name| Some(kind.field(name).ok()?.name)).collect();
         let lacking = kind.fields.iter().filter(|it| !it.is_required && !it.is_generated && !given.contains(&it.name));
@@ -319,7 +319,7 @@ fn no_object(kind: &str, line: usize) -> Wrong {
     Wrong::new(line, why)
 }
 
-/// The fields of an object that no file says.
+/// Converts a spec that comes from no file into fields, with line 0.
 pub fn fields_of(spec: Map<String, Value>) -> BTreeMap<String, Field> {
     spec.into_iter().map(|(name, value)| (name, Field { line: 0, value })).collect()
 }

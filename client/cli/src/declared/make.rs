@@ -16,17 +16,18 @@ use tercet_core::signature::{PublicKey, SigningKey};
 use tercet_core::tenants::{Confirm, Tenant};
 use tercet_core::wire::sha256;
 
-/// What was made for a change.
+/// The secrets and key files that were generated for a change.
 #[derive(Debug, Default)]
 pub struct Made {
-    /// For the clouds.
+    /// The secrets to send to the clouds with the change.
     pub secrets: Vec<[u8; 32]>,
-    /// Files that were not there before.
+    /// The files that were newly created.
     pub files: Vec<PathBuf>,
 }
 
 impl Made {
-    /// Fills in what a new object misses. Files that are there are used, so a change that was interrupted goes on with the same keys.
+    /// Generates the keys and secrets that a new object lacks. Existing files are reused, so an interrupted change
+    /// resumes with the same keys.
     pub fn fill(&mut self, context: &Context, step: &mut Step) -> Result<(), Failure> {
         if step.makes.is_empty() {
             return Ok(());
@@ -39,7 +40,8 @@ impl Made {
         }
     }
 
-    /// Nothing came of the change: what was made for it would be taken for something that exists.
+    /// Removes the generated files after a failed change, so that they are not mistaken for those of an existing
+    /// object.
     pub fn undo(&self) {
         for file in &self.files {
             let _ = std::fs::remove_file(file);
@@ -52,7 +54,7 @@ impl Made {
         let field = |name: &str| step.after.as_ref().and_then(|spec| spec.get(name)).cloned().unwrap_or_default();
         let keys = || serde_json::from_value(field("keys")).map_err(|error| Failure::usage(error.to_string()));
         if !step.makes.contains(&"secret") {
-            // It has keys, and none of them is here: another one stands beside them.
+            // The object has keys, but none of them is here, so a new key is added to them.
             let mut keys = keys()?;
             self.files.extend((!key.exists()).then(|| key.clone()));
             add_key(&mut keys, read_or_make_key(&key)?.public());
@@ -110,7 +112,7 @@ impl Made {
         Ok(())
     }
 
-    /// Objects name a secret by the id of the event that tells it.
+    /// Adds a secret to the change. The object refers to it by the id of the event that carries it.
     fn secret(&mut self, step: &mut Step, secret: [u8; 32]) {
         set(step, "secret", json!(secret_content(&secret).key.id()));
         self.secrets.push(secret);
@@ -178,7 +180,7 @@ pub async fn recognise_agent_keys(cluster: &Cluster<'_>, steps: &[Step]) -> Resu
     Ok(())
 }
 
-/// Only what was missing is set.
+/// Sets a field, but only if the step marks it as one to generate.
 fn set(step: &mut Step, name: &'static str, value: Value) {
     if let (true, Some(spec)) = (step.makes.contains(&name), &mut step.after) {
         spec.insert(name.to_owned(), value);

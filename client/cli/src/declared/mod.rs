@@ -40,11 +40,11 @@ use tercet_core::declared::ObjectId;
 use tercet_core::leases::Asked;
 use tercet_core::secrets;
 
-/// So many objects are asked for at a time.
+/// How many objects are requested concurrently.
 const AT_ONCE: usize = 32;
 /// With more objects of one kind in a file, the kind is read in pages.
 const MAX_ASKED_SINGLY: usize = 256;
-/// So many things that are wrong are told.
+/// The maximum number of errors that are printed.
 const MAX_TOLD: usize = 20;
 
 /// Who signs a change.
@@ -106,17 +106,17 @@ pub struct Cluster<'a> {
     pub client: Arc<Client>,
 }
 
-/// What is to change, and what it was compared with.
+/// The changes to make, and the state that they were planned against.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
-    /// How many objects are as they should be.
+    /// How many objects are up to date.
     pub unchanged: usize,
-    /// How long the list of links was.
+    /// The register's height when the plan was made.
     pub after: u64,
-    /// Where the lines of the steps are.
+    /// The files that the steps' line numbers refer to.
     pub file: Option<Sources>,
-    /// What cannot be done, where that is told.
+    /// The objects that cannot be adopted, if the command reports them.
     pub left: Option<Vec<adopt::Left>>,
 }
 
@@ -126,7 +126,7 @@ impl<'a> Cluster<'a> {
         Ok(Self { globals, context, client })
     }
 
-    /// How long the list of links is.
+    /// Returns the register's height (its number of links), as a quorum reports it.
     pub async fn height(&self) -> Result<u64, Failure> {
         Ok(*self.client.agreed_height().await?)
     }
@@ -145,7 +145,7 @@ impl<'a> Cluster<'a> {
         Ok(self.client.agreed_specs(kind).await?)
     }
 
-    /// An object that has to be there.
+    /// Returns an object, and fails if it was never declared.
     pub async fn known(&self, id: &ObjectId) -> Result<Agreed<Object>, Failure> {
         self.object(id).await?.ok_or_else(|| never_declared(id))
     }
@@ -160,7 +160,8 @@ impl<'a> Cluster<'a> {
     pub async fn compare_files(&self, args: &FileArgs, account: &AccountArgs) -> Result<Plan, Failure> {
         let (sources, mut entries) = Sources::read(&args.files)?;
         if args.restore {
-            // These name values, keys and events that another cluster does not have.
+            // A restore skips these kinds, because they refer to values, keys and events that another cluster does not
+            // have.
             let skipped = [secrets::SECRET, secrets::SEALING_KEY, secrets::RESHARE, tercet_core::erasure::ERASURE];
             entries.retain(|entry| !skipped.contains(&entry.id.kind.as_str()) && !sets::is_by_clouds(entry));
             entries.iter_mut().for_each(|entry| entry.version = None);
@@ -191,7 +192,7 @@ impl<'a> Cluster<'a> {
         Ok(Plan { unchanged: entries.len() - steps.len(), steps, after, file: Some(sources), left: None })
     }
 
-    /// What the clouds have under each name.
+    /// Returns the current object for each id, in the same order.
     async fn objects_of(&self, ids: &[&ObjectId]) -> Result<Vec<Option<Agreed<Object>>>, Failure> {
         let mut kinds: BTreeMap<&str, BTreeMap<&str, usize>> = BTreeMap::new();
         for (at, id) in ids.iter().enumerate() {
@@ -236,7 +237,8 @@ pub fn never_declared(id: &ObjectId) -> Failure {
     Failure::new(REFUSED, format!("{id} was never declared; {advice}"))
 }
 
-/// One complaint a line, and not all of them: a generated file has its mistake in every object.
+/// Joins the first errors, one per line. The rest are only counted, because a generated file may repeat a mistake in
+/// every object.
 fn first_of(mut complaints: Vec<String>) -> String {
     if complaints.len() > MAX_TOLD {
         let more = complaints.split_off(MAX_TOLD).len();

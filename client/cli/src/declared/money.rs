@@ -9,7 +9,7 @@ use tercet_core::quote::escape;
 
 const MAX_SHOWN: usize = 20;
 
-/// The largest differences come first.
+/// Formats a plan's effect on the draft invoices, largest difference first.
 pub fn text(effect: &BillingEffect, steps: &[Step]) -> String {
     let amounts = |pair: [Money; 2]| pair.map(|it| decimal(&money(it, &effect.currency))).join(" -> ");
     let distance = |[before, after]: [Money; 2]| after.0.abs_diff(before.0);

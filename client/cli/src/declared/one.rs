@@ -22,17 +22,17 @@ use tercet_api::objects::{Object, Standing};
 use tercet_core::declared::ObjectId;
 use tercet_core::ids::{Hash, TenantId};
 
-/// Others may change the same object at the same time. Each attempt looks at it again.
+/// How often a change is attempted. Each attempt rereads the object, which others may change concurrently.
 const ATTEMPTS: usize = 5;
-/// How long a cloud that answers may take to have what two others agreed on.
+/// How long a reachable cloud may take to apply a change that two others agreed on.
 const FOLLOWS: Duration = Duration::from_secs(5);
-/// What its answer may take beyond that.
+/// The extra time allowed for a cloud's response, beyond `FOLLOWS`.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// An object that is as it should be.
+/// An object that is now in its desired state.
 pub struct Made {
     pub object: Object,
-    /// Which clouds have it by now.
+    /// The clouds that have applied it so far, and those that have not.
     pub told: Told,
 }
 
@@ -58,10 +58,11 @@ impl Cluster<'_> {
         Ok(plan)
     }
 
-    /// Who declares things here: somebody has an account's key, and the cluster an administrator.
+    /// Returns the author for declared changes, or `None` if there is no local account key or the cluster has no
+    /// administrator.
     pub async fn declarer(&self, account: &AccountArgs) -> Result<Option<Author>, Failure> {
         let path = key_path(&self.context, account.account_key.as_deref());
-        // One that somebody names has to be there.
+        // Only the default key file may be missing. One that the user names must exist.
         if path == self.context.folder().join(KEY_FILE) && !path.exists() {
             return Ok(None);
         }
@@ -69,7 +70,8 @@ impl Cluster<'_> {
         Ok(if self.administrators().await?.is_empty() { None } else { Some(author) })
     }
 
-    /// Makes an object as `plan` says, and waits for each cloud that is there. If somebody else was first it plans again.
+    /// Declares an object as `plan` says, and waits for each reachable cloud to apply it. It plans again after a
+    /// conflict.
     pub async fn make(
         &self,
         author: &Author,
@@ -114,8 +116,9 @@ impl Cluster<'_> {
         Ok(*self.client.agreed(&format!("whether tenant {tenant} exists"), read).await?)
     }
 
-    /// What has to be declared before anything of a tenant can be: nothing, or the tenant itself as the clouds have it. `None` if it
-    /// cannot be declared here, since its secret is in no file, or the clouds disagree.
+    /// Returns the steps that must precede declaring an object of a tenant: none, or the adoption of the tenant.
+    /// Returns `None` if the tenant cannot be declared here, because no local file has its secret or the clouds
+    /// disagree.
     pub async fn tenancy(&self, tenant: &TenantId) -> Result<Option<Vec<Step>>, Failure> {
         let id = ObjectId::new(TENANT, tenant.as_str());
         let there = self.object(&id).await?;
@@ -129,7 +132,7 @@ impl Cluster<'_> {
             Ok(None)
         };
         if described(&self.context, tenant)?.is_none() {
-            // Nobody has to be told of a tenant that is nowhere: the clouds refuse it.
+            // No notice is needed for a tenant that does not exist, because the clouds will refuse the request.
             let is_there = self.knows_tenant(tenant).await?;
             return if is_there { alone("no local file holds its secret") } else { Ok(None) };
         }
@@ -146,7 +149,8 @@ impl Cluster<'_> {
     }
 }
 
-/// The step that gives an object these fields, if there is one to do. Those in `again` get a new value although it has one.
+/// Returns the step that gives an object these fields, or `None` if nothing changes. The fields in `again` are
+/// regenerated even if they have a value.
 pub fn put(
     id: ObjectId,
     fields: Spec,
@@ -163,7 +167,7 @@ pub fn put(
     Ok(step.into_iter().collect())
 }
 
-/// The files that say how a tenant is are elsewhere.
+/// The error for a tenant that exists, but whose secret is not in a local file.
 pub fn no_secret(tenant: &TenantId, description: &Path) -> String {
     format!(
         "tenant {tenant} exists, but its secret is not in {}. If it is yours, copy that file from where it was created, or run \

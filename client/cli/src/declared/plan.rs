@@ -16,14 +16,14 @@ use tercet_core::sets::SET;
 
 pub use tercet::plan::spec_of;
 
-/// So many objects of one kind are shown to people as created, and as many as changed and as deleted.
+/// How many objects of one kind the text output shows for each action: created, changed and deleted.
 const MAX_SHOWN: u64 = 50;
 
-/// An edit, with what only the command line knows of it.
+/// An edit, with its source line and the fields that the CLI must generate.
 #[derive(Debug, Clone)]
 pub struct Step {
     edit: Edit,
-    /// Where a file says so.
+    /// The line of the file that asks for this edit.
     pub line: usize,
     /// Fields that are missing in `after`: keys and secrets, which are made when this is applied.
     pub makes: Vec<&'static str>,
@@ -57,7 +57,7 @@ fn counted_as(action: Action) -> &'static str {
     }
 }
 
-/// A step for programs.
+/// A step in the JSON output.
 #[derive(Debug, Serialize)]
 pub struct Shown<'a> {
     kind: &'a str,
@@ -67,14 +67,15 @@ pub struct Shown<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     replaces: Option<u64>,
     fields: Vec<Difference>,
-    /// Keys and secrets that are made for it.
+    /// The keys and secrets that are generated for this step.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     makes: Vec<&'static str>,
     causes: Vec<String>,
 }
 
 impl Step {
-    /// What an entry of a file changes. What it leaves out stays as it is, or gets its default if the object is new.
+    /// Returns the step that an entry of a file asks for, or `None` if nothing changes. An omitted field keeps its
+    /// value, or gets its default in a new object.
     pub fn put(entry: &Entry, before: Option<Agreed<Object>>) -> Result<Option<Self>, Wrong> {
         let wrong = |why: String| Wrong::new(entry.line, format!("{}: {why}", entry.id));
         if let (Some(wanted), Some(there)) = (entry.version, &before)
@@ -82,7 +83,8 @@ impl Step {
         {
             return Err(Wrong { code: REFUSED, ..wrong(overtaken(wanted, there) + ", or pass --restore") });
         }
-        // The clouds check rights first, and would tell a tenant's administrator only that such a name is forbidden.
+        // Check the name's form here. The clouds check rights first, and would only tell a tenant's administrator that
+        // it is forbidden.
         if kinds::is_in_tenant(&entry.id.kind) && !entry.id.name.contains('/') {
             entry.id.in_tenant().map_err(|why| Wrong { code: REFUSED, ..wrong(why) })?;
         }
@@ -91,13 +93,13 @@ impl Step {
         Ok(step.changes().then_some(step))
     }
 
-    /// `None` if nothing changes.
+    /// Returns the step from `before` to the spec `after`, or `None` if nothing changes.
     pub fn to(before: Agreed<Object>, after: Option<Spec>) -> Option<Self> {
         let edit = Edit::new(ObjectId::new(&before.kind, &before.name), Some(before), after);
         edit.changes().then(|| edit.into())
     }
 
-    /// Whether somebody administrates the cluster who did not before.
+    /// Whether this step adds a cluster administrator.
     pub fn names_administrators(&self) -> bool {
         let accounts = |spec: Option<&Spec>| spec.and_then(|spec| spec.get("accounts")?.as_array().cloned());
         let before = accounts(self.held().as_ref()).unwrap_or_default();
@@ -117,7 +119,7 @@ impl Step {
         }
     }
 
-    /// The plan shows a set's objects by themselves, so the set only counts them.
+    /// Formats the number of a set's members before and after. The plan lists the members themselves separately.
     fn members_text(&self) -> String {
         let count = |spec: &Spec| {
             let by_kind = spec.get("members").and_then(Value::as_object).into_iter().flat_map(Spec::values);
@@ -126,7 +128,7 @@ impl Step {
         self.held().iter().chain(&self.after).map(count).collect::<Vec<_>>().join(" -> ")
     }
 
-    /// For people: a head, and a line for each difference and for what it causes.
+    /// Formats a step as text: a heading, and a line for each difference and each consequence.
     pub fn text(&self) -> String {
         let (sign, colour) = match self.action() {
             Action::Create => ("+", Colour::Green),
@@ -168,7 +170,7 @@ fn rows_of(difference: &Difference, kind: &str) -> Vec<(String, String)> {
     if rows.is_empty() { vec![row_of(difference, kind)] } else { rows }
 }
 
-/// Name and change, as files write them.
+/// Formats a difference as the field's name and its change, in the notation of configuration files.
 pub fn row_of(Difference { field, before, after }: &Difference, kind: &str) -> (String, String) {
     let text = |value: &Option<Value>| value.as_ref().map(|value| kinds::written(kind, field, value).1);
     let (name, _) = kinds::written(kind, field, &Value::Null);
@@ -180,7 +182,7 @@ pub fn row_of(Difference { field, before, after }: &Difference, kind: &str) -> (
     (name, change)
 }
 
-/// Somebody else was first.
+/// The error for a file that expects a version which another change has replaced.
 fn overtaken(wanted: u64, there: &Object) -> String {
     let who = there.by.as_ref().map_or("root keys", |account| account.as_str());
     let why = there.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
@@ -190,7 +192,8 @@ fn overtaken(wanted: u64, there: &Object) -> String {
     )
 }
 
-/// The plan as people read it, with its sum. Each kind is cut short by itself, so that a fleet hides no account.
+/// Formats a plan as text, with a summary. Each kind is truncated separately, so that thousands of devices cannot hide
+/// a change to an account.
 pub fn text(steps: &[Step], unchanged: usize) -> String {
     let (mut out, mut counts) = (Vec::new(), BTreeMap::new());
     for step in steps {
@@ -208,7 +211,7 @@ pub fn text(steps: &[Step], unchanged: usize) -> String {
     out.join("\n")
 }
 
-/// `2 created, 1 changed`, or that there is nothing.
+/// Formats a plan's summary, such as `2 created, 1 changed` or `nothing to change`.
 fn sum(steps: &[Step], unchanged: usize) -> String {
     if steps.is_empty() {
         return match unchanged {

@@ -25,22 +25,22 @@ use tercet_core::ids::{CloudId, Hash, TenantId};
 use tercet_core::register::change::Operation;
 use tokio::time::{Instant, sleep};
 
-/// So many changes are on their way at a time.
+/// How many changes are in flight at a time.
 const AT_ONCE: usize = 8;
-/// How long a cloud may take to say what it knows of a change.
+/// How long a cloud may take to report the status of a change.
 const LOOK: Duration = Duration::from_secs(1);
-/// The pause between two looks whether every cloud has seen a change.
+/// The pause between polls for whether every cloud has seen a change.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The least time between two lines that tell how far a large file is.
+/// The minimum interval between progress lines for a large file.
 const TELL: Duration = Duration::from_secs(2);
 
-/// A change that clouds took.
+/// A change that a cloud has accepted.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Sent {
     #[serde(flatten)]
     answer: ChangeAnswer,
-    /// Clouds without which it does not go on.
+    /// The clouds that the change is waiting for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits_for: Vec<CloudId>,
     #[serde(skip)]
@@ -56,7 +56,7 @@ pub(super) struct Sender<'a> {
     begun: Instant,
 }
 
-/// Shows the plan, and brings it to the clouds unless only the plan is wanted.
+/// Shows the plan, and submits it unless `--plan` was given.
 pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> Result<(), Failure> {
     let (globals, why) = (cluster.globals, args.why()?);
     let Plan { mut steps, unchanged, after, file, left } = plan;
@@ -124,7 +124,8 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     shown(&applied, &sent)?;
     let waiting = sent.iter().find(|sent| sent.waits).map(Sent::waiting);
     if waiting.is_none() && failures.is_empty() {
-        // Two clouds are enough, and whoever goes on at the third one would not find it yet.
+        // Wait for the third cloud too. Two clouds put a change in force, but the user's next command may ask the
+        // third.
         if let Some(last) = sent.iter().max_by_key(|sent| sent.answer.height) {
             cluster.follow(&last.answer.id).await.say_who_follows();
         }
@@ -139,7 +140,7 @@ pub async fn carry_out(cluster: &Cluster<'_>, args: &ChangeArgs, plan: Plan) -> 
     }
 }
 
-/// The last failure among `all` changes. The others are printed.
+/// Returns the last failure, and prints the others. `all` is the total number of changes.
 pub(super) fn summed_up(mut failures: Vec<Failure>, all: usize, verdict: &str) -> Result<(), Failure> {
     let Some(mut worst) = failures.pop() else { return Ok(()) };
     if !failures.is_empty() {
@@ -151,7 +152,7 @@ pub(super) fn summed_up(mut failures: Vec<Failure>, all: usize, verdict: &str) -
     Err(worst)
 }
 
-/// Makes one change, for a command that says itself what it did.
+/// Submits one change without printing it, for a command that reports the result itself.
 pub async fn send_one(
     cluster: &Cluster<'_>,
     author: &Author,
@@ -166,7 +167,7 @@ pub async fn send_one(
     if sent.waits { Err(sent.waiting()) } else { Ok(sent.answer) }
 }
 
-/// An error with a code of its own if a change still waits.
+/// Fails with a distinct exit code if a change is still waiting.
 pub fn in_force(answer: &ChangeAnswer) -> Result<(), Failure> {
     let sent = Sent { answer: answer.clone(), waits_for: Vec::new(), waits: answer.standing == Standing::Waiting };
     if sent.waits { Err(sent.waiting()) } else { Ok(()) }
@@ -177,7 +178,7 @@ impl Sent {
         let names: Vec<&str> = self.waits_for.iter().map(CloudId::as_str).collect();
         let who = if names.is_empty() { "the clouds to agree".into() } else { names.join(" and ") };
         let why = match self.answer.standing {
-            // One cloud's word is all that is known.
+            // Only one cloud has reported the change, so the message promises nothing.
             Standing::Waiting => format!(
                 "a cloud accepted the change, but it is not in force yet: it waits for {who}, and may still be dropped or \
                  refused; check the result, or repeat the command, once two clouds are up"
@@ -218,8 +219,8 @@ impl Sender<'_> {
         (steps, result)
     }
 
-    /// A tenant that was put on each cloud alone has a secret already, which has to be in the files here: it never changes.
-    /// Trying a secret writes to a cloud, which a plan leaves out.
+    /// Checks that the local files have the secret of each tenant that was created on each cloud separately, since a
+    /// tenant's secret never changes. Verifying a secret writes to a cloud, which `is_plan` skips.
     pub(super) async fn check_tenants(&self, steps: &[Step], is_plan: bool) -> Result<(), Failure> {
         if !is_plan {
             super::make::recognise_agent_keys(self.cluster, steps).await?;
@@ -251,7 +252,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// The error says whether certainly nothing happened.
+    /// Sends a change whose generated fields are filled in. The flag in an error is true if the change certainly had no
+    /// effect.
     async fn send_filled(&self, author: &Author, steps: &[Step], made: &Made) -> Result<Sent, (Failure, bool)> {
         let operations = steps.iter().map(|step| self.operation(step)).collect::<Result<_, _>>();
         let operations = operations.map_err(|failure| (failure, true))?;
@@ -296,7 +298,8 @@ impl Sender<'_> {
             let looks = standings(client, &answer.id).await;
             let says = |sealed| looks.iter().filter(move |(_, look)| look.as_ref().is_ok_and(|it| it.sealed == sealed));
             answer.sealed = client.is_quorum(says(true).map(|(cloud, _)| *cloud));
-            // The next change is judged by what the cloud knows that writes its link, and that may be any that answers.
+            // Wait until every reachable cloud has seen the change, because any of them may write the link of the next
+            // change, which is judged by that cloud's state.
             if (answer.sealed && says(false).next().is_none()) || self.begun.elapsed() + PAUSE >= limit {
                 return answer;
             }
@@ -305,7 +308,8 @@ impl Sender<'_> {
     }
 }
 
-/// This program has checked the kind and its fields, so nodes that do not know them are older.
+/// Adds upgrade advice to a refusal of an unknown kind or field. This program has validated both, so the nodes must be
+/// older.
 fn explain_old_nodes(refusal: String) -> String {
     if !["is not a kind of object", "unknown field `"].iter().any(|words| refusal.contains(words)) {
         return refusal;
@@ -314,7 +318,7 @@ fn explain_old_nodes(refusal: String) -> String {
     format!("{refusal}; the nodes are older than this program, so upgrade them first")
 }
 
-/// The object that a text is about: the first one that it names.
+/// Returns the step that an error message is about: the one whose object it names first.
 fn culprit<'a>(steps: &'a [Step], text: &str) -> Option<&'a Step> {
     let place = |step: &Step| {
         let name = step.id.to_string();
@@ -325,7 +329,7 @@ fn culprit<'a>(steps: &'a [Step], text: &str) -> Option<&'a Step> {
     named.min_by_key(|(at, _)| *at).map(|(_, step)| step).or(if steps.len() == 1 { steps.first() } else { None })
 }
 
-/// What each cloud knows of a change.
+/// Returns the status of a change at each cloud.
 async fn standings<'a>(client: &'a Client, change: &Hash) -> Vec<(&'a CloudId, Result<ChangeAnswer, Error>)> {
     let looks = client.clouds().iter().map(|cloud| async {
         let route = Route::Only(cloud.name.clone());

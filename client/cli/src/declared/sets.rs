@@ -24,7 +24,7 @@ use tercet_core::wire::sha256;
 /// Kinds that are never members of a set.
 const NEVER_PRUNED: [&str; 4] = [TENANT, ADMINISTRATORS, SECRET, SET];
 
-/// What decides whether a former member may be deleted.
+/// The facts that decide whether a former member of a set may be deleted.
 struct Guards {
     set: ObjectId,
     is_administrator: bool,
@@ -108,7 +108,8 @@ impl Cluster<'_> {
         Ok(&devices | &agents)
     }
 
-    /// Judged by the key, or by the token if there is no key. The cluster's token belongs to no account.
+    /// Whether the caller is a cluster administrator, judged by the key, or by the token if there is no key. The
+    /// cluster's token belongs to no account.
     async fn is_administrator(&self, args: &AccountArgs, administrators: &[String]) -> Result<bool, Failure> {
         let is_listed = |known: accounts::Known| administrators.contains(&known.id.to_string());
         if key_path(&self.context, args.account_key.as_deref()).exists() {
@@ -119,7 +120,7 @@ impl Cluster<'_> {
         Ok(self.accounts().await?.into_iter().find(has_token).is_none_or(is_listed))
     }
 
-    /// Whether the member was deleted after the set was written, so that this object only has its name.
+    /// Whether the member was deleted after the set was written, so that this is a different object with the same name.
     async fn is_another(&self, id: &ObjectId, object: &Object, set_height: u64) -> Result<bool, Failure> {
         if object.height <= set_height {
             return Ok(false);
@@ -134,7 +135,8 @@ impl Guards {
         let needs = needs(id, object.spec.as_ref()?);
         let is_member = |set: &SetSpec| set.members.get(&id.kind).is_some_and(|names| names.contains(&id.name));
         let set_tenant = self.set.in_tenant().ok().map(|(tenant, _)| tenant);
-        // A tenant's administrator can write its sets, and must not make somebody with more rights delete other objects.
+        // A tenant's administrator can edit the tenant's sets, and must not be able to trick a more privileged user
+        // into pruning other objects.
         let is_foreign = match (&set_tenant, &needs.tenant) {
             (Some(own), Some(tenant)) => own != tenant,
             (Some(_), None) => self.is_administrator,
@@ -152,7 +154,8 @@ impl Guards {
     }
 }
 
-/// The set of somebody who is no cluster administrator belongs to a tenant: that of the files, unless the name has one.
+/// Returns a set's id. Unless the caller is a cluster administrator, the set belongs to a tenant: the one in its name,
+/// or else that of the files.
 fn set_id(name: &str, entries: &[Entry], is_administrator: bool) -> Result<ObjectId, Failure> {
     let name = name.trim().to_lowercase();
     if is_administrator || name.contains('/') {
@@ -177,7 +180,7 @@ fn needs(id: &ObjectId, spec: &Value) -> Needs {
     tercet_core::needs_of(id, spec.to_string().as_bytes()).and_then(Result::ok).unwrap_or_default()
 }
 
-/// Whether the clouds decide on this saved object, or may.
+/// Whether a saved object is of a kind that the clouds' controllers write, or may write.
 pub(super) fn is_by_clouds(entry: &Entry) -> bool {
     let given = entry.fields.iter().filter(|(_, field)| !field.value.is_null());
     let spec: Spec = given.map(|(name, field)| (name.clone(), field.value.clone())).collect();

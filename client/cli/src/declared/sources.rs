@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const EXTENSIONS: [&str; 4] = ["toml", "yaml", "yml", "json"];
-/// It also ends a loop of symbolic links.
+/// The maximum depth of folders. It also ends a loop of symbolic links.
 const MAX_DEPTH: usize = 16;
 const MAX_FILES: usize = 10_000;
 
@@ -27,7 +27,7 @@ impl Sources {
                 sources.0.push((offset, file));
                 offset += file::line_of(&text, text.len());
             }
-            // An empty input is more likely a generator that failed than a wish to prune everything.
+            // Refuse an empty input, which is more likely a failed generator than a request to prune everything.
             if entries.len() == before {
                 return Err(Failure::usage(match path.is_dir() {
                     true => format!("{} has no .toml, .yaml, .yml or .json file with an object", path.display()),
@@ -83,7 +83,7 @@ fn list(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), Failu
         if name.starts_with('.') || name.ends_with(".schema.json") {
             continue;
         }
-        // A broken link may stand for a folder, whose objects would be pruned.
+        // A broken symbolic link is an error, because it may stand for a folder whose objects would then be pruned.
         let unreadable =
             |error| Failure::usage(format!("cannot read {}: {error}; repair or remove it", child.display()));
         if std::fs::metadata(&child).map_err(unreadable)?.is_dir() || is_configuration {

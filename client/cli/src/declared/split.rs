@@ -21,7 +21,7 @@ const GENERATED_BYTES: usize = 400;
 #[derive(Debug, Default)]
 pub struct Wave {
     pub changes: Vec<Vec<Step>>,
-    /// It deletes objects or records a set, which must not happen after a failure.
+    /// Whether the wave deletes objects or records a set, which must not happen after a failure.
     pub needs_success: bool,
 }
 
@@ -46,7 +46,8 @@ pub fn split(steps: Vec<Step>) -> Result<Vec<Wave>, Failure> {
 fn waves(steps: Vec<Step>) -> Vec<Vec<Vec<Step>>> {
     let (mut small, large): (Vec<_>, Vec<_>) =
         groups(steps).into_iter().partition(|group| fits(group.len(), group.iter().map(bytes).sum()));
-    // To list a page of objects a node reads each change that made one of them, so neighbours go into the same.
+    // Objects with adjacent names go into the same change, because a node that lists a page of objects reads every
+    // change that wrote one of them.
     small.sort_by(|a, b| a[0].id.cmp(&b[0].id));
     let mut waves = vec![pack(small)];
     let mut ordered: Vec<Step> = large.into_iter().flatten().collect();
@@ -65,7 +66,7 @@ fn waves(steps: Vec<Step>) -> Vec<Vec<Vec<Step>>> {
     waves
 }
 
-/// Dependencies are created first and deleted last.
+/// Returns a step's sort key, so that dependencies are created first and deleted last.
 fn rank(step: &Step) -> isize {
     let at = kinds::all().take_while(|kind| kind.name != step.id.kind).count() as isize;
     if step.after.is_some() { at } else { -at }
@@ -97,7 +98,8 @@ fn bytes(step: &Step) -> usize {
     json + OPERATION_BYTES + usize::from(step.before.is_some()) * REPLACES_BYTES + step.makes.len() * GENERATED_BYTES
 }
 
-/// Steps that may refer to each other: a text of one is the name of another, or is in its tenant or DNS zone.
+/// Groups the steps that may refer to each other: a string in one is the name of another, or lies in its tenant or DNS
+/// zone.
 fn groups(steps: Vec<Step>) -> Vec<Vec<Step>> {
     let mut named: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, step) in steps.iter().enumerate() {

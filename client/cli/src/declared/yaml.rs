@@ -11,15 +11,15 @@ const MAX_ALIAS_BYTES: usize = 16 << 20;
 
 /// One document of a file, as JSON.
 pub struct Document {
-    /// The number of lines before it.
+    /// The number of lines in the file before this document.
     pub offset: usize,
     pub json: String,
 }
 
-/// Each member and item has its line.
+/// A YAML value, with the line of each member and item.
 #[derive(Clone)]
 enum Node {
-    /// As JSON.
+    /// A scalar, already encoded as JSON.
     Scalar(String),
     List(Vec<(usize, Node)>),
     Map(Vec<(usize, String, Node)>),
@@ -37,7 +37,7 @@ pub fn is_yaml(text: &str) -> bool {
     first.is_some_and(|line| line.starts_with(['-', '%']) || line.matches([':', '=', '[', '{']).next() == Some(":"))
 }
 
-/// Empty documents are left out.
+/// Converts each YAML document to JSON, and leaves out empty ones.
 pub fn documents(text: &str) -> Result<Vec<Document>, Wrong> {
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), alias_bytes: 0 };
     let mut documents = Vec::new();
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
 }
 
 impl Node {
-    /// Roughly its bytes as JSON, and its depth.
+    /// Returns the node's approximate size as JSON in bytes, and its depth.
     fn size(&self) -> (usize, usize) {
         let add = |(bytes, levels): (usize, usize), key: &str, node: &Self| {
             let inner = node.size();
@@ -155,7 +155,7 @@ impl Node {
         }
     }
 
-    /// `at` is the line that `json` has reached.
+    /// Appends the node as JSON, keeping its line numbers. `at` is the line that `json` has reached.
     fn write(&self, json: &mut String, at: &mut usize) {
         let (brackets, parts): (_, Vec<_>) = match self {
             Self::Scalar(scalar) => return json.push_str(scalar),
@@ -174,7 +174,7 @@ impl Node {
     }
 }
 
-/// As in YAML 1.2, `no` is a string. So is a number that JSON would not write, such as `010`.
+/// Converts a scalar to JSON. As in YAML 1.2, `no` is a string. So is a number that is not valid JSON, such as `010`.
 fn scalar(text: &str, is_plain: bool) -> String {
     match text {
         "" | "~" | "null" | "Null" | "NULL" if is_plain => "null".into(),

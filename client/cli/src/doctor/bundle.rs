@@ -74,7 +74,8 @@ fn redact(text: &str, token: Option<&str>) -> String {
     pieces.collect()
 }
 
-/// A URL may have a password before its host, and an API key in its path or query.
+/// Reduces a URL to its scheme and host, because it may have a password before the host, or an API key in its path or
+/// query.
 fn without_credentials(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
     let (rest, end) = rest.split_at(rest.trim_end_matches([' ', '"', '\'', '`', ')', ':', ',', ';']).len());

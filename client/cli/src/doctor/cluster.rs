@@ -8,7 +8,7 @@ use tercet_api::alerts::Alert;
 use tercet_core::alerts::Severity;
 use tercet_core::quote::word;
 
-/// An older backup is a warning.
+/// A backup older than this causes a warning.
 const MAX_BACKUP_AGE_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The most alerts that one check lists.
 const MAX_ALERTS: usize = 10;
@@ -78,7 +78,7 @@ pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
         }
     }
     for alert in active(seen).into_iter().filter(|alert| is_of_anchors(alert)) {
-        // The answers above already show these two.
+        // Skip `failing` and `invalid` alerts, because the anchors' states above already report them.
         if !alert.name.ends_with(".failing") && !alert.name.ends_with(".invalid") {
             add_alert(&mut check, seen, alert);
         }
@@ -96,7 +96,7 @@ pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
 
 pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("alerts");
-    // The check of the nodes has told of those that this machine cannot reach either.
+    // Skip alerts about nodes and clouds that the check of the nodes has already reported.
     let mut told: Vec<String> = seen.nodes().filter(|node| !node.reachable).map(|node| node.id.to_string()).collect();
     told.extend(seen.status.clouds.iter().filter(|cloud| !cloud.ready).map(|cloud| cloud.cloud.to_string()));
     let is_told = |alert: &Alert| {
@@ -141,7 +141,8 @@ fn role_words(subject: &str) -> String {
     format!("{} --tenant {}", word(role), word(tenant))
 }
 
-/// The command follows from the alert's name. Its text may quote a container's output, so no command is taken from there.
+/// Adds an alert as a finding. The suggested command is derived from the alert's name, never from its text, which may
+/// quote a container's output.
 fn add_alert(check: &mut Check, seen: &Observed, alert: &Alert) {
     let (subject, what) = alert.name.rsplit_once('.').unwrap_or_default();
     let of_service = |verb: &str| format!("service {verb} {}", word(subject));

@@ -14,7 +14,7 @@ use tercet_core::time::WallMillis;
 
 /// The most credentials that are listed at once.
 const MAX_LISTED: usize = 100;
-/// Ends the name of a token that replaces an old one.
+/// The name suffix of a token that replaces an old one.
 const SUCCESSOR: &str = "-bound";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -22,7 +22,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 #[derive(Debug, Default)]
 pub struct Declared {
     pub accounts: BTreeMap<String, Account>,
-    /// As `TENANT/NAME`, like the secrets.
+    /// The agents without a signing key, named `TENANT/NAME` like the secrets below.
     pub keyless_agents: Vec<String>,
     pub whole_secrets: Vec<String>,
     pub lacks_sealing_keys: bool,
@@ -68,7 +68,7 @@ pub(super) fn credentials(seen: &Observed) -> Vec<Finding> {
 fn cluster_token(check: &mut Check, seen: &Observed) -> Option<(String, Fix)> {
     let answers = answered(check, seen, &seen.tokens);
     let tokens = || answers.iter().filter_map(|(node, status)| Some((*node, status.cluster_token?)));
-    // The nodes of `tercetd up` share the administrator's folder.
+    // Only remote nodes count, because the nodes of `tercetd up` share the administrator's folder.
     let is_remote = |node: &NodeId| seen.nodes().any(|line| line.id == *node && !is_local(seen, line));
     let holders: Vec<_> =
         tokens().filter(|(node, token)| token.on_disk && is_remote(node)).map(|(node, _)| node).collect();
@@ -129,7 +129,8 @@ fn tokens(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
     old
 }
 
-/// In the order in which to fix them: a value is shared only once every device has a key, and the clouds have theirs.
+/// Returns the findings on keys and secrets, in the order in which to fix them: a value is split into shares only once
+/// every device has a key, and the clouds have theirs.
 fn keys_and_secrets(seen: &Observed, declared: &Declared) -> Vec<(String, Fix)> {
     let agents = declared.keyless_agents.iter().filter_map(|agent| {
         let (tenant, name) = agent.split_once('/')?;

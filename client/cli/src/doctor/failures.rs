@@ -1,4 +1,4 @@
-//! What is lost if one more node or cloud fails, beside those that are down already.
+//! Predicts the effects if one more node or cloud fails, in addition to those that are down already.
 
 use super::nodes::bring_back;
 use super::observe::{Missing, Workloads, silence};
@@ -17,7 +17,7 @@ use tercet_core::traffic::Health;
 
 #[derive(Debug, Serialize)]
 pub struct Failure {
-    /// `cloud NAME` or `node NAME`.
+    /// The failed part: `cloud NAME` or `node NAME`.
     pub of: String,
     pub effects: Vec<String>,
 }
@@ -34,12 +34,12 @@ fn without<'a>(clouds: &Clouds<'a>, lost: &CloudId) -> Clouds<'a> {
     clouds.iter().copied().filter(|cloud| *cloud != lost).collect()
 }
 
-/// Whether the cloud loses its majority with this node.
+/// Whether the cloud would lose its majority without this node.
 fn is_needed(cloud: &CloudStatus, node: &NodeLine) -> bool {
     2 * cloud.nodes.iter().filter(|other| other.ready && other.id != node.id).count() <= cloud.nodes.len()
 }
 
-/// Nothing can be said while a cloud refuses the token, because it may be up or down.
+/// Returns the genesis. It fails while a cloud refuses the token, because that cloud may be up or down.
 fn genesis(seen: &Observed) -> Result<&Genesis, Missing> {
     match seen.nodes().map(silence).max() {
         Some(Missing::Forbidden) => Err(Missing::Forbidden),

@@ -16,12 +16,12 @@ pub use observe::Observed;
 use crate::output::grouped;
 use serde::Serialize;
 
-/// A list of names in a sentence is cut short after so many.
+/// How many names a sentence lists before it is cut short.
 const MAX_NAMED: usize = 5;
 /// The options that name a new node's addresses. Words in capitals are for the reader to replace.
 const NEW_ADDRESSES: &str = "--peer-addr HOST:7100 --client-addr HOST:7200";
 
-/// From best to worst.
+/// The status of a finding, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
@@ -36,7 +36,7 @@ pub enum Status {
 pub struct Report {
     /// The worst status of all findings.
     pub status: Status,
-    /// The same as that of `tercet status`. It covers the present, and the findings also the future.
+    /// The verdict of `tercet status`. It covers only the present, whereas the findings also predict problems.
     pub verdict: Option<tercet_api::dashboard::SystemHealth>,
     pub findings: Vec<Finding>,
     pub failures: Vec<failures::Failure>,
@@ -47,7 +47,7 @@ pub struct Finding {
     pub check: &'static str,
     pub status: Status,
     pub summary: String,
-    /// Present unless the status is `Ok`.
+    /// The remedy, which is present unless the status is `Ok`.
     pub fix: Option<Fix>,
 }
 
@@ -127,7 +127,7 @@ impl Check {
     }
 }
 
-/// `1 queue`, `2 queues`.
+/// Formats a count with its noun, such as `1 queue` or `2 queues`.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
 }

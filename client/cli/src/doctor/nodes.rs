@@ -10,12 +10,13 @@ use tercet_api::diagnostics::Growth;
 use tercet_core::ids::NodeId;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// A certificate that expires, or a disk that fills up, within so many days is a warning, and then a problem.
+/// The days until a certificate expires or a disk fills up at which a warning begins, and then a problem.
 const WARNING_DAYS: i64 = 30;
 const PROBLEM_DAYS: i64 = 3;
-/// A shorter history says nothing about a disk's growth.
+/// The shortest history from which a disk's growth is extrapolated.
 const MIN_HISTORY_MS: u64 = 10 * 60 * 1000;
-/// Logs grow and shrink by this much, so less is extrapolated only from a whole day. A node also needs it free, beside a copy of its state.
+/// The normal fluctuation of a node's logs. Smaller growth is extrapolated only from a whole day. A node also needs
+/// this much free space, plus room for a copy of its state.
 const SLACK_BYTES: u64 = 256 << 20;
 /// Under load, this many Raft entries or log leaves are on their way at any moment.
 const MAX_LAG: u64 = 10_000;
@@ -34,7 +35,7 @@ fn reported<'a, T>(
     seen.nodes().filter_map(|node| Some((node, part(node)?))).collect()
 }
 
-/// The same for the answers to a request of its own.
+/// Returns the answers that arrived to a separate request. Missing ones are recorded as not checked.
 pub(super) fn answered<'a, K: ToString, T>(
     check: &mut Check,
     seen: &Observed,
@@ -48,7 +49,7 @@ fn by_days(days: i64) -> Option<Status> {
     (days < WARNING_DAYS).then_some(if days < PROBLEM_DAYS { Status::Problem } else { Status::Warning })
 }
 
-/// Nodes of `tercetd up` run on this machine, without systemd.
+/// Whether a node appears to be run by `tercetd up`, on this machine and without systemd.
 pub(super) fn is_local(seen: &Observed, node: &NodeLine) -> bool {
     seen.config.is_some() && node.address.starts_with("https://127.")
 }
@@ -114,14 +115,14 @@ fn diagnose(seen: &Observed, node: &NodeLine) -> (&'static str, Fix) {
             let how = "do as the reason says; to renew its cloud, stop all of its nodes and run in the cluster folder";
             ("is not ready", Fix::new(how, seen.tercetd(&of_cloud("renew"))))
         }
-        // A node that hangs does not finish the TLS handshake either.
+        // A timeout does not mean that the node is down, because a hung node does not finish the TLS handshake either.
         (false, _) if !why.contains("timed out") => ("is down", start(seen, node)),
         (_, false) => ("does not answer", restart(seen, node)),
         (_, true) => ("is not ready", restart(seen, node)),
     }
 }
 
-/// The remedy for whatever waits for a missing node: that of the first one.
+/// Returns the remedy for a finding that is caused by a missing node, which is the remedy for the first such node.
 pub(super) fn bring_back(seen: &Observed) -> Fix {
     let missing = seen.nodes().filter(|node| !node.ready || node.role.is_none()).min_by_key(|node| node.reachable);
     missing
@@ -174,7 +175,7 @@ pub(super) fn nodes(seen: &Observed) -> Vec<Finding> {
 
 pub(super) fn clocks(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("clocks");
-    // A slow answer would let any clock pass.
+    // A measurement with a large error does not count, because it would let any clock pass.
     let is_precise = |clock: &Clock| clock.is_wrong() || clock.error_ms <= 1_000;
     let why = |node: &NodeLine| match (&node.role, node.clock) {
         (None, _) => Some(silence(node)),

@@ -1,4 +1,4 @@
-//! Asks every node and cloud once, all at the same time. What does not answer is recorded as missing, with the reason.
+//! Queries every node and cloud once, concurrently. A missing answer is recorded with its reason.
 
 use super::Fix;
 use super::credentials::Declared;
@@ -52,7 +52,7 @@ pub struct Observed {
     pub backups: BTreeMap<CloudId, Seen<Backups>>,
     pub anchors: BTreeMap<CloudId, Seen<Anchors>>,
     pub alerts: BTreeMap<CloudId, Seen<Vec<Alert>>>,
-    /// A service's definition has its environment variables.
+    /// The workloads are not serialized, because a service's definition contains its environment variables.
     #[serde(skip)]
     pub workloads: Seen<Workloads>,
     #[serde(skip)]
@@ -65,7 +65,7 @@ pub struct Observed {
     pub config: Option<PathBuf>,
 }
 
-/// What runs on the cluster.
+/// The services, queues, roles and zones of the cluster.
 #[derive(Debug, Default)]
 pub struct Workloads {
     pub services: Vec<Service>,
@@ -110,7 +110,8 @@ impl Observed {
             status: status.clone(),
         };
         for (cloud, (backups, anchors, alerts)) in status.clouds.iter().zip(of_clouds) {
-            // Lists hide what an account may not see, so for anybody but an administrator an empty one proves nothing.
+            // Lists omit the objects that an account may not see, so an empty list proves nothing unless the caller is
+            // an administrator.
             let is_partial = anchors.as_ref().err() == Some(&Missing::Forbidden);
             if is_partial {
                 (seen.workloads, seen.credentials) = (Err(Missing::Forbidden), Err(Missing::Forbidden));
@@ -131,7 +132,7 @@ impl Observed {
         format!("tercet {words}{}", self.context_option)
     }
 
-    /// The same for a command that needs the cluster folder.
+    /// Completes a `tercetd` command with its `--config` option, so that it can be pasted.
     pub fn tercetd(&self, words: &str) -> String {
         let config = self.config.clone().unwrap_or_else(|| "cluster.toml".into());
         format!("tercetd {words} {}", option("--config", config))
@@ -139,7 +140,8 @@ impl Observed {
 }
 
 async fn of_cloud(client: &Client, cloud: &CloudStatus) -> (Seen<Backups>, Seen<Anchors>, Seen<Vec<Alert>>) {
-    // Its leader has the alerts of leader tasks, and a node that hangs must not be waited for again.
+    // Ask the cloud's best node: only the leader has the alerts of leader tasks, and a hung node must not be waited for
+    // again.
     let Some(node) = best_node(cloud) else {
         let why = cloud.nodes.iter().map(silence).max().unwrap_or(Missing::NoAnswer);
         return (Err(why.clone()), Err(why.clone()), Err(why));

@@ -3,16 +3,17 @@
 /// The meaning of a cell under a convention `C`: a decimal mark, or an order of day and month.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reading<C, T> {
-    /// It means the same under every convention.
+    /// The cell means the same under every convention.
     Plain(T),
-    /// It is valid under one convention only.
+    /// The cell is valid under one convention only.
     Only(C, T),
-    /// It has two meanings.
+    /// The cell has a different meaning under each of two conventions.
     Either([(C, T); 2]),
 }
 
 impl<C: Copy + PartialEq, T> Reading<C, T> {
-    /// `None` if the value contradicts the convention, or needs one and has none.
+    /// Returns the cell's value under a convention, or `None` if the cell contradicts it, or needs one and none is
+    /// given.
     pub fn under(self, convention: Option<C>) -> Option<T> {
         match self {
             Self::Plain(value) => Some(value),
@@ -22,7 +23,7 @@ impl<C: Copy + PartialEq, T> Reading<C, T> {
     }
 }
 
-/// What the values of a column show about their convention.
+/// The evidence that a column's values give about their convention.
 #[derive(Debug, Clone)]
 pub struct Evidence<C> {
     shown: Vec<C>,

@@ -37,19 +37,19 @@ pub enum Encoding {
     Windows1252,
 }
 
-/// Is told how many bytes of a file were read so far.
+/// A progress callback, which receives the number of bytes read so far.
 pub type Position = Option<Arc<dyn Fn(u64) + Send + Sync>>;
 
 #[derive(Debug, Clone)]
 pub struct Input {
     path: PathBuf,
     piped: Option<Arc<[u8]>>,
-    /// Every pass stops here, so that all see the same rows of a file that is still growing.
+    /// The file's length when it was opened. Every pass stops there, so that all see the same rows of a growing file.
     pub length: u64,
 }
 
 impl Input {
-    /// `-` is stdin.
+    /// Opens a file, or reads stdin if the path is `-`.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         match std::fs::metadata(path) {
             Ok(file) if file.is_file() && path != Path::new("-") => {
@@ -95,7 +95,7 @@ impl Input {
         Ok(matches!((signs.next(), signs.next()), (Some(b'{'), _) | (Some(b'['), Some(b'{' | b']'))))
     }
 
-    /// Equal for files with the same text.
+    /// Returns a hash of the decoded text, which is equal for files with the same text.
     pub fn hash(&self) -> Result<Hash, Failure> {
         let (mut text, mut hash, mut block) = (self.text(Encoding::Utf8, None)?, sha256(&[]), Vec::new());
         while text.by_ref().take(BLOCK_BYTES).read_to_end(&mut block).map_err(|error| self.unreadable(&error))? > 0 {
@@ -118,7 +118,8 @@ impl Input {
     }
 }
 
-/// Refuses a line without an end, block by block. A JSON array may be one long line, so the end of an object counts too.
+/// Returns a check that refuses an endless line, block by block. A JSON array may be one long line, so the end of an
+/// object also counts as a line end.
 fn lines_end() -> impl FnMut(&[u8]) -> Result<(), String> {
     let mut length = 0;
     move |block: &[u8]| {
@@ -161,7 +162,7 @@ struct Decoder {
     bytes: Box<dyn Read + Send>,
     found: text::Encoding,
     is_1252: bool,
-    /// Read and not decoded yet.
+    /// The bytes that were read but not decoded yet.
     raw: Vec<u8>,
     decoded: Cursor<Vec<u8>>,
 }

@@ -56,7 +56,7 @@ pub struct Spelling {
 /// A table that is read row by row.
 pub struct Sheet {
     records: Records,
-    /// As written, without surrounding spaces. A column without a name has an empty one.
+    /// The column names as written, without surrounding spaces. An unnamed column has an empty name.
     pub header: Vec<String>,
     pub skipped: Skipped,
 }
@@ -64,9 +64,9 @@ pub struct Sheet {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     pub line: u64,
-    /// One for each column, without surrounding spaces. Cells that say NULL are empty.
+    /// One cell for each column, without surrounding spaces. Cells that say NULL are empty.
     pub cells: Vec<String>,
-    /// How many cells the line had; the others were added.
+    /// How many cells the line had. The remaining cells are padding.
     pub written: usize,
 }
 
@@ -74,7 +74,7 @@ pub struct Row {
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Skipped {
     pub count: u64,
-    /// The first of them.
+    /// The first skipped lines, up to `MAX_SKIPPED_LISTED`.
     pub lines: Vec<SkippedLine>,
 }
 

@@ -106,9 +106,9 @@ fn shortest(is_negative: bool, whole: &str, fraction: &str) -> String {
 /// A sum that is exact to 30 decimals. Cloud bills have more decimals than money has, and rounding each row would add up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sum {
-    /// In 10⁻¹², rounded down.
+    /// The sum in units of 10⁻¹², rounded down.
     picos: i128,
-    /// The rest in 10⁻³⁰, from 0 to below `REST`.
+    /// The remainder in units of 10⁻³⁰, from 0 to below `REST`.
     rest: i128,
 }
 
@@ -127,7 +127,7 @@ impl Sum {
         Some(Self { picos, rest: rest.rem_euclid(REST) })
     }
 
-    /// In 10⁻¹², rounded half to even.
+    /// Returns the sum in units of 10⁻¹², rounded half to even.
     pub fn picos(self) -> i128 {
         let is_up = self.rest > REST / 2 || self.rest == REST / 2 && self.picos % 2 != 0;
         self.picos.saturating_add(is_up.into())

@@ -13,7 +13,7 @@ const MAX_RECORD_LINES: usize = 100;
 
 #[derive(Debug)]
 pub struct Record {
-    /// Where it begins, from 1.
+    /// The line on which the record begins, counted from 1.
     pub line: u64,
     pub cells: Vec<String>,
     /// Why the cells cannot be relied on.
@@ -34,7 +34,7 @@ enum State {
     Start,
     Plain,
     Quoted,
-    /// After a quote in a quoted cell: its end, or the first of two.
+    /// The state after a quote in a quoted cell, which either ends the cell or is the first of a doubled quote.
     Closed,
 }
 
@@ -86,7 +86,7 @@ impl Records {
         Ok((Record { line: self.lines + 1, cells, problem }, lines))
     }
 
-    /// Reads lines until the one at this distance is ahead; false if the text ends before.
+    /// Reads ahead until the buffer has the line at index `at`. Returns false if the text ends first.
     fn has_line(&mut self, at: usize) -> io::Result<bool> {
         let mut line = Vec::new();
         while self.ahead.len() <= at {
@@ -141,7 +141,7 @@ fn split(line: &str, separator: char, mut state: State, cells: &mut Vec<String>)
     Some(state)
 }
 
-/// Exports write `="007"` so that a spreadsheet keeps the zeros.
+/// Unwraps a cell such as `="007"`, which exports write so that a spreadsheet keeps the zeros.
 fn unwrapped(cell: &str) -> &str {
     cell.strip_prefix("=\"").and_then(|cell| cell.strip_suffix('"')).unwrap_or(cell)
 }

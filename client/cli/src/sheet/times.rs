@@ -6,7 +6,7 @@ use chrono_tz::Tz;
 use clap::ValueEnum;
 use tercet_core::quote::shown;
 
-/// English, German, French and Spanish. A name may be cut to three letters or more.
+/// Month names in English, German, French and Spanish. A name may be cut to three letters or more.
 const MONTHS: [&str; 12] = [
     "january januar janvier enero",
     "february februar février febrero",
@@ -152,7 +152,8 @@ pub fn read(text: &str) -> Result<Written, &'static str> {
     calendar(&expanded(&text).unwrap_or(text))
 }
 
-/// Seconds, milliseconds, microseconds or nanoseconds since 1970. Between 2001 and 2096 their lengths tell them apart.
+/// Parses a Unix time in seconds, milliseconds, microseconds or nanoseconds. Between 2001 and 2096, the number of
+/// digits gives the unit.
 fn unix(whole: &str, fraction: &str) -> Option<Written> {
     let (seconds, rest) = whole.split_at_checked(10).filter(|(_, rest)| matches!(rest.len(), 0 | 3 | 6 | 9))?;
     let seconds = seconds.parse().ok().filter(|seconds| (1_000_000_000..4_000_000_000).contains(seconds))?;
@@ -197,7 +198,7 @@ fn calendar(text: &str) -> Result<Written, &'static str> {
     Ok(Written { date: date(&day).ok_or(NO_DATE)?, time, zone })
 }
 
-/// `half` is 0 for AM and 12 for PM.
+/// Parses a time of day. `half` is 0 for AM and 12 for PM.
 fn time(clock: &str, half: Option<u32>) -> Option<NaiveTime> {
     let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
     let (hour, minute, second) = match clock.split(':').map(|part| part.parse().ok()).collect::<Option<Vec<u32>>>()?[..]
@@ -210,7 +211,7 @@ fn time(clock: &str, half: Option<u32>) -> Option<NaiveTime> {
         Some(half) => (1..=12).contains(&hour).then_some(hour % 12 + half)?,
         None => hour,
     };
-    // A leap second stays in its day.
+    // A leap second is read as second 59, so that it stays in its day.
     NaiveTime::from_hms_nano_opt(hour, minute, if second == 60 { 59 } else { second }, nanos(fraction)?)
 }
 
