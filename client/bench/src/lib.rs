@@ -1,4 +1,4 @@
-//! What the benchmarks share: a load generator, the resource usage of a process, and plots.
+//! The code that the benchmarks share: a load generator, the resource usage of a process, and plots.
 
 pub mod load;
 pub mod plot;

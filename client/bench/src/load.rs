@@ -12,46 +12,46 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The longest latency that is told apart, in microseconds.
+/// The largest latency that the histogram records, in microseconds.
 const MAX_LATENCY_US: u64 = 600_000_000;
-/// How finely requests that were never sent are told apart.
+/// The resolution of the latencies of requests that were never sent.
 const LATENCY_STEP: Duration = Duration::from_millis(1);
-/// What refuses must not be flooded with what it refuses.
+/// A client's pause after a failed request, so that a failing server is not flooded.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(40);
-/// How finely the course of a run is kept.
+/// The width of one time slot in a run's throughput series.
 pub const SLOT: Duration = Duration::from_millis(100);
 
-/// How many clients ask, for how long and how often.
+/// The shape of a load: the number of clients, the duration and the rate.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
     pub clients: u32,
-    /// What one request counts for: the events of a batch.
+    /// How many units one request counts for, such as the events of a batch.
     pub weight: u32,
     pub duration: Duration,
-    /// Weight per second over all clients; none for as much as possible.
+    /// The target rate in weight per second over all clients, or `None` for as fast as possible.
     pub rate: Option<f64>,
 }
 
-/// What became of a request that did not fail.
+/// The outcome of a request that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answered {
     Done,
-    /// There was too much to do. The same request is made again after this time, and its latency counts from then on.
+    /// The server was overloaded. The request is retried after this delay, and its latency is measured from the retry.
     Refused(Duration),
 }
 
-/// What is going on, for a progress bar, and a way to end it early.
+/// The live counters of a run, for a progress bar, and a way to stop the run early.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub done: AtomicU64,
     pub failed: AtomicU64,
-    /// Refused for now, each time that it was.
+    /// The number of refusals for overload. A request that is refused twice counts twice.
     pub refused: AtomicU64,
     stopped: watch::Sender<Option<Instant>>,
 }
 
 impl Progress {
-    /// Ends the load now: what was sent is still waited for, and counted as what came late.
+    /// Stops the load now. Requests in flight are still awaited, and count as late.
     pub fn stop(&self) {
         self.stopped.send_if_modified(|stopped| stopped.replace(stopped.unwrap_or_else(Instant::now)).is_none());
     }
@@ -60,16 +60,16 @@ impl Progress {
 #[derive(Debug, Clone)]
 pub struct Measured {
     pub seconds: f64,
-    /// From when a request was due, or sent, to its answer; each counted with its weight.
+    /// The latency of each request from when it was due or sent, counted with its weight.
     pub latencies: Histogram<u64>,
     pub done: u64,
     pub failed: u64,
-    /// Done before the time was over.
+    /// The weight of the requests that completed before the run ended.
     pub in_time: u64,
-    /// Due in this time, and never sent: every client still waited for an answer. Their latencies are how long they had
-    /// waited, so the truth is worse.
+    /// The requests that were due but never sent, because every client was waiting for a response. Their latency is
+    /// recorded as the time they had waited, which is a lower bound.
     pub unsent: u64,
-    /// What was done in each [`SLOT`] since the start.
+    /// The weight completed in each [`SLOT`] since the start.
     pub course: Vec<u64>,
     pub last_error: Option<String>,
 }
@@ -93,7 +93,7 @@ impl Measured {
     }
 
     fn add(&mut self, other: Self) {
-        // Both have the same bounds, so adding cannot fail.
+        // Both histograms have the same bounds, so adding cannot fail.
         let _ = self.latencies.add(other.latencies);
         (self.done, self.failed) = (self.done + other.done, self.failed + other.failed);
         self.in_time += other.in_time;
@@ -109,7 +109,7 @@ impl Measured {
         let step = every.max(LATENCY_STEP);
         let (mut waited, mut counted) = (rest, 0);
         while !waited.is_zero() {
-            // Those that were due between now and the next step waited so long.
+            // The requests that were due within this step are all recorded with the latency `waited`.
             let upto = due(rest - waited.saturating_sub(step));
             let count = u64::try_from(upto - counted).unwrap_or(u64::MAX).saturating_mul(weight);
             self.latencies.saturating_record_n((waited.as_micros() as u64).clamp(1, MAX_LATENCY_US), count);
@@ -129,7 +129,7 @@ impl Measured {
     }
 }
 
-/// Runs the load. `request` is asked for the answer to request `round` of client `client`.
+/// Runs the load. `request(client, round)` sends the request with that number for that client.
 pub async fn run<F, Asked>(load: Load, progress: &Arc<Progress>, request: F) -> Measured
 where
     F: Fn(u32, u32) -> Asked + Clone + Send + 'static,
@@ -142,7 +142,7 @@ where
     run_refusable(load, progress, request).await
 }
 
-/// The same for requests that may be refused for now, and then come again when they are told to.
+/// Like `run`, for requests that may be refused for overload and are then retried after the given delay.
 pub async fn run_refusable<F, Asked>(load: Load, progress: &Arc<Progress>, request: F) -> Measured
 where
     F: Fn(u32, u32) -> Asked + Clone + Send + 'static,
@@ -213,7 +213,7 @@ where
             }
         };
         match answered {
-            // It would come again after the end.
+            // The retry of a refused request would come after the end of the run.
             None => break,
             Some(Ok(())) => {
                 let latency_us = (due.elapsed().as_micros() as u64).clamp(1, MAX_LATENCY_US);

@@ -6,19 +6,19 @@ const LEFT: f64 = 70.0;
 const RIGHT: f64 = 40.0;
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 60.0;
-/// Told apart also by who sees no red and green.
+/// A palette that readers with red-green colour blindness can tell apart.
 const COLOURS: [&str; 4] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7"];
 
-/// How an axis is divided.
+/// The scale of an axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Axis {
-    /// Into decades.
+    /// A logarithmic scale, divided into decades.
     Logarithmic,
-    /// From zero.
+    /// A linear scale that starts at zero.
     Linear,
 }
 
-/// An axis over some values: its ends (exponents, if it is logarithmic), and the values that are named.
+/// The range of an axis (as exponents, if it is logarithmic), and the values of its labelled ticks.
 struct Scale {
     axis: Axis,
     low: f64,
@@ -46,14 +46,14 @@ impl Scale {
         }
     }
 
-    /// Where a value stands between the ends.
+    /// Returns a value's position on the axis, from 0 to 1.
     fn share(&self, value: f64) -> f64 {
         let value = if self.axis == Axis::Logarithmic { value.log10() } else { value };
         (value - self.low) / (self.high - self.low)
     }
 }
 
-/// Named lines over two named axes. Texts go into the SVG as they are.
+/// Draws a line chart as SVG. Titles and labels are not escaped.
 pub fn draw(title: &str, x: (&str, Axis), y: (&str, Axis), lines: &[(String, Vec<(f64, f64)>)]) -> String {
     let all: Vec<(f64, f64)> = lines.iter().flat_map(|(_, points)| points).copied().collect();
     let xs = Scale::over(x.1, all.iter().map(|point| point.0));

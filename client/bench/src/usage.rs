@@ -9,14 +9,14 @@ use std::path::Path;
 pub struct Usage {
     pub cpu_ms: u64,
     pub rss_bytes: u64,
-    /// The most that it ever was.
+    /// The peak resident memory since the process started.
     pub peak_rss_bytes: u64,
-    /// What it had written to its disks, less what it took back.
+    /// The bytes that the process has written to disk, minus cancelled writes.
     pub written_bytes: u64,
 }
 
 impl Usage {
-    /// `None` if there is no such process here, or this is not Linux.
+    /// Reads a process's usage. Returns `None` if there is no such process, or this is not Linux.
     pub fn of(pid: u32) -> Option<Self> {
         let proc = Path::new("/proc").join(pid.to_string());
         let read = |name: &str| std::fs::read_to_string(proc.join(name)).ok();
@@ -33,9 +33,9 @@ fn field(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// User and system time, in the 10 ms that Linux counts in for user space.
+/// Returns user plus system time in milliseconds. Linux reports both in ticks of 10 ms.
 fn cpu_ms(stat: &str) -> Option<u64> {
-    // The name in parentheses may hold anything.
+    // The process name in parentheses may contain any character, so parse from the last `)`.
     let rest = stat.get(stat.rfind(')')? + 2..)?;
     let mut fields = rest.split(' ').skip(11);
     let (user, system): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);

@@ -12,13 +12,13 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// How long after the first signal on a request the others are waited for.
+/// How long the auditor waits for the other providers after the first signal on a request.
 pub const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
-/// The most requests that wait for a signal; beyond it the oldest is judged by what it has.
+/// The maximum number of requests that wait for a signal. Beyond it, the oldest is judged by the signals it has.
 pub const MAX_OPEN_REQUESTS: usize = 1024;
 /// The most judged requests that are remembered, so that late and repeated signals make no second finding.
 const MAX_REMEMBERED_REQUESTS: usize = 8192;
-/// The most signals that wait to be checked; then providers wait.
+/// The capacity of the queue of unverified signals. Providers wait while it is full.
 const MAX_QUEUED_SIGNALS: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,14 +26,14 @@ pub struct Finding {
     pub notice: Notice,
     /// Each provider's answer, if it gave one in time.
     pub initiated: [Option<bool>; PROVIDERS],
-    /// Whether a quorum initiated.
+    /// Whether a quorum of providers answered yes.
     pub success: bool,
 }
 
 pub struct Auditor {
     keys: [PublicKey; PROVIDERS],
     quorum: usize,
-    /// The oldest first.
+    /// The requests that still wait for signals, oldest first.
     open: VecDeque<Open>,
     judged: HashSet<[u8; 32]>,
     judged_in_order: VecDeque<[u8; 32]>,
@@ -83,7 +83,7 @@ impl Auditor {
         }
     }
 
-    /// Of each provider the first answer counts.
+    /// Records a signal, and returns a finding if that completes one. Only each provider's first answer counts.
     pub fn hear(&mut self, signal: Signal) -> Option<Finding> {
         let provider = signal.provider.wrapping_sub(1);
         if !self.keys.get(provider).is_some_and(|key| key.has_signed(&signal)) {

@@ -27,9 +27,9 @@ pub const PROVIDER_ADDRESSES: [SocketAddr; PROVIDERS] = [local(9001), local(9002
 
 /// The most requests that are under way at a time.
 const ROUND_REQUESTS: u64 = 16;
-/// How long a part may take to listen.
+/// How long a process may take to start listening.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// How long a round may take: the parts have given up by then.
+/// How long a round may take. The drill's processes have timed out by then.
 const ROUND_LIMIT: Duration = REQUEST_LIMIT.saturating_add(SIGNAL_LIMIT);
 
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum Error {
     Lost(u64),
 }
 
-/// The first line of a part.
+/// The first line that a drill process prints.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Ready {
     pub listening: SocketAddr,
@@ -54,7 +54,7 @@ pub struct Drill {
     report: Report,
     auditor: Process,
     providers: Vec<Process>,
-    /// Those that live. The first one gets the requests.
+    /// The regions that are still running. The first one gets the requests.
     regions: Vec<Region>,
 }
 
@@ -73,7 +73,7 @@ pub struct Process {
 }
 
 impl Drill {
-    /// Starts the parts for a report that is still empty, each after those that it sends to.
+    /// Starts the drill's processes for an empty report. Each starts after the processes that it sends to.
     pub async fn start(tercet: &Path, report: Report, free_ports: bool) -> Result<Self, Error> {
         let Report { plan, liar, .. } = report;
         let start = |name, usual, words| Process::start(tercet, name, if free_ports { local(0) } else { usual }, words);
@@ -123,7 +123,7 @@ impl Drill {
         asked.unwrap_or(Err(Error::Lost(first))).map(Some)
     }
 
-    /// Returns when all parts are gone.
+    /// Kills all processes, and returns the report once they have exited.
     pub async fn stop(mut self) -> Report {
         for process in self.processes() {
             let _ = process.child.kill().await;
@@ -138,14 +138,14 @@ impl Drill {
         let mut findings = vec![None; requests.len()];
         while findings.contains(&None) {
             let finding: Finding = self.auditor.next_line().await?;
-            // Anybody on this machine may try a front meanwhile; that is no part of the counts.
+            // Findings on other requests are ignored, because any local user may send a request to a front.
             if let Some(at) = requests.iter().position(|(_, notice)| *notice == finding.notice) {
                 findings[at] = Some(finding);
             }
         }
         let findings: Vec<Finding> = findings.into_iter().flatten().collect();
         for (index, finding) in (first..).zip(&findings) {
-            // The counts would not be those of the seed.
+            // A missing answer fails the drill, because the counts would no longer follow from the seed.
             if finding.initiated.contains(&None) {
                 return Err(Error::Lost(index));
             }
@@ -172,7 +172,7 @@ impl Process {
     async fn start(tercet: &Path, name: String, address: SocketAddr, words: String) -> Result<Self, Error> {
         let mut child = Command::new(tercet)
             .args(format!("drill {words} --listen {address} --in-drill -o json").split(' '))
-            // The user's environment may name keys.
+            // The environment is cleared, because the user's may name keys.
             .env_clear()
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

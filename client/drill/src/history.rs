@@ -17,13 +17,13 @@ pub fn keep(folder: &Path, drill: &str, id: &str, report: &impl Serialize) -> io
     fs::write(&fresh, serde_json::to_vec_pretty(report)?)?;
     fs::rename(fresh, path)?;
     for old in files(folder, drill)?.iter().skip(MAX_REPORTS) {
-        // Another drill may be doing the same.
+        // A failure is ignored, because a concurrent drill may have removed the file.
         let _ = fs::remove_file(old);
     }
     Ok(())
 }
 
-/// The newest first.
+/// Returns the report files of a drill, newest first.
 pub fn files(folder: &Path, drill: &str) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -19,19 +19,20 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
-/// The longest message between two parts. Payloads are hashed as they arrive, and have no such limit.
+/// The longest message between two of the drill's processes. Payloads are hashed as they arrive, and have no such
+/// limit.
 const MAX_MESSAGE_BYTES: usize = 16 << 10;
-/// The most connections that a part serves at a time; further ones wait.
+/// The maximum number of connections that a process serves at a time. Further ones wait.
 const MAX_CONNECTIONS: usize = 128;
 /// The most messages that a relay queues for one destination. Further ones are dropped.
 const MAX_QUEUED_MESSAGES: usize = 4096;
 /// The most requests that a relay has open to one destination. Two hubs together stay below a provider's [`MAX_CONNECTIONS`].
 const MAX_OPEN_FORWARDS: usize = 32;
-/// How long a part works on a request before it answers all the same.
+/// How long a process works on a request before it sends the 204 anyway.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// How long a connection may be silent.
 const IDLE_LIMIT: Duration = Duration::from_secs(30);
-/// The pause after a connection could not be taken, as when no file descriptor is left.
+/// The pause after a failed `accept`, as when no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Listens at this address or, where it is taken, on a free port beside it.
@@ -66,7 +67,7 @@ where
         });
         tokio::spawn(async move {
             let mut server = http1::Builder::new();
-            // Without a date all answers are the same, byte for byte.
+            // Without a `Date` header, all responses are identical byte for byte.
             server.auto_date_header(false).half_close(true).timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
             let _ = server.serve_connection(TokioIo::new(stream), service).await;
             drop(place);
@@ -74,7 +75,7 @@ where
     }
 }
 
-/// Shows a body piece by piece. `None` if it breaks off.
+/// Passes each chunk of a body to `piece`. Returns `None` if the body is cut off.
 pub(crate) async fn read(mut body: Incoming, mut piece: impl FnMut(&[u8])) -> Option<()> {
     while let Some(frame) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         if let Some(bytes) = frame.ok()?.data_ref() {
@@ -84,7 +85,8 @@ pub(crate) async fn read(mut body: Incoming, mut piece: impl FnMut(&[u8])) -> Op
     Some(())
 }
 
-/// What another part sent. One that is too long is still read to its end, or the sender would miss its 204.
+/// Reads a message from another of the drill's processes. An oversized one is still read to its end, so that the sender
+/// gets its 204.
 pub(crate) async fn message(request: Request<Incoming>) -> Option<String> {
     let (mut bytes, mut fits) = (Vec::new(), true);
     let keep = |piece: &[u8]| {
@@ -113,13 +115,13 @@ impl Forwarder {
         Self(queue)
     }
 
-    /// Never waits. The message is dropped if the queue is full.
+    /// Queues a message without waiting. The message is dropped if the queue is full.
     pub fn forward(&self, message: String) {
         let _ = self.0.try_send(message);
     }
 }
 
-/// The way to the next part.
+/// An HTTP client for the next process in the drill's chain.
 pub(crate) struct Link {
     url: String,
     client: Client<HttpConnector, String>,
@@ -129,7 +131,8 @@ impl Link {
     pub fn to(address: SocketAddr) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
-        // The sender gives a silent connection up first, so that it never writes to one that is being closed.
+        // The sender's idle timeout is shorter than the server's, so it never writes to a connection that is being
+        // closed.
         let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(IDLE_LIMIT / 2).build(connector);
         Self { url: format!("http://{address}/"), client }
     }

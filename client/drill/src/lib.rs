@@ -17,5 +17,5 @@ pub mod provider;
 pub mod relay;
 pub mod report;
 
-/// How many providers there are. People count them from 1.
+/// The number of providers. They are numbered from 1 in the output.
 pub const PROVIDERS: usize = 3;

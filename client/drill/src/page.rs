@@ -3,7 +3,8 @@
 use crate::PROVIDERS;
 use crate::report::{Counts, Report};
 
-/// The picture's measures, in its own units: where the bars begin, how far they reach, and a row with and without its gap.
+/// The chart's dimensions in SVG units: the left edge of the bars, their full width, and a row's height with and
+/// without its gap.
 const LEFT: f64 = 100.0;
 const WIDTH: f64 = 700.0;
 const ROW: f64 = 70.0;

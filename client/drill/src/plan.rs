@@ -9,13 +9,13 @@ use sha2::{Digest, Sha256};
 
 /// The most requests of one drill.
 pub const MAX_REQUESTS: u64 = 100_000_000;
-/// Before the index, in the verification context of the drill's requests.
+/// The prefix that precedes a request's index in its verification context.
 const CONTEXT_PREFIX: &str = "request-";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// At least one. They are counted from 0.
+    /// The number of requests, at least one. They are numbered from 0.
     pub requests: u64,
     /// The first request that goes to region B; `requests` if none does.
     pub failover_at: u64,
@@ -31,7 +31,8 @@ pub struct Liar {
 }
 
 impl Plan {
-    /// It turns in the middle half of the run, so that there is a before and an after to look at.
+    /// Picks the Byzantine provider. It starts lying in the middle half of the run, so the report shows a period before
+    /// and after.
     pub fn liar(&self) -> Liar {
         Liar {
             provider: 1 + below(derive(self.seed, "liar"), PROVIDERS as u64) as usize,
@@ -39,7 +40,7 @@ impl Plan {
         }
     }
 
-    /// A request's payload, and what a front must make of it.
+    /// Returns a request's payload, and the notice that a front must derive from it.
     pub fn request(&self, index: u64) -> (String, Notice) {
         let drawn = derive(self.seed, &format!("request {index}"));
         let payload = hex::encode(drawn);

@@ -10,16 +10,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// Scores are below this.
+/// The exclusive upper bound of a score.
 const SCORES: u64 = 100;
-/// The least score at which a provider initiates. In any other domain it never does.
+/// The minimum score at which a provider answers yes, by domain. In any other domain it always answers no.
 pub const THRESHOLDS: [(&str, u64); 3] = [("payments", 40), ("identity", 30), ("storage", 20)];
 
 pub struct Provider {
     number: usize,
     scoring: [u8; 32],
     signing: SigningKey,
-    /// It lies from the request with this index on. The index is read from the context: the order of arrival is luck.
+    /// The index of the first request on which this provider lies. The index is read from the request's context,
+    /// because the order of arrival is not deterministic.
     flips_from: Option<u64>,
 }
 
@@ -33,7 +34,7 @@ pub struct Signal {
     signature: [u8; 64],
 }
 
-/// What the auditor knows of a provider; written in hex.
+/// A provider's public key, with which the auditor verifies its signals. It is written in hex.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey(VerifyingKey);
 
@@ -47,7 +48,7 @@ impl Provider {
         PublicKey(self.signing.verifying_key())
     }
 
-    /// Never ends.
+    /// Answers each notice with a signal to the auditor. It never returns.
     pub async fn serve(self, listener: TcpListener, auditor: SocketAddr) {
         http::serve(listener, Arc::new((self, Link::to(auditor))), |state, request| async move {
             let (provider, auditor) = &*state;

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 pub(crate) const CONTEXT_HEADER: &str = "x-verification-context";
 pub(crate) const DOMAIN_HEADER: &str = "x-domain";
 
-/// All that is known of a request behind the front.
+/// The description of a request that a front forwards in place of its payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     /// The SHA-256 of the payload.
@@ -28,7 +28,7 @@ impl Notice {
         serde_json::to_string(self).expect("texts are JSON")
     }
 
-    /// Names the request: all three fields, however their JSON was spelled.
+    /// Returns the request's id: a hash of all three fields that does not depend on their JSON spelling.
     pub(crate) fn digest(&self) -> [u8; 32] {
         Sha256::digest(self.json()).into()
     }
@@ -55,7 +55,7 @@ pub async fn hub(listener: TcpListener, providers: Vec<SocketAddr>) {
     .await;
 }
 
-/// `None` for what cannot be passed on untouched: half a payload, or a header that is not UTF-8.
+/// Builds the notice for a request. Returns `None` if its payload is cut off, or a header is not UTF-8.
 async fn notice(request: Request<Incoming>) -> Option<Notice> {
     let (head, body) = request.into_parts();
     let mut hash = Sha256::new();

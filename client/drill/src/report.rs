@@ -17,15 +17,15 @@ pub struct Report {
     pub plan: Plan,
     pub liar: Liar,
     pub counts: Counts,
-    /// Answers of the liar that were not its honest ones.
+    /// The number of answers that the Byzantine provider flipped.
     pub lies: u64,
     /// Requests on which the two honest providers agreed.
     pub agreed: u64,
-    /// Those of them whose result was the opposite.
+    /// The requests whose result contradicted the two honest providers although they agreed.
     pub overturned: u64,
-    /// While requests were under way: without starting processes, and without waiting for a federation.
+    /// The time during which requests were in flight. It excludes starting processes and waiting for a federation.
     pub total_ms: f64,
-    /// From sending a request to its 204.
+    /// The mean time from sending a request to receiving its 204.
     pub mean_ms: f64,
     /// The source of the events, if the findings were recorded.
     pub recorded_as: Option<String>,
@@ -41,7 +41,7 @@ pub struct Counts {
     pub failures: u64,
 }
 
-/// The last word of a drill.
+/// Whether a drill passed, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     pub passed: bool,
