@@ -54,7 +54,7 @@ impl Made {
         let field = |name: &str| step.after.as_ref().and_then(|spec| spec.get(name)).cloned().unwrap_or_default();
         let keys = || serde_json::from_value(field("keys")).map_err(|error| Failure::usage(error.to_string()));
         if !step.makes.contains(&"secret") {
-            // The object has keys, but none of them is here, so a new key is added to them.
+            // The tenant already has its secret, so only a local signing key is added to its keys.
             let mut keys = keys()?;
             self.files.extend((!key.exists()).then(|| key.clone()));
             add_key(&mut keys, read_or_make_key(&key)?.public());

@@ -96,7 +96,7 @@ pub(super) fn anchors(seen: &Observed) -> Vec<Finding> {
 
 pub(super) fn alerts(seen: &Observed) -> Vec<Finding> {
     let mut check = Check::new("alerts");
-    // Skip alerts about nodes and clouds that the check of the nodes has already reported.
+    // Skip the alerts that other checks have already reported, such as those about unreachable nodes and clouds.
     let mut told: Vec<String> = seen.nodes().filter(|node| !node.reachable).map(|node| node.id.to_string()).collect();
     told.extend(seen.status.clouds.iter().filter(|cloud| !cloud.ready).map(|cloud| cloud.cloud.to_string()));
     let is_told = |alert: &Alert| {

@@ -51,7 +51,7 @@ pub async fn run(globals: &Globals, command: &Auditor) -> Result<(), Failure> {
     let (mut auditor, mut counts) = (auditor::Auditor::new(keys, command.quorum), Counts::default());
     loop {
         tokio::select! {
-            // A signal closes the channel, so the answers that have already arrived are still judged.
+            // SIGINT or SIGTERM closes the channel, so the answers that have already arrived are still judged.
             _ = interrupt.recv() => signals.close(),
             _ = terminate.recv() => signals.close(),
             finding = auditor.next(&mut signals) => {

@@ -69,8 +69,8 @@ pub fn read(paths: &[PathBuf], month: Option<Month>) -> Result<(Objects, Books),
     Ok((objects, builder.books))
 }
 
-/// Whether an object's kind affects billing. Other kinds are skipped, because they may lack keys that `tercet apply`
-/// would generate.
+/// Whether an object's kind affects billing. Only those kinds are validated, because others may lack keys that `tercet
+/// apply` would generate.
 fn is_billed(entry: &Entry) -> bool {
     ["billing", "price", "customer", "scenario"].contains(&entry.id.kind.as_str())
 }

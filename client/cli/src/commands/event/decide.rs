@@ -74,7 +74,8 @@ pub async fn run(globals: &Globals, command: Decide) -> Result<(), Failure> {
     Err(Failure::new(TIMED_OUT, why))
 }
 
-/// Checks that the content that a decision names exists, because a decision cannot be undone.
+/// Checks that the event is disputed, has no other decision, and has the named content, because a decision cannot be
+/// undone.
 fn check(
     globals: &Globals,
     tenant: &TenantArgs,

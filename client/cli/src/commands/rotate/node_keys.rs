@@ -128,7 +128,8 @@ async fn expect_running(client: &Client, rotation: &Rotation) -> Result<(), Fail
 async fn prepare(client: &Client, genesis: &Genesis, rotation: &mut Rotation) -> Result<SignerSet, Failure> {
     let Rotation { cloud, epoch, serial, nodes, .. } = &*rotation;
     let answer = client.prepare_signers(&Route::Only(cloud.clone()), Some(nodes)).await?;
-    // Rebuild the set from the plan and compare, so that a node cannot make the root key sign anything else.
+    // Rebuild the signer set (PROTOCOL.md, section 3) from the plan and compare. Otherwise a node could make the root
+    // key sign a set with other nodes, or for another epoch.
     let set = SignerSet::unsigned(cloud.clone(), *epoch, *serial, answer.keys.clone());
     if set != answer || !set.nodes().eq(nodes) {
         return Err(Failure::new(

@@ -69,7 +69,8 @@ enum Match {
 #[derive(Default)]
 pub(super) struct Survey {
     days: BTreeMap<String, (Day, Day)>,
-    /// Three hashes for each row: of its customer and type with its minute, of those with its ID, and of its key.
+    /// Hashes that select the counted events worth comparing: each row's customer and type with its minute or day, the
+    /// same with its ID, and its key.
     marks: HashSet<u64>,
     /// The finest precision of the file's times, as an index of [`PRECISIONS`].
     precision: Option<usize>,
