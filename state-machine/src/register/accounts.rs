@@ -17,7 +17,8 @@ pub const MAX_CREDENTIALS: usize = 64;
 pub const MAX_RIGHTS: usize = 1_000;
 /// The maximum number of cluster administrators.
 pub const MAX_ADMINISTRATORS: usize = 64;
-/// The name prefix of an entry in [`Account::tokens`] that holds a token's public key. The token's hash follows.
+/// The name prefix of an entry in [`Account::tokens`] that holds the public key of a token (newer tokens are signing
+/// keys). The rest of the name is the token's hash.
 pub const KEY_OF: &str = "key-of-";
 /// The wildcard that grants a right in all tenants.
 pub const ALL_TENANTS: &str = "*";
@@ -30,7 +31,7 @@ pub const CLUSTER: &str = "cluster";
 
 /// The current accounts, by name.
 const ACCOUNTS: Table<Account> = Table::new(b'u');
-/// The current or last owner of each public key and token hash. A credential is valid only while that account lists it.
+/// The current or last owner of each public key and token hash. A credential is valid only while its owner lists it.
 pub(super) const CREDENTIALS: Table<AccountId> = Table::new(b'y');
 const ADMINISTRATORS_ROW: Table<Administrators> = Table::new(b'm');
 
@@ -47,21 +48,21 @@ name_id!(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Right {
-    /// May read the tenant's data.
+    /// The account may read the tenant's data.
     Viewer,
-    /// May also submit, confirm and reject events, and move roles.
+    /// The account may also submit, confirm and reject events, and change which candidate holds a role.
     Operator,
-    /// May also change the tenant's objects.
+    /// The account may also change the tenant's objects.
     TenantAdmin,
 }
 
-/// A bearer token, by its hash.
+/// A bearer token as an account stores it: only its hash and its expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Token {
     /// SHA-256 of the token.
     pub hash: Hash,
-    /// Unix time in milliseconds; 0 for a token that stays valid until it is revoked.
+    /// The token's expiry, as Unix time in milliseconds; 0 if the token stays valid until it is revoked.
     #[serde(default)]
     pub expires: WallMillis,
 }
@@ -73,9 +74,9 @@ pub struct Account {
     pub keys: BTreeSet<PublicKey>,
     /// The account's rights, by tenant name or [`ALL_TENANTS`].
     pub rights: BTreeMap<String, Right>,
-    /// The account's tokens, by name. A token that can be bound has a second entry, named [`KEY_OF`] plus its hash,
-    /// whose `hash` is its public key; a new field would make older programs refuse the account. That entry counts only
-    /// while the token exists.
+    /// The account's tokens, by name. A token that is a signing key has a second entry, named [`KEY_OF`] plus the
+    /// token's hash, whose `hash` field holds the public key. That entry counts only while the token exists. A separate
+    /// field would make older programs refuse the account.
     pub tokens: BTreeMap<String, Token>,
 }
 
@@ -93,7 +94,7 @@ pub struct Administrators {
     named: BTreeSet<AccountId>,
     /// The height of the link that last set the administrators. New ones take effect once that link is sealed.
     pub(super) height: u64,
-    /// The administrators that were in effect before that link.
+    /// The administrators that were in effect before the link that last set the list.
     before: BTreeSet<AccountId>,
 }
 
@@ -113,17 +114,18 @@ impl Account {
         self.rights.get(tenant.as_str()).max(self.rights.get(ALL_TENANTS)).copied()
     }
 
-    /// The tokens by name, without the entries of their public keys.
+    /// The account's tokens by name, without the extra entries of `tokens` that store tokens' public keys.
     pub fn named_tokens(&self) -> impl Iterator<Item = (&String, &Token)> {
         self.tokens.iter().filter(|(name, _)| token_of_key_entry(name).is_none())
     }
 
-    /// Whether the account has the public key of this token, so that it accepts bound values.
+    /// Whether the account stores this token's public key. Only then can a cloud verify the token's bound values, which
+    /// are signatures by the token.
     pub fn has_key_of(&self, token: &Token) -> bool {
         self.tokens.contains_key(&key_entry(&token.hash))
     }
 
-    /// The hash of the token that has this public key.
+    /// The hash of the account's token that signs its bound values with this key.
     pub fn token_with_key(&self, key: &[u8; 32]) -> Option<Hash> {
         let mut hashes = self
             .tokens
@@ -142,7 +144,8 @@ impl Account {
         }
     }
 
-    /// Removes a token, and all public keys that have no token. Returns whether the token existed.
+    /// Removes a token, and every entry that stores the public key of a token that is gone. Returns whether the token
+    /// existed.
     pub fn remove_token(&mut self, name: &str) -> bool {
         let existed = self.tokens.remove(name).is_some();
         let left: BTreeSet<Hash> = self.named_tokens().map(|(_, token)| token.hash).collect();
@@ -162,7 +165,8 @@ impl Account {
         }
         let tenants = self.rights.keys().filter(|tenant| *tenant != ALL_TENANTS);
         let objects = tenants.map(|tenant| ObjectId::new("tenant", tenant)).collect();
-        // Older programs count the entries of public keys as tokens.
+        // Older programs count the entries that store tokens' public keys against the token limit, so an account with
+        // more entries than that needs newer register rules.
         let since = if self.tokens.len() > MAX_CREDENTIALS { tokens::SINCE } else { 0 };
         Ok(Needs { objects, since, ..Needs::default() })
     }
@@ -172,7 +176,8 @@ fn key_entry(token: &Hash) -> String {
     format!("{KEY_OF}{token}")
 }
 
-/// The hash of the token whose public key is in the entry of this name; `None` if the entry is a token.
+/// Parses the name of an entry of `Account::tokens`. Returns the token's hash if the entry stores a token's public key,
+/// and `None` if the entry is itself a token.
 pub fn token_of_key_entry(name: &str) -> Option<Hash> {
     name.strip_prefix(KEY_OF)?.parse().ok()
 }
@@ -195,7 +200,8 @@ pub(super) fn remove(records: &mut dyn RecordsMut, id: &AccountId) {
     ACCOUNTS.remove(records, id.as_str().as_bytes());
 }
 
-/// Stores the administrators that the link at `height` names. `sealed` is that link's sealed height.
+/// Stores the administrators that the link at `height` names. `sealed` is the height up to which that link declares the
+/// register sealed.
 pub(super) fn name(records: &mut dyn RecordsMut, named: Named, height: u64, sealed: u64) -> Result<(), Broken> {
     let before = administrators(records)?.at(sealed);
     ADMINISTRATORS_ROW.put(records, &[], &Administrators { named: named.accounts, height, before });
@@ -221,12 +227,12 @@ pub fn by_token(records: &dyn Records, hash: &Hash) -> Result<Option<(AccountId,
     Ok(owner(records, &hash.0)?.filter(|(_, account)| has(account)))
 }
 
-/// The hash of the token that has this public key, and its account.
+/// Finds the token that signs its bound values with this key. Returns the token's hash and its account.
 pub fn by_token_key(records: &dyn Records, key: &[u8; 32]) -> Result<Option<(Hash, AccountId, Account)>, Broken> {
     Ok(owner(records, key)?.and_then(|(id, account)| Some((account.token_with_key(key)?, id, account))))
 }
 
-/// Whether a key belongs or once belonged to an account. Changes that it signed before its removal may still be in
+/// Whether a key belongs or once belonged to an account. Changes that the key signed before its removal may still be in
 /// transit.
 pub fn is_known_key(records: &dyn Records, key: &PublicKey) -> Result<bool, Broken> {
     Ok(CREDENTIALS.get(records, &key.to_bytes())?.is_some())

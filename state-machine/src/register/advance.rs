@@ -15,12 +15,13 @@ use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 use std::sync::Arc;
 
-/// One command starts no further link after it has executed this many changes. Later commands execute the rest.
+/// The number of changes after which one command starts executing no further link. Later commands execute the rest.
 const PAGE: usize = 4_096;
 /// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
 const MAX_RECENT: usize = 64;
 
-/// Wraps the records and saves the previous value of each row that is written, so that a link can be rolled back.
+/// Wraps the key-value store and saves the previous value of each row that is written, so that a link can be rolled
+/// back.
 struct Journal<'a> {
     records: &'a mut dyn RecordsMut,
     before: Vec<Row>,
@@ -48,8 +49,8 @@ impl RecordsMut for Journal<'_> {
 }
 
 impl Register {
-    /// Executes the links that have come into force (ordering.md, rule 3). Returns whether the head or the sealed
-    /// height moved, which may allow more votes.
+    /// Executes the links that have come into force (ordering.md, rule 3). Returns whether the last executed link or
+    /// the sealed height changed, which may allow more votes.
     pub(super) fn execute_in_force(
         &mut self,
         tx: &mut Tx<'_>,
@@ -76,8 +77,8 @@ impl Register {
         Ok(before != (self.head(), self.sealed))
     }
 
-    /// Makes `best` the head: rolls back the executed links that are not its ancestors, then executes the links up to
-    /// it.
+    /// Makes `best` the last executed link: rolls back the executed links that are not its ancestors, then executes the
+    /// links up to it.
     fn go_to(
         &mut self,
         tx: &mut Tx<'_>,
@@ -86,7 +87,7 @@ impl Register {
         facts: &mut dyn Facts<Fact>,
         changed: &mut Changed,
     ) -> Result<(), Broken> {
-        // Walk back from `best` and from the current head to their common ancestor.
+        // Walk back from `best` and from the last executed link to their common ancestor.
         let (mut ahead, mut back, mut at, mut mine) = (Vec::new(), 0, best, self.head().place);
         let height = |place: Place| -> Result<u64, Broken> {
             Ok(LINKS.get(tx.records, &key_of_link(&place))?.map_or(0, |written| written.link.height))
@@ -107,7 +108,7 @@ impl Register {
         if back > 0 {
             let kept = self.head().results.height.saturating_sub(back);
             // A sealed link is never rolled back (ordering.md, "Byzantine and renewed clouds"), and its undo record is
-            // gone. This case arises only after two clouds lost their state, and execution then stops.
+            // gone. A fork below a sealed link arises only after two clouds lost their state, and execution then stops.
             if kept < self.sealed {
                 self.index.stopped = Some(format!(
                     "the other clouds continue from link {kept}, but every cloud had seen link {}",
@@ -136,8 +137,8 @@ impl Register {
         Ok(())
     }
 
-    /// Whether this cloud can execute a link now. It stops at an unknown rules version or a differing result hash
-    /// (ordering.md, "Safety argument"), because its objects would otherwise diverge from the other clouds'.
+    /// Whether this cloud can execute a link now. The cloud stops at an unknown rules version or a differing result
+    /// hash (ordering.md, "Safety argument"), because its objects would otherwise diverge from the other clouds'.
     fn may_execute(&mut self, tx: &Tx<'_>, kinds: &dyn Kinds, link: &Link) -> Result<bool, Broken> {
         self.index.stopped = match self.agrees(link) {
             _ if link.rules > RULES => {

@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The delay before voting for a link that omits an old change, and the age from which a change counts as old.
+/// The delay before voting for a link that omits a long-waiting change. A change counts as long-waiting after the same
+/// time.
 const VOTE_DELAY_MS: u64 = 2_000;
 
 /// The number of executed links whose votes are still tracked, so that they can become sealed.
@@ -34,7 +35,7 @@ const REGISTER_ROW: Table<Register> = Table::new(b'g');
 
 impl Record for Register {}
 
-/// One cloud's in-memory state of the register. Objects, links and outcomes are in the records.
+/// One cloud's in-memory state of the register. Objects, links and outcomes are in the key-value store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Register {
     /// The most recently executed links, oldest first. The last one is the head.
@@ -43,9 +44,9 @@ pub struct Register {
     pub(super) sealed: u64,
     /// The changes and FINAL motions that have not been executed yet, by id.
     pub(super) waiting: BTreeMap<Hash, Waiting>,
-    /// The logged time at which the latest link arrived.
+    /// The time, by the Raft log's clock, at which the latest link arrived.
     pub(super) moved: Millis,
-    /// The logged time at which the register must run again, even if no message arrives.
+    /// The time, by the Raft log's clock, at which the register must run again, even if no message arrives.
     pub(super) due: Option<Millis>,
     around: Around,
     #[serde(skip)]
@@ -67,8 +68,9 @@ pub(super) struct Waiting {
     pub secrets: Vec<Hash>,
 }
 
-/// The ledger state that affects voting, as last seen; a difference wakes the register. It is stored, because a
-/// restarted replica must wake at the same entries as the others.
+/// This cloud's right to vote, and the counts of convictions and cloud renewals, as the register last saw them. A
+/// difference makes the register run. The values are stored, because a restarted replica must run it at the same Raft
+/// entries as the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Around {
     may_vote: bool,
@@ -76,20 +78,23 @@ struct Around {
     floor: u64,
 }
 
-/// State that is not stored, and is rebuilt from the records after a start. It is empty until the first link arrives.
+/// The register's in-memory index of links. It is not stored, but rebuilt from the stored rows after a start, and is
+/// empty until the first link arrives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Index {
     /// Maps the event tags of upcoming link numbers to those numbers. A vote names only a tag, and may arrive before
     /// its link.
     pub tags: Arc<ByTag<u64>>,
-    /// The link numbers for which a vote or a content has arrived, with their tags.
+    /// The link numbers for which a vote or a link's body has arrived, with their event tags.
     pub heard: BTreeMap<u64, Tag>,
     pub parents: BTreeMap<Place, Place>,
-    /// For each renewal count (the upper 32 bits of a link number), the highest number whose tag is in `tags`.
+    /// For each range of link numbers, the highest number whose event tag is in `tags`. The key is the count of cloud
+    /// renewals, which forms the upper 32 bits of a link number.
     listening: BTreeMap<u64, u64>,
-    /// Whether the current command may allow the register to write, vote or execute.
+    /// Whether the current command may allow the register to write a link, vote on one or execute one.
     pub has_work: bool,
-    /// Whether the current command raised the rules version, so that waiting changes may name more secrets.
+    /// Whether the current command raised the rules version, so that more object kinds can be parsed and the secrets
+    /// that waiting changes name must be listed again.
     pub knows_more_kinds: bool,
     /// Whether links in force remain to be executed by a later command.
     pub is_behind: bool,
@@ -135,7 +140,8 @@ impl Register {
         self.recent.back().copied().unwrap_or_default()
     }
 
-    /// The lowest link number whose votes are still tracked. It lies below the head, because other clouds may lag.
+    /// The lowest link number whose votes are still tracked. It lies below the last executed link, because other clouds
+    /// may lag.
     pub(super) fn first(&self) -> u64 {
         let at = self.recent.len().saturating_sub(MAX_WATCHED);
         self.recent.get(at).map_or(0, |head| head.place.number)
@@ -160,7 +166,8 @@ impl Register {
         self.waiting.contains_key(change)
     }
 
-    /// The logged time at which the node should propose the next [`Command::Go`](super::Command::Go).
+    /// The time, by the Raft log's clock, at which the node should propose the next
+    /// [`Command::Go`](super::Command::Go).
     pub fn due(&self) -> Option<Millis> {
         self.due
     }
@@ -182,7 +189,8 @@ impl Register {
         Ok(())
     }
 
-    /// Wakes the register if its timer is due, or if the right to vote, the convictions or the renewal count changed.
+    /// Marks the register as having work if its timer is due, or if this cloud's right to vote, the convictions or the
+    /// count of cloud renewals changed.
     pub(super) fn wake_if_due(&mut self, tx: &Tx<'_>) {
         if self.is_unused() {
             return;
@@ -198,7 +206,7 @@ impl Register {
     }
 
     /// Records the changes, links and motions that the command accepted, and wakes the register if votes on a link
-    /// changed. `read` is the cursor into `tx.facts`.
+    /// changed. `read` counts the entries of `tx.facts` that were already scanned.
     pub(super) fn notice(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds, read: &mut usize) -> Result<(), Broken> {
         while let Some(fact) = tx.facts.get(*read) {
             *read += 1;
@@ -211,8 +219,8 @@ impl Register {
                 (LINKS, MOTIONS) => {
                     let Ok(id) = key.id().parse() else { continue };
                     motion::hear(tx, id, content_hash)?;
-                    // The motion may be FINAL already, and a link may be waiting for it: both can arrive before its
-                    // body.
+                    // The motion may be FINAL already, and a link may be waiting for it: the votes and the link can
+                    // arrive before the motion's body.
                     self.take_motion(tx, id)?;
                     self.index.has_work = true;
                 }
@@ -261,7 +269,8 @@ impl Register {
     }
 
     /// Computes the tags of the next `MAX_JUMP` link numbers, and records which of them have votes or contents. Each
-    /// renewal starts a new range of numbers, and a recovering cloud receives links of several ranges at once.
+    /// renewal of a cloud starts a new range of numbers, and a recovering cloud receives links of several ranges at
+    /// once.
     fn listen(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
         let (links, first) = (own(LINKS), self.first());
         if self.index.listening.is_empty() {
@@ -336,7 +345,7 @@ impl Register {
         events::write(tx, &content, at)
     }
 
-    /// Votes for the lowest link that is valid and not delayed. Returns whether it voted.
+    /// Votes for the lowest-numbered valid link whose vote is not being delayed. Returns whether this cloud voted.
     pub(super) fn vote(&mut self, tx: &mut Tx<'_>, kinds: &dyn Kinds) -> Result<bool, Broken> {
         for (place, written) in self.votable(tx)? {
             if self.fits(tx, kinds, &place, &written)? && self.waits_until(tx, &written)?.is_none() {
@@ -374,8 +383,8 @@ impl Register {
         let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
         let is_next = has_rules && link.height == height + 1 && link.time >= time;
         let floor = tx.ledger.cloud().renewals_floor();
-        // A larger jump could hide a vote beyond the numbers that other clouds watch (ordering.md, "Byzantine and
-        // renewed clouds").
+        // A link number more than `MAX_JUMP` above its parent's could hide a vote beyond the numbers that other clouds
+        // watch (ordering.md, "Byzantine and renewed clouds").
         let is_near = place.number <= link.parent.number.max(floor) + MAX_JUMP;
         Ok(is_next
             && is_near
@@ -384,8 +393,8 @@ impl Register {
             && self.is_whole(tx, kinds, link, false)?)
     }
 
-    /// Whether the result hash in a link matches this cloud's. Returns `None` if this cloud has not executed that
-    /// height yet, and `true` if the height is too old to compare.
+    /// Whether the hash of execution results in a link matches this cloud's hash at the same height. Returns `None` if
+    /// this cloud has not executed that height yet, and `true` if the height is too old to compare.
     pub(super) fn agrees(&self, link: &Link) -> Option<bool> {
         if link.results.height > self.head().results.height {
             return None;
@@ -420,7 +429,7 @@ impl Register {
                 return Ok(false);
             }
             // The change may name fewer secrets under the link's older rules version. Older programs wait only for
-            // those, so this one must not wait for more.
+            // those secrets, so this program must not wait for more.
             if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
             {
@@ -446,7 +455,7 @@ impl Register {
         Ok(self.listable(tx)?.into_iter().any(is_left_out).then_some(until))
     }
 
-    /// The earliest time at which a delayed vote is due.
+    /// The earliest time at which this cloud casts a vote that it delays because the link omits a long-waiting change.
     pub(super) fn held_back(&self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
         let mut until = None;
         for (_, written) in self.votable(tx)? {

@@ -32,7 +32,7 @@ pub struct Change {
     pub why: String,
 }
 
-/// Puts an object, or deletes it if there is no `spec`.
+/// One step of a change: it creates or updates an object, or deletes the object if there is no `spec`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Operation {
@@ -59,7 +59,7 @@ impl Operation {
 }
 
 impl Change {
-    /// The event to sign and submit.
+    /// The event that carries this change, ready to be signed and submitted.
     pub fn content(&self) -> Content {
         own(CHANGES, serde_json::to_vec(self).expect("changes are plain JSON"))
     }

@@ -13,7 +13,7 @@ use crate::base::rejection::{Answer, Code};
 use crate::base::signature::PublicKey;
 use std::collections::BTreeMap;
 
-/// A public key, or the hash of a token. Both share one index.
+/// A public key, or the hash of a token. One table maps both to the account that owns them.
 type Bytes = [u8; 32];
 
 /// The credentials that a change adds, with their new owners.
@@ -67,15 +67,16 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], author: &A
     Ok(Claims(claims))
 }
 
-/// Makes an account the owner of every credential that it lists, as rules versions before 5 require.
+/// Makes an account the owner of every key and token in its spec, as rules versions before 5 require.
 pub(super) fn claim_all(records: &mut dyn RecordsMut, id: &AccountId, account: &Account) {
     for credential in listed(account) {
         CREDENTIALS.put(records, &credential, id);
     }
 }
 
-/// Runs once, before the first link of rules 5: gives each listed credential to one account that lists it. Among several accounts the
-/// first to list it wins, except that a key assigned by an administrator beats one that an account added to itself.
+/// Runs once, before the first link of rules version 5: makes one account the owner of each key and token that accounts
+/// list. Among several accounts the first to list it wins, except that a key assigned by an administrator beats one
+/// that an account added to itself.
 pub(super) fn assign_owners(records: &mut dyn RecordsMut) -> Result<(), Broken> {
     let mut holders: BTreeMap<Bytes, (bool, Vec<AccountId>)> = BTreeMap::new();
     for (id, object) in objects(records, Some(ACCOUNT), None, usize::MAX)? {
@@ -103,7 +104,8 @@ pub(super) fn assign_owners(records: &mut dyn RecordsMut) -> Result<(), Broken> 
     Ok(())
 }
 
-/// Whether the account itself first added a credential, and at which height.
+/// Finds the first version of an account that lists a key or token. Returns whether the account wrote that version
+/// itself, and the height of its link.
 fn listed_since(records: &dyn Records, name: &AccountId, credential: &Bytes) -> Result<(bool, u64), Broken> {
     let versions = history(records, &ObjectId::new(ACCOUNT, name.as_str()), usize::MAX)?;
     let first = versions.iter().rev().find(|version| lists(&parse(version.spec.as_deref()), credential));

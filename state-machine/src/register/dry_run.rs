@@ -33,18 +33,19 @@ impl DryRun {
         Self { kinds, genesis, link: Link { changes: Vec::new(), height, parent, results, rules, sealed, time } }
     }
 
-    /// The hashes of the tenants' and agents' secrets that a change names. No link lists the change until a cloud holds them all.
+    /// The hashes of the tenants' and agents' secrets that a change names. No link lists the change until the link's
+    /// writer holds them all.
     pub fn secrets(&self, change: &Change) -> Vec<Hash> {
         rules::secrets_of(self.kinds, change, self.link.rules)
     }
 
-    /// The refusal of each change, or `None` if it would be accepted. A change sees the accepted ones before it. Specs must be
-    /// canonical, as [`Change::read`] returns them.
+    /// The refusal of each change, or `None` if it would be accepted. Each change sees the effects of the accepted
+    /// changes before it. Specs must be canonical, as [`Change::read`] returns them.
     pub fn refusals(&self, records: &dyn Records, changes: &[Change]) -> Result<Vec<Option<Rejection>>, Broken> {
         Ok(self.execute(records, changes)?.0)
     }
 
-    /// Like [`DryRun::refusals`], and also returns the records as the accepted changes would leave them.
+    /// Like [`DryRun::refusals`], and also returns a view of the store as the accepted changes would leave them.
     pub fn execute<'a>(
         &self,
         records: &'a dyn Records,
@@ -61,7 +62,7 @@ impl DryRun {
     }
 }
 
-/// Records whose writes stay in memory. A deleted row is a tombstone there.
+/// An overlay on the key-value store that keeps all writes in memory. A deleted row is a tombstone in the overlay.
 struct Scratch<'a> {
     stored: &'a dyn Records,
     written: MemoryRecords,

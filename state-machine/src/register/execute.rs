@@ -18,7 +18,7 @@ use crate::domains::traffic::grants;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
-/// The inputs for executing one change, apart from the records.
+/// The inputs for executing one change, apart from the key-value store.
 pub(super) struct Context<'a> {
     pub kinds: &'a dyn Kinds,
     pub genesis: &'a Genesis,
@@ -60,7 +60,7 @@ impl Staged {
     }
 }
 
-/// The stored objects, overlaid with those of a change.
+/// A view of the objects as they would be after a change: the stored objects, overlaid with the change's new versions.
 struct After<'a> {
     records: &'a dyn Records,
     staged: &'a BTreeMap<ObjectId, Staged>,

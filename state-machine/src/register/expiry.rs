@@ -30,15 +30,16 @@ impl Register {
             end > now || complete.contains(change)
         });
         if self.waiting.len() < before {
-            // Mark the register as used. An unused one is not flushed, and its stored row would keep the expired
-            // changes.
+            // Mark the register as used by making `moved` nonzero. An unused register is not written to disk, so its
+            // stored row would keep the expired changes.
             self.moved = self.moved.max(Millis(1));
         }
         Ok(next)
     }
 }
 
-/// Whether a change that neither waits nor has an outcome has expired here, as opposed to never having arrived.
+/// Whether this cloud dropped a change because its secrets did not arrive in time, as opposed to never having received
+/// the change. The caller has checked that the change is neither waiting nor executed.
 pub(super) fn has_expired(tx: &Tx<'_>, change: &Hash) -> Result<bool, Broken> {
     if rules::learnt(tx.records)? < SINCE || mutant!(ExpiredChangeBlocksLink) {
         return Ok(false);

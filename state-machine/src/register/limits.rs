@@ -51,7 +51,7 @@ impl Counts {
 pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], kinds: &dyn Kinds) -> Answer<Counts> {
     let mut counts = Counts::default();
     for limit in kinds.limits() {
-        // By counter: the created objects, and the number of deleted ones.
+        // For each object counter: the objects that the change creates, and the number that it deletes.
         let mut changed: BTreeMap<String, (Vec<&ObjectId>, u64)> = BTreeMap::new();
         for edit in edits.iter().filter(|edit| edit.id.kind == limit.kind) {
             match (edit.before, edit.after) {
@@ -75,7 +75,7 @@ pub(super) fn check(records: &dyn Records, edits: &[Edit<'_, &[u8]>], kinds: &dy
     Ok(counts)
 }
 
-/// Initializes the counters from the stored objects. Runs once, before the first link of rules version 5.
+/// Initializes the object counters from the stored objects. Runs once, before the first link of rules version 5.
 pub(super) fn count_all(records: &mut dyn RecordsMut, kinds: &dyn Kinds) -> Result<(), Broken> {
     let mut counts = Counts::default();
     for limit in kinds.limits() {

@@ -25,8 +25,8 @@ impl Default for Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
-    /// The ids of the changes, in execution order. The list is empty if the link serves only to bring into force a
-    /// parent that some cloud passed over.
+    /// The ids of the changes, in execution order. The list is empty if the link serves only to bring into force its
+    /// parent, which some cloud passed over by voting for a competing link.
     pub changes: Vec<Hash>,
     /// The link's position in the chain, starting at 1. Unlike link numbers, heights have no gaps.
     pub height: u64,
@@ -35,9 +35,11 @@ pub struct Link {
     pub results: Results,
     /// The rules version under which the link is executed.
     pub rules: u32,
-    /// The height up to which the writer knew the register to be sealed, that is, audited by every cloud.
+    /// The height up to which the cloud that wrote the link knew the register to be sealed, that is, audited by every
+    /// cloud.
     pub sealed: u64,
-    /// The writer's wall clock, but never earlier than the parent's time. Execution uses it as the current time.
+    /// The wall-clock time of the cloud that wrote the link, but never earlier than the parent link's time. Execution
+    /// uses it as the current time.
     pub time: WallMillis,
 }
 

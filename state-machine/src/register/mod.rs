@@ -105,19 +105,19 @@ pub const MAX_AGE: u64 = 10_000;
 pub const MAX_JUMP: u64 = 256;
 /// The maximum number of changes that may be pending in one cloud.
 pub const MAX_WAITING: u64 = 4_096;
-/// The longest time that a change waits for a secret or a value that it names.
+/// The longest time that a change waits for the event that carries a secret or a secret's value which the change names.
 pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A timer tick: a link or a delayed vote may be due. `at` is the Raft leader's wall clock.
     Go { at: WallMillis },
-    /// Adopts a rules version: from this entry on, this cloud votes on links of that version and executes them.
+    /// Adopts a rules version: from this entry on, this cloud votes on links of that version and executes those links.
     Learn { rules: u32 },
     /// Proposes these changes as motions, or votes for other clouds' motions that propose the same.
     Move { at: WallMillis, wishes: Vec<motion::Wish> },
-    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. It writes its
-    /// own motion under each of those timestamps.
+    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. Instead of
+    /// voting, this cloud writes an equal motion of its own under each of those timestamps.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
 }
 
@@ -133,8 +133,8 @@ pub enum Fact {
         kind: String,
         name: String,
     },
-    /// A declared object could not take effect in this cloud, because it conflicts with state that was created here
-    /// alone.
+    /// A declared object could not take effect in this cloud, because it conflicts with state that was created directly
+    /// in this cloud, outside the register.
     ObjectNotHere { kind: String, name: String, why: String },
     /// A Byzantine cloud brought two conflicting links into force, and this cloud rolled the register back to `height`.
     ListTurned { height: u64 },
@@ -171,13 +171,13 @@ pub(crate) trait Kinds {
     /// Refuses a spec that is inconsistent with the other objects, such as a decision that they do not justify.
     fn follows(&self, id: &ObjectId, spec: &[u8], others: Others<'_>) -> Answer;
 
-    /// Checks the objects of one kind that a change puts or deletes.
+    /// Validates together all objects of one kind that a change puts or deletes.
     fn validate(&self, kind: &str, edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer;
 
     /// Refuses an edit that only a cluster administrator may make.
     fn check_delegated(&self, id: &ObjectId, before: Option<&[u8]>, after: Option<&[u8]>) -> Result<(), String>;
 
-    /// The kinds whose number is limited.
+    /// The object kinds that have a maximum number of objects, with those limits.
     fn limits(&self) -> &'static [Limit];
 }
 
@@ -192,9 +192,9 @@ pub(crate) struct Effect {
 /// The objects that changed, each with the reason (`why`) given in its latest change.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
 
-/// The register's two reserved tenants. They exist from the start, and their secrets derive from the federation id, so
-/// a renewed cloud can read the register (PROTOCOL.md section 18). Anyone with a leaf can therefore test a guess at a
-/// change, but not at a secret, which is random.
+/// The register's two reserved tenants. They exist from the start, and the secrets that salt their tags derive from the
+/// federation id, so a renewed cloud can read the register (PROTOCOL.md section 18). Anyone with a leaf can therefore
+/// check a guess of a change's content against it. A declared secret is random, and cannot be guessed.
 pub(crate) fn own_tenants(fed: &FedId) -> [Tenant; 2] {
     let tenant = |name: &str, confirm, unsigned, max_pending| Tenant {
         id: TenantId::new(name).expect("a sound name"),

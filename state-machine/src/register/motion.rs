@@ -31,32 +31,33 @@ pub const LIFE_MS: u64 = 300_000;
 /// The maximum number of proposed changes in one command.
 pub const MAX_WISHES: usize = 256;
 const MAX_WHY_CHARS: usize = 256;
-/// The maximum number of motions with the same operation that a cloud votes for at once. Each cloud may have written
-/// one.
+/// The maximum number of motions with the same operation that a cloud votes for at once. Several can exist, because
+/// each cloud may have written its own.
 const MAX_ALIKE: usize = 4;
 /// The maximum number of motions that `Wish::unanswered` scans.
 const MAX_ANSWERED: usize = 32;
 
-/// The kinds whose objects one cloud proposes and another verifies and adopts, because no two would compute the same bytes.
+/// The kinds whose objects one cloud proposes and another verifies and adopts, because no two clouds would compute the
+/// same bytes.
 pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
 /// How many of one cloud's latest motions [`proposals`] looks at.
 const MAX_PROPOSALS: usize = 8;
 
-/// An index of motions by the hash of their operation, newest first. Those of [`ADOPTED`] kinds have a second row, by
-/// kind and writer.
+/// An index of motions by the hash of their operation, newest first. Motions for [`ADOPTED`] kinds are also indexed by
+/// kind and proposing cloud.
 const HEARD: Table<Heard> = Table::new(b'M');
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Motion {
-    /// The time of the motion, by its writer's wall clock.
+    /// The time of the motion, by the proposing cloud's wall clock.
     pub at: WallMillis,
     pub operation: Operation,
-    /// The writer's reason, shown in the history. Other clouds do not verify it.
+    /// The proposing cloud's reason, shown in the history. Other clouds do not verify it.
     pub why: String,
 }
 
-/// A change to one object that this cloud wants. It becomes a new motion, or a vote for an equal one.
+/// A change to one object that this cloud wants. It becomes a new motion, or a vote for another cloud's equal motion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
     pub id: ObjectId,
@@ -65,8 +66,8 @@ pub struct Wish {
     /// The new spec as JSON, or `None` to delete the object.
     pub spec: Option<Vec<u8>>,
     pub why: String,
-    /// This cloud votes only for motions that arrived within this time. Otherwise it writes a new motion, so that the
-    /// other cloud must confirm that it still wants the change.
+    /// The maximum time since another cloud's equal motion arrived for this cloud to vote for it. After that, this
+    /// cloud writes a new motion, so that the other cloud must confirm that it still wants the change.
     pub fresh_ms: u64,
 }
 
@@ -116,7 +117,8 @@ impl Motion {
 }
 
 impl Wish {
-    /// Whether another cloud has a recent motion with the same operation, which this cloud has not voted for yet.
+    /// Whether another cloud has a recent motion that proposes this same change, which this cloud has not voted for
+    /// yet.
     pub fn is_shared(
         &self,
         ledger: &Ledger,
@@ -132,8 +134,8 @@ impl Wish {
         Ok(false)
     }
 
-    /// The timestamp of a recently arrived motion with the same operation, if this cloud has voted for none with that
-    /// timestamp. `Command::Answer` replies to such a motion.
+    /// The timestamp of a recently arrived motion that proposes this same change, if this cloud has voted for no such
+    /// motion with that timestamp. `Command::Answer` replies to the motion.
     pub fn unanswered(
         &self,
         ledger: &Ledger,
@@ -201,7 +203,7 @@ pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wis
         return Ok(());
     }
     for (date, wish) in wishes.iter().take(MAX_WISHES) {
-        // The reason must differ, or this motion would have the same id as the one that it answers.
+        // The `why` text must differ, or this motion would have the same id as the one that it answers.
         let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
         write(tx, &Wish { why, ..wish.clone() }, *date, at)?;
     }
@@ -241,7 +243,7 @@ fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
 }
 
 /// Other clouds' recent proposals for objects of an [`ADOPTED`] kind that this cloud has not voted on, newest first. To
-/// adopt one, verify it and propose the same bytes.
+/// agree with one, the caller verifies it and proposes the same bytes.
 pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
     let mut found = Vec::new();
     for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {

@@ -16,14 +16,15 @@ use serde::{Deserialize, Serialize};
 pub(super) const OBJECTS: Table<Object> = Table::new(b'o');
 /// The earlier versions of objects, by object and version number.
 pub(super) const VERSIONS: Table<Object> = Table::new(b'p');
-/// The reverse index of dependencies. The key is an object followed by one of its dependents.
+/// The reverse index of dependencies between objects. The key is an object's id followed by the id of one of its
+/// dependents.
 pub(super) const NEEDED: Table<ObjectId> = Table::new(b'd');
 /// The outcome of each executed or refused change, by change id.
 pub(super) const OUTCOMES: Table<Outcome> = Table::new(b'c');
 /// Links, by number and hash.
 pub(super) const LINKS: Table<Written> = Table::new(b'r');
-/// The undo record of each executed link, by height, for a rollback after a Byzantine fork. Sealing the link deletes
-/// it.
+/// The undo record of each executed link, by height, for a rollback after a Byzantine fork. The record is deleted once
+/// its link is sealed.
 pub(super) const UNDO: Table<Undo> = Table::new(b'z');
 
 /// A version of an object.
@@ -38,7 +39,7 @@ pub struct Object {
     /// The height of the link that executed the change.
     pub height: u64,
     pub time: WallMillis,
-    /// The account that made the change, or `None` for root keys.
+    /// The account that made the change, or `None` if the clouds' root keys authorized it without an account.
     pub by: Option<AccountId>,
 }
 
@@ -80,7 +81,7 @@ pub struct Outcome {
 pub struct Written {
     pub link: Link,
     pub by: CloudId,
-    /// The logged time at which this cloud received the link.
+    /// The time, by the Raft log's clock, at which this cloud received the link.
     pub since: Millis,
 }
 

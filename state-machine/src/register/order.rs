@@ -12,7 +12,8 @@ pub struct Known {
     pub place: Place,
     /// The parent link, or `None` until the link's content has arrived.
     pub parent: Option<Place>,
-    /// Indexed by cloud: the clouds that audited its vote for this link, or `None` if it has not voted for it.
+    /// For each cloud, by its index: the clouds that audited that cloud's vote for this link, or `None` if that cloud
+    /// has not voted for the link.
     pub votes: [Option<CloudSet>; CLOUDS],
 }
 
@@ -66,14 +67,15 @@ pub fn votable<'a>(genesis: &Genesis, known: &'a [Known], head: Place, me: usize
     let tip = tip(genesis, known, head);
     let own = || known.iter().filter(|link| link.votes[me].is_some()).map(|link| link.place.number);
     let highest = own().max();
-    // Rule 1 of ordering.md: vote only above every number voted for so far. Otherwise two links with one number could
-    // both get a quorum, or a cloud could vote for a link that it has already passed over.
+    // Rule 1 of ordering.md: a cloud votes only for a link number above all that it has voted for. Otherwise two links
+    // with one number could both get a quorum, or a cloud could vote for a link that it has already passed over by
+    // voting for a higher, competing one.
     let is_next = |number: u64| match mutant!(NumbersNotAscending) {
         true => own().all(|voted| voted != number),
         false => Some(number) > highest,
     };
-    // Rule 2 of ordering.md: the parent must be the tip. Otherwise a later link could branch off below a link in force,
-    // and an acknowledged change would be lost.
+    // Rule 2 of ordering.md: a link's parent must be the tip, the highest link with a quorum of votes. Otherwise a
+    // later link could branch off below a link in force, and an acknowledged change would be lost.
     let goes_on = |parent: Place| {
         parent == tip
             || mutant!(GoesOnFromAny) && known.iter().any(|link| link.place == parent && link.has_quorum(genesis))
@@ -104,8 +106,9 @@ fn passed_over(known: &[Known], at: Place) -> CloudSet {
 
 /// Returns the highest link in force and the highest sealed link.
 ///
-/// A link is in force once a quorum has voted for it, audited those votes, and not passed it over (ordering.md,
-/// rule 3). It is sealed once every unconvicted cloud has audited the votes and none has passed it over.
+/// A link is in force once a quorum has voted for it, audited those votes, and not passed it over, that is, not voted
+/// for a higher link that does not descend from it (ordering.md, rule 3). It is sealed once every unconvicted cloud has
+/// audited the votes and none has passed it over.
 pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Option<Place>, Option<Place>) {
     let mut ranked: Vec<&Known> = known.iter().filter(|link| link.parent.is_some()).collect();
     ranked.sort_unstable_by_key(|link| Reverse(link.rank()));
@@ -115,8 +118,9 @@ pub fn in_force(genesis: &Genesis, known: &[Known], convicted: CloudSet) -> (Opt
         if link.final_by(genesis).next().is_none() {
             continue;
         }
-        // Rule 3 of ordering.md: FINAL is not enough. A voter that passed over this link may have helped a conflicting
-        // link to a quorum, and clouds would then execute different changes.
+        // Rule 3 of ordering.md: FINAL is not enough. A voter that passed over this link, by voting for a higher one
+        // that does not descend from it, may have helped a conflicting link to a quorum, and clouds would then execute
+        // different changes.
         let passed = if mutant!(PassedOverCounts) { CloudSet::default() } else { passed_over(known, link.place) };
         let stays = |members: CloudSet| members.iter().all(|cloud| !passed.contains(cloud));
         if !link.final_by(genesis).any(&stays) {

@@ -37,8 +37,8 @@ impl Register {
         Ok(OUTCOMES.get(records, &change.0)?.map(|outcome| Progress::Done(outcome.into())))
     }
 
-    /// The objects that changed after the link `since`. Returns `None` if finding them exceeds the budget `most`, or if
-    /// the head does not descend from that link.
+    /// The objects that changed after the link `since`. Returns `None` if finding them takes more than about `most`
+    /// reads or results, or if the last executed link does not descend from that link.
     pub fn changed_since(
         &self,
         records: &dyn Records,
@@ -73,7 +73,7 @@ pub fn written(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<
     Ok(event.and_then(|event| event.bodies.first().and_then(|body| Change::read(&body.content).ok())))
 }
 
-/// The reason given in a change or a motion. Returns `None` if this cloud does not hold it.
+/// The reason given in a change or a motion. Returns `None` if this cloud holds no change or motion with this id.
 pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<String>, Broken> {
     if let Some(change) = written(ledger, records, change)? {
         return Ok(Some(change.why));
@@ -87,8 +87,8 @@ pub fn needing(records: &dyn Records, id: &ObjectId, limit: usize) -> Result<Vec
     Ok(NEEDED.starting(records, &key_of_need(id, None), None, limit)?.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Admission check for an event of the tenant `system`: it must be well formed, and `key` must be or have been an
-/// account's, unless root keys signed the change. The caller verifies the signature by `key`.
+/// Admission check for an event of the tenant `system`: the event must be well formed, and `key` must belong or have
+/// belonged to an account, unless root keys signed the change. The caller verifies the signature by `key`.
 pub fn admits(
     records: &dyn Records,
     genesis: &Genesis,
@@ -116,20 +116,20 @@ pub fn admits(
     }
 }
 
-/// The time that a link carries; `None` for any other event.
+/// The timestamp in a link, if this event is a link; `None` for any other event.
 pub fn link_time(content: &Content) -> Option<WallMillis> {
     Link::read(content).map(|(_, link)| link.time)
 }
 
-/// Whether a link has the same time as its parent. Such a link is exempt from the clock check, because its writer may
-/// not name an earlier time (PROTOCOL.md section 18, "A link").
+/// Whether a link has the same time as its parent. Such a link is exempt from the check against the receiving cloud's
+/// clock, because a link's time may not be earlier than its parent's (PROTOCOL.md section 18, "A link").
 pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let Some((_, link)) = Link::read(content) else { return Ok(false) };
     Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
 }
 
-/// Whether a quorum voted for this link. An honest cloud has then checked the link's time, so this cloud accepts it
-/// whatever its own clock says (PROTOCOL.md section 18, "A link").
+/// Whether a quorum voted for this link. An honest cloud has then checked the link's time, so this cloud accepts the
+/// link whatever its own clock says (PROTOCOL.md section 18, "A link").
 pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let (Some(tenant), Some(tag)) = (ledger.tenant(&content.tenant), ledger.tag(&content.tenant, &content.key)) else {
         return Ok(false);
@@ -145,7 +145,7 @@ pub(crate) fn is_sealed(records: &dyn Records, height: u64) -> Result<bool, Brok
     Ok(UNDO.get(records, &height.to_be_bytes())?.is_none())
 }
 
-/// The logged time at which this cloud received the link that executed a change.
+/// The time, by the Raft log's clock, at which this cloud received the link that executed a change.
 pub(crate) fn held_since(records: &dyn Records, change: &Hash) -> Result<Option<Millis>, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &change.0)? else { return Ok(None) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map(|written| written.since))
@@ -190,7 +190,7 @@ pub fn object_at(records: &dyn Records, id: &ObjectId, height: u64) -> Result<Op
     if newest.height <= height {
         return Ok(Some(newest));
     }
-    // Heights never fall as versions rise, so a binary search finds the last version that is old enough.
+    // Later versions never have a lower link height, so a binary search finds the last version at or below `height`.
     let (mut found, mut low, mut high) = (None, 1, newest.version);
     while low < high {
         let middle = low + (high - low) / 2;
@@ -222,7 +222,7 @@ pub(crate) fn created_at(records: &dyn Records, id: &ObjectId) -> Result<Option<
     Ok(versions.take_while(|object| object.spec.is_some()).last().map(|object| object.time))
 }
 
-/// The rules version of the last executed link, or 0 before version 5.
+/// The rules version of the last executed link, or 0 if that version is below 5.
 pub(crate) fn latest_rules(records: &dyn Records) -> Result<u32, Broken> {
     super::rules::of_link(records, 0)
 }

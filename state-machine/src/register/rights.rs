@@ -34,8 +34,8 @@ const MAX_TOKEN_NAME_BYTES: usize = 255;
 pub(super) struct Author {
     account: Option<(AccountId, Account)>,
     pub administrates: bool,
-    /// Whether the account was named an administrator in a link that is not sealed yet, so that it has no such rights
-    /// yet.
+    /// Whether the account was named an administrator in a link that not every cloud has audited yet. Its administrator
+    /// rights begin only after that.
     is_new: bool,
     /// Whether the author is a quorum of clouds, as it is for a motion.
     is_clouds: bool,
@@ -64,7 +64,8 @@ impl Author {
         Self { is_clouds: true, ..Self::default() }
     }
 
-    /// The author's name in an object's history, or `None` for root keys.
+    /// The author's name in an object's history, or `None` if the clouds' root keys authorized the change without an
+    /// account.
     pub fn name(&self) -> Option<AccountId> {
         match &self.account {
             Some((name, _)) => Some(name.clone()),
@@ -115,8 +116,8 @@ impl Author {
             let detail = format!("{id}: a token's name may have at most {MAX_TOKEN_NAME_BYTES} bytes; shorten it");
             return refuse(Code::TooLarge, detail);
         }
-        // A device runs the services of all tenants, and its agent's secret authenticates it, so a tenant must not
-        // control that agent. Only devices depend on agents.
+        // A device runs the services of all tenants, and authenticates with its agent's secret, so a tenant must not
+        // control that agent. Any object that depends on an agent is a device.
         if id.kind == AGENT && !needing(records, id, 1)?.is_empty() {
             return refuse(
                 Code::Forbidden,
@@ -126,8 +127,8 @@ impl Author {
         Ok(())
     }
 
-    /// The authorization checks that apply under every rules version. `needs` describes the new spec, or the deleted
-    /// one.
+    /// The authorization checks that apply under every rules version. `needs` holds the tenant and permitted writers of
+    /// the new spec, or of the old spec for a deletion.
     pub fn check_rights(&self, records: &dyn Records, id: &ObjectId, spec: Option<&[u8]>, needs: &Needs) -> Answer {
         let right = if needs.writers == Writers::Operators { Right::Operator } else { Right::TenantAdmin };
         let may_write = match (&needs.writers, self.is_clouds) {
@@ -139,7 +140,8 @@ impl Author {
             (_, true) if id.kind == CHALLENGE && spec.is_none() => true,
             _ if self.administrates || mutant!(RightsNotChecked) => true,
             (Writers::Delegate(by), _) if self.is_delegate(records, by)? => true,
-            // A route in a zone that is granted to the author's tenant. `authorize` has checked who owns the route.
+            // The author may write a route in a DNS zone that is shared with the author's tenant. `authorize` has
+            // checked who owns the route.
             _ if !self.granted(records, id)?.is_empty() => true,
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
@@ -160,7 +162,8 @@ impl Author {
         }
     }
 
-    /// For a route, the tenants that the author administers and to which its zone is granted. Grants exist from rules 6 on.
+    /// If the object is a route: the tenants that the author administers and with which the route's DNS zone is shared.
+    /// Zones can be shared from rules version 6 on.
     pub fn granted(&self, records: &dyn Records, id: &ObjectId) -> Result<BTreeSet<TenantId>, Broken> {
         if id.kind != ROUTE {
             return Ok(BTreeSet::new());
@@ -169,7 +172,8 @@ impl Author {
         Ok(grants::grantees(&id.name, spec)?.into_iter().filter(|it| self.has(it, Right::TenantAdmin)).collect())
     }
 
-    /// The stored service, if the author may read it and is one of its `deployers`. That field exists from rules 9 on.
+    /// The stored definition of the service `id`, if the author may read it and is one of its `deployers`. That field
+    /// exists from rules version 9 on.
     fn deployed(&self, records: &dyn Records, id: &ObjectId) -> Result<Option<ServiceDefinition>, Broken> {
         let Some((name, _)) = self.account.as_ref().filter(|_| id.kind == SERVICE && self.covers(id, Right::Viewer))
         else {
@@ -183,7 +187,7 @@ impl Author {
         self.account.as_ref().is_some_and(|(_, account)| account.right(tenant) >= Some(right))
     }
 
-    /// Whether this is the author's own account, or belongs to a tenant in which the author has `right`.
+    /// Whether the object `id` is the author's own account, or belongs to a tenant in which the author has `right`.
     fn covers(&self, id: &ObjectId, right: Right) -> bool {
         self.own_account(id).is_some() || tenant_of(id).is_some_and(|tenant| self.has(&tenant, right))
     }
@@ -216,7 +220,8 @@ impl Author {
     }
 }
 
-/// Whether the object `by` names the account `to` as its delegate.
+/// Whether the spec of the object `by` names the account `to` in its `account` field, which delegates rights to that
+/// account.
 pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result<bool, Broken> {
     let spec = OBJECTS.get(records, &key(by))?.and_then(|object| read::<serde_json::Value>(&object.spec?).ok());
     Ok(spec.is_some_and(|spec| spec["account"] == to.as_str()))

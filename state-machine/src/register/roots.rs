@@ -9,9 +9,10 @@ use crate::base::signature::{Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
 
-/// The maximum difference between the time in a pass and the clock of the node that checks it.
+/// The maximum difference between the time in a pass (a bearer token signed by root keys) and the clock of the node
+/// that checks it.
 pub const PASS_WINDOW_MS: u64 = 300_000;
-/// The prefix of a pass's text, which distinguishes it from other bearer tokens.
+/// The prefix that distinguishes a pass, which root keys sign, from other bearer tokens.
 const BEGINNING: &str = "root.";
 
 /// A short-lived bearer token that root keys sign. It belongs to no account.
@@ -35,7 +36,7 @@ pub(super) fn reach_quorum(roots: &[RootSignature], message: &[u8], genesis: &Ge
 }
 
 impl Pass {
-    /// Signs a pass that is valid only at `cloud`.
+    /// Creates a pass (a bearer token signed by root keys) that is valid only at `cloud`.
     pub fn sign_for<'a>(
         fed: &FedId,
         cloud: &CloudId,
@@ -45,7 +46,8 @@ impl Pass {
         Self::of_message(&Self::message_for(fed, cloud, at), at, keys)
     }
 
-    /// An unbound pass, which any cloud that receives it can replay at the others. Prefer [`Self::sign_for`].
+    /// Creates a pass that is valid at every cloud, so a cloud that receives it can replay it at the others. Prefer
+    /// [`Self::sign_for`].
     pub fn sign<'a>(fed: &FedId, at: WallMillis, keys: impl IntoIterator<Item = &'a (CloudId, SigningKey)>) -> Self {
         Self::of_message(&Self::message(fed, at), at, keys)
     }
@@ -60,13 +62,13 @@ impl Pass {
         Self { at, roots: keys.into_iter().map(sign).collect() }
     }
 
-    /// The message that root keys sign for a pass that is bound to one cloud.
+    /// The message that root keys sign for a pass (a short-lived bearer token) that is valid at one cloud only.
     pub fn message_for(fed: &FedId, cloud: &CloudId, at: WallMillis) -> Vec<u8> {
         let name = if mutant!(PassNotBound) { "" } else { cloud.as_str() };
         Writer::new(domain::BOUND_PASS).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).u64(at.0).finish()
     }
 
-    /// The message that root keys sign for an unbound pass.
+    /// The message that root keys sign for a pass (a short-lived bearer token) that is valid at every cloud.
     pub fn message(fed: &FedId, at: WallMillis) -> Vec<u8> {
         Writer::new(domain::ROOT_PASS).raw(&fed.0).u64(at.0).finish()
     }
@@ -77,7 +79,7 @@ impl Pass {
         format!("{BEGINNING}{}{}", self.at.0, signed.collect::<String>())
     }
 
-    /// Parses a bearer token as a pass, without verifying it. Returns `None` for any other token.
+    /// Parses a bearer token as a pass signed by root keys, without verifying it. Returns `None` for any other token.
     pub fn read(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix(BEGINNING)?.split('.');
         let at = WallMillis(parts.next()?.parse().ok()?);
@@ -95,7 +97,8 @@ impl Pass {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message_for(&genesis.fed_id(), cloud, self.at), genesis)
     }
 
-    /// Whether this is an unbound pass that is signed by a quorum of root keys and valid at `now`.
+    /// Whether this pass is of the form that every cloud accepts, is signed by a quorum of root keys, and is valid at
+    /// `now`.
     pub fn opens(&self, genesis: &Genesis, now: WallMillis) -> bool {
         self.is_fresh(now) && reach_quorum(&self.roots, &Self::message(&genesis.fed_id(), self.at), genesis)
     }

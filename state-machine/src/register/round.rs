@@ -18,7 +18,7 @@ pub(crate) struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    /// Records the changes, links and votes that the command brought.
+    /// Starts the register's work after a command: records the changes, links and votes that arrived with the command.
     pub fn begin(register: &'a mut Register, tx: &mut Tx<'_>, kinds: &'a dyn Kinds) -> Result<Self, Broken> {
         if std::mem::take(&mut register.index.knows_more_kinds) {
             let learnt = rules::learnt(tx.records)?;
@@ -49,7 +49,7 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Queues the motions that became FINAL according to these facts. Returns whether there was one.
+    /// Queues the motions that became FINAL according to these facts. Returns whether any motion was queued.
     pub fn take_motions(&mut self, tx: &Tx<'_>, settled: &[ledger::Fact]) -> Result<bool, Broken> {
         let waiting = self.register.waiting.len();
         for fact in settled {
@@ -69,7 +69,7 @@ impl<'a> Round<'a> {
         self.register.execute_in_force(tx, self.kinds, facts, &mut self.changed)
     }
 
-    /// Schedules the next `Go` command, and returns the objects that changed.
+    /// Schedules the register's next timer tick (`Command::Go`), and returns the objects that changed.
     pub fn finish(self, tx: &Tx<'_>, facts: &mut dyn Facts<Fact>) -> Result<Vec<Effect>, Broken> {
         let Self { register, kinds, changed, .. } = self;
         register.index.has_work = false;

@@ -23,11 +23,11 @@ use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
 use serde::{Deserialize, Serialize};
 
-/// The rules version that a cloud uses before any `Learn` entry.
+/// The rules version that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
 pub(super) const LEAST: u32 = 2;
-/// The highest rules version that a cloud may name in a link before it has learnt it. It must learn a later version
-/// before it accepts a change that needs it, because an older program may have listed that change under older rules, to
-/// be refused.
+/// The highest rules version that a cloud may name in a link without having adopted it by a `Learn` entry. The cloud
+/// must adopt a later version before it accepts a change that needs that version, because an older program may have put
+/// the change into a link of older rules, which refuse it.
 const UNASKED: u32 = 3;
 
 const LEARNT: Table<Learnt> = Table::new(b'G');
@@ -55,8 +55,8 @@ pub(super) fn learn(records: &mut dyn RecordsMut, rules: u32) -> Result<(), Brok
 }
 
 /// Runs any migration for a link that names the rules version `named`, and returns the version to execute it under.
-/// From version 5 on it never decreases (PROTOCOL.md section 18). Otherwise a Byzantine cloud and one that is not
-/// upgraded could vote for a link that skips newer checks.
+/// From version 5 on, the returned version never decreases (PROTOCOL.md section 18). Otherwise a Byzantine cloud and
+/// one that is not upgraded could vote for a link that skips newer checks.
 pub(super) fn enter(records: &mut dyn RecordsMut, kinds: &dyn Kinds, named: u32) -> Result<u32, Broken> {
     let before = LEARNT.get(records, EXECUTED)?.map_or(0, |executed| executed.0);
     if named < VALIDATED_SINCE || named <= before {
@@ -124,7 +124,7 @@ fn of_spec(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Option<u32> {
     Some(kinds.needs(id, spec).ok()?.since.max(kinds.since(&id.kind).unwrap_or(0)))
 }
 
-/// The rules version that this cloud must learn before it accepts a change or a motion, if any.
+/// The rules version that this cloud must adopt, by a `Learn` entry, before it accepts a change or a motion, if any.
 pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Content) -> Result<Option<u32>, Broken> {
     let known = learnt(records)?.max(UNASKED);
     if known >= RULES {
@@ -146,12 +146,12 @@ impl Register {
         learnt(records)
     }
 
-    /// Whether a link waits for [`Command::Learn`](super::Command::Learn).
+    /// Whether a received link names a newer rules version, and so waits for [`Command::Learn`](super::Command::Learn).
     pub fn has_to_learn(&self, records: &dyn Records) -> Result<bool, Broken> {
         Ok(self.awaited_rules(records)?.is_some())
     }
 
-    /// The lowest rules version that a waiting link names and this cloud has not learnt.
+    /// The lowest rules version that a waiting link names and this cloud has not adopted yet.
     pub fn awaited_rules(&self, records: &dyn Records) -> Result<Option<u32>, Broken> {
         let unlearnt = learnt(records)? + 1..=RULES;
         if unlearnt.is_empty() {

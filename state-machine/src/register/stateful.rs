@@ -7,17 +7,18 @@ use crate::base::rejection::Answer;
 use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 
-/// A domain's state in memory. It must be a function of the records, so that a restarted replica behaves like the others.
+/// A domain's state in memory. It must be a function of the stored rows, so that a restarted replica behaves like the
+/// others.
 pub(crate) trait Stateful: Clone + Default {
     type Command;
     type Fact;
     /// The result of a command. The state machine's `Reply` must implement `From` for this type.
     type Reply;
 
-    /// Rebuilds the state after a restart or a Raft snapshot. Empty records give the default.
+    /// Rebuilds the state after a restart or a Raft snapshot. An empty store gives the default state.
     fn load(records: &dyn Records) -> Result<Self, Broken>;
 
-    /// Applies one of the domain's commands. It checks everything before it changes anything.
+    /// Applies one of the domain's commands. All checks must come before the first write.
     fn apply(
         &mut self,
         tx: &mut Tx<'_>,
@@ -25,18 +26,20 @@ pub(crate) trait Stateful: Clone + Default {
         command: &Self::Command,
     ) -> Answer<Self::Reply>;
 
-    /// Runs for each object of any kind that the entry created, changed, deleted or rolled back. The records hold its new version.
+    /// Runs for each object of any kind that the Raft entry created, changed, deleted or rolled back. The store already
+    /// holds the object's new version.
     fn object_changed(&mut self, _: &mut Tx<'_>, _: &mut dyn Facts<Self::Fact>, _: &ObjectId) -> Result<(), Broken> {
         Ok(())
     }
 
-    /// Runs last for every entry, so it must be cheap. `tx.facts` lists the accepted events and the changed levels. It
-    /// must not write events, because levels have already been computed for this entry.
+    /// Runs last for every Raft entry, so it must be cheap. `tx.facts` lists the accepted events and the events whose
+    /// level changed. This hook must not write events, because levels have already been computed for this entry.
     fn after_finality(&mut self, _: &mut Tx<'_>, _: &mut dyn Facts<Self::Fact>) -> Result<(), Broken> {
         Ok(())
     }
 
-    /// A row to write with each flush, for state that changes too often to be written by every command.
+    /// A row to write whenever the state is flushed to disk, for data that changes too often to be written by every
+    /// command.
     fn flushed_row(&self) -> Option<Row> {
         None
     }

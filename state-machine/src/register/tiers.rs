@@ -14,11 +14,11 @@ const SINCE: u32 = 9;
 /// The object kind of customers. It is repeated here because billing, which defines it, is a layer above the register.
 const CUSTOMER: &str = "customer";
 
-/// The users of a custom tier.
+/// The tenants and billing customers that use a custom tier.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct TierUsers {
-    /// The tenants whose customer or services name the tier.
+    /// The tenants whose services, or whose `customer` object in billing, name the tier.
     pub tenants: BTreeSet<TenantId>,
     has_customer: bool,
 }
@@ -39,7 +39,8 @@ impl TierUsers {
     }
 }
 
-/// Whether `needed` is the tier of other tenants' customers, which only a cluster administrator may give to this tenant.
+/// Whether `needed` is a custom tier that only other tenants' billing customers use. Only a cluster administrator may
+/// let this tenant use such a tier.
 pub(super) fn is_hidden(
     records: &dyn Records,
     needed: &ObjectId,

@@ -17,14 +17,15 @@ const BOUND_PREFIX: &str = "tercet-bound.";
 /// The number of times that a cloud was replaced by a successor with the same name. Always 0: clouds cannot be replaced
 /// yet.
 pub(super) const REPLACEMENTS: u32 = 0;
-/// The rules version that introduced the kind [`AUTHENTICATION`], and room for the public keys of 64 tokens in an
-/// account.
+/// The rules version that introduced the kind [`AUTHENTICATION`], and let an account store a public key for each of its
+/// 64 tokens without counting those keys as tokens.
 pub(super) const SINCE: u32 = 9;
 
 /// The kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
 pub const AUTHENTICATION: &str = "authentication";
 
-/// A token, as its owner holds it. It names its federation, so a client needs no trust bundle to bind it.
+/// A token as its owner holds it: a signing key and the federation's id. A client can therefore derive the token's
+/// bound values without a trust bundle.
 #[derive(Debug, Clone)]
 pub struct SecretToken {
     fed: FedId,
@@ -37,16 +38,18 @@ pub struct SecretToken {
 pub struct PublicToken {
     /// SHA-256 of the token's text.
     pub hash: Hash,
-    /// The token's public key, or `None` for an unbound token.
+    /// The public key that verifies the token's bound values, or `None` for an unbound token, which is not a signing
+    /// key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PublicKey>,
 }
 
-/// The bearer value of a token for one cloud.
+/// The bearer credential that is sent to one cloud in place of a token: the token's signature over that cloud's name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BoundValue {
     cloud: CloudId,
-    /// The token's public key as raw bytes. Checking that it is a curve point is too costly for every request.
+    /// The public key that verifies `signature`, as raw bytes. Checking that the key is a curve point is too costly for
+    /// every request.
     key: [u8; 32],
     signature: Signature,
 }
@@ -56,7 +59,7 @@ pub struct BoundValue {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct AuthenticationSpec {
-    /// If set, nodes accept only tokens and root passes that are bound to their cloud.
+    /// If set, nodes accept only tokens and passes (bearer tokens signed by root keys) that are bound to their cloud.
     pub refuse_unbound_tokens: bool,
 }
 
@@ -83,19 +86,20 @@ impl SecretToken {
 }
 
 impl PublicToken {
-    /// The public part of a token, whether it can be bound or not.
+    /// Derives from a token's text the data that clouds store: its hash, and its public key if the token is a signing
+    /// key.
     pub fn of(token: &str) -> Self {
         Self { hash: sha256(token.as_bytes()), key: SecretToken::read(token).map(|token| token.key.public()) }
     }
 
-    /// An unbound token that is known by its hash.
+    /// The stored form of an unbound token, which consists of the token's hash alone.
     pub fn unbound(hash: Hash) -> Self {
         Self { hash, key: None }
     }
 }
 
 impl BoundValue {
-    /// The message that a token's key signs to bind the token to `cloud`.
+    /// The message that a token, which is a signing key, signs to produce its bound value for `cloud`.
     pub fn message(fed: &FedId, cloud: &CloudId) -> Vec<u8> {
         let name = if mutant!(TokenNotBound) { "" } else { cloud.as_str() };
         Writer::new(domain::BOUND_TOKEN).raw(&fed.0).lp(name.as_bytes()).u32(REPLACEMENTS).finish()
@@ -112,17 +116,17 @@ impl BoundValue {
         format!("{BOUND_PREFIX}{}.{}.{}", self.cloud, hex::encode(self.key), hex::encode(self.signature.0))
     }
 
-    /// The cloud that the value claims to be for.
+    /// The cloud that this bound value claims to be for.
     pub fn cloud(&self) -> &CloudId {
         &self.cloud
     }
 
-    /// The public key of the token that this value was made from.
+    /// The public key of the token, itself a signing key, that signed this bound value.
     pub fn key(&self) -> &[u8; 32] {
         &self.key
     }
 
-    /// Whether this value names `cloud` and has a valid signature by the token's key.
+    /// Whether this bound value names `cloud` and has a valid signature by the token's key.
     pub fn is_valid_at(&self, fed: &FedId, cloud: &CloudId) -> bool {
         let verify = |key: PublicKey| key.verify(&Self::message(fed, cloud), &self.signature);
         self.cloud == *cloud && PublicKey::from_bytes(&self.key).and_then(verify).is_ok()

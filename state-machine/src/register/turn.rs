@@ -13,19 +13,20 @@ use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
-/// How long a change waits for the cloud whose turn it is, before the next one writes.
+/// How long a change waits for the cloud whose turn it is, to write a link, before the next cloud writes one.
 const TURN_MS: u64 = 500;
 /// The maximum number of consecutive links that a cloud writes without a quorum. A partitioned cloud would otherwise
 /// write forever.
 const MAX_IN_A_ROW: u32 = 4;
-/// Caps the exponential backoff after collisions: at 4 s for the first cloud in turn, and 12 s for the last.
+/// Caps the exponential backoff after clouds wrote competing links at the same time: at 4 s for the first cloud in
+/// turn, and 12 s for the last.
 const MAX_DOUBLINGS: u32 = 3;
 /// The rules version from which a renewed cloud writes no links until it has recovered its history.
 const RESTORED_SINCE: u32 = 8;
 
 /// The next link that this cloud would write.
 pub(super) struct Turn {
-    /// The logged time from which this cloud may write the link.
+    /// The time, by the Raft log's clock, from which this cloud may write the link.
     pub from: Millis,
     pub number: u64,
     tip: Place,
@@ -42,8 +43,8 @@ impl Register {
         let tip = tip(genesis, known, self.head().place);
         let Some(listed) = self.listed_up_to(tx, tip)? else { return Ok(None) };
         let (changes, oldest) = self.left_out(tx, &listed)?;
-        // All waiting changes may already be in links that some cloud passed over. An empty child link brings those
-        // links into force.
+        // All waiting changes may already be in links that some cloud passed over by voting for a competing link. An
+        // empty child link brings those links into force.
         let since = match oldest {
             Some(oldest) => oldest,
             None if tip != self.head().place => Millis(self.moved.0 + TURN_MS),
@@ -74,19 +75,19 @@ impl Register {
         }
         let from = match above.is_empty() {
             true => since.0 + TURN_MS * rank,
-            // A link above the tip is still collecting votes, or two clouds collided and neither has a quorum. The
+            // A newer link is still collecting votes, or two clouds wrote competing links and neither has a quorum. The
             // delay doubles with each attempt, so collisions end once it exceeds the network latency.
             false => since.max(self.moved).0 + ((TURN_MS * (rank + 1)) << numbers.min(MAX_DOUBLINGS)),
         };
         // A renewed cloud that has not recovered its history may have forgotten that a link is in force. Its own link
-        // would pass over that one, and break rule 2 of ordering.md.
+        // would compete with the forgotten one, and break rule 2 of ordering.md.
         let may_have_forgotten = rules::learnt(tx.records)? >= RESTORED_SINCE
             && tx.ledger.lacks_history(tx.records)?
             && !mutant!(LinkWrittenWithoutHistory);
         let from = if may_have_forgotten { from.max(tx.ledger.now().0 + TURN_MS) } else { from };
         let highest = above.last().map_or(tip.number, |link| link.place.number);
-        // A renewed cloud has forgotten its votes. Numbers restart above all earlier ones after each renewal, so that
-        // it cannot vote twice on one number (ordering.md, rule 1).
+        // A renewed cloud has forgotten its votes. Link numbers restart above all earlier ones after each renewal, so
+        // that the cloud cannot vote twice on one number (ordering.md, rule 1).
         let floor = tx.ledger.cloud().renewals_floor();
         let number = highest.max(floor) + 1;
         let is_allowed = number <= tip.number.max(floor) + MAX_JUMP;
@@ -94,8 +95,8 @@ impl Register {
     }
 
     /// Whether this cloud was renewed, and does not know yet that the link which named the administrators is sealed. A
-    /// link of its own would then treat them as not yet effective and refuse their changes, so the other clouds write
-    /// first.
+    /// link written by this cloud would then treat the administrators as not yet effective and refuse their changes, so
+    /// the other clouds write first.
     fn would_refuse_administrators(&self, tx: &Tx<'_>) -> Result<bool, Broken> {
         let is_renewed = tx.ledger.opening(&tx.ledger.me).is_some_and(|opening| opening.number > 0);
         Ok(is_renewed
@@ -111,7 +112,7 @@ impl Register {
     }
 
     /// The waiting changes that may go into a link. No cloud votes for a link whose secrets it lacks, so from rules
-    /// version 5 on a change with a missing secret is left out: it would block all others.
+    /// version 5 on a change with a missing secret is left out: that change would block all others.
     pub(super) fn listable(&self, tx: &Tx<'_>) -> Result<Vec<(&Hash, &Waiting)>, Broken> {
         let learnt = rules::learnt(tx.records)?;
         let lists_all = learnt < VALIDATED_SINCE;

@@ -56,7 +56,7 @@ pub(super) fn read(content: &Content) -> Result<SaltedValue, String> {
     serde_json::from_slice(payload).map_err(|_| "the payload is not a salted value".into())
 }
 
-/// The events that hold the values which a change names.
+/// The keys of the events that carry the secret values which a change names.
 pub fn named_by(change: &Change) -> Vec<EventKey> {
     let secrets = change.operations.iter().filter(|operation| operation.kind == SECRET);
     secrets.filter_map(|operation| key_of(&operation.name, operation.spec.as_ref()?.get().as_bytes())).collect()
@@ -89,7 +89,7 @@ pub fn declared_key(ledger: &Ledger, records: &dyn Records, named: &Hash) -> Res
 }
 
 /// Records which secret values a new change names. Older programs list such a change at once and refuse it, so nothing
-/// is recorded until this cloud has learnt the rules version that introduced secrets.
+/// is recorded until this cloud has adopted the rules version that introduced secrets.
 pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), Broken> {
     let named = named_by(change);
     if !named.is_empty() && rules::learnt(tx.records)? >= SINCE {
@@ -98,12 +98,13 @@ pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), 
     Ok(())
 }
 
-/// Whether this cloud holds every secret value that a change names. A vote requires it (PROTOCOL.md section 18), or a
-/// secret could come into force while no quorum holds its value.
+/// Whether this cloud holds every secret value that a change names. A vote for the change's link requires this
+/// (PROTOCOL.md section 18), or a secret could come into force while no quorum holds its value.
 pub(super) fn are_held(tx: &Tx<'_>, change: &Hash, rules: u32) -> Result<bool, Broken> {
     let named = if rules >= SINCE { NAMED.get(tx.records, &change.0)? } else { None };
     for value in named.iter().flat_map(|named| &named.0) {
-        // An erased value will never arrive, so it must not block the link. Execution refuses the change instead.
+        // An erased secret value will never arrive, so it must not block the link. Execution refuses the change
+        // instead.
         if content(tx, SYSTEM, value, None)?.is_none() && !is_erased(tx.ledger, tx.records, value)? {
             return Ok(false);
         }
@@ -133,8 +134,8 @@ pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(E
     Ok(deleted)
 }
 
-/// The rules version of the link that wrote an object's version. A dry run stores no outcome, and counts as
-/// `ERASED_SINCE`.
+/// The rules version of the link that wrote an object's version. A dry run stores no outcome, so a version that it
+/// wrote counts as `ERASED_SINCE`.
 fn rules_of(records: &dyn Records, version: &Object) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &version.change.0)? else { return Ok(ERASED_SINCE) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map_or(0, |written| written.link.rules))

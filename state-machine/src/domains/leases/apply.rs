@@ -13,9 +13,9 @@ use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Scope;
 
 const LEASES: Table<Lease> = Table::new(b'k');
-/// Removed leases. Their last votes are kept, so that a re-created lease never reuses a token.
+/// Removed leases. Their last votes are kept, so that a re-created lease never reuses a fencing token.
 const REMOVED: Table<Lease> = Table::new(b'q');
-/// Each lease's history, as a ring buffer keyed by the change's number modulo `MAX_HISTORY`.
+/// Each lease's history, as a ring buffer keyed by the history row's number modulo `MAX_HISTORY`.
 const CHANGES: Table<Change> = Table::new(b'j');
 
 impl Record for Lease {}
@@ -109,7 +109,8 @@ fn vote(scope: &mut Scope<'_, Fact>, claim: &Claim, waited_out: Option<Ballot>, 
     if scope.rights.is_witness(scope.records, &claim.tenant, &claim.holder)? {
         return Err(Rejection::Witness(claim.holder.clone()).into());
     }
-    // A cloud votes once per key (PROTOCOL.md section 14, "Voting"), so a repeated claim gets the same bytes.
+    // A cloud votes once per lease, fencing token and renewal number (PROTOCOL.md section 14, "Voting"), so a repeated
+    // claim gets the identical vote.
     if let Some(same) = lease.vote.as_ref().filter(|vote| vote.claim == *claim) {
         return Ok(same.clone());
     }
@@ -139,8 +140,8 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, 
         holder = Some(claim.holder.clone());
         lease.released = Some(release.to.clone());
     }
-    // The release also ends a tenure that this cloud knows only from a grant. That does not free a vote which the cloud
-    // gave to another tenure.
+    // The release also ends a tenure that this cloud knows only from a grant. Ending that tenure does not free a vote
+    // which the cloud gave to another tenure.
     if let Some(tenure) = lease.tenure.as_mut().filter(|it| (it.token, it.session) == named && !it.released) {
         (tenure.ends, tenure.released) = (scope.now, true);
         let holder = holder.insert(tenure.holder.clone());
@@ -154,7 +155,7 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, 
     Ok(())
 }
 
-/// Records the current holder from a grant. A second grant with the same token for another holder or session is
+/// Records the current holder from a grant. A second grant with the same fencing token for another holder or process is
 /// reported as split brain (PROTOCOL.md section 14, "A Byzantine cloud").
 fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     let claim = &grant.claim;
@@ -166,8 +167,8 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     }
     let granted = grant.verify(scope.cloud.genesis, &[scope.cloud.openings, scope.cloud.signer_sets].concat());
     let granted = granted.map_err(|error| Rejection::BadGrant(error.to_string()))?;
-    // Without this check, one Byzantine cloud could name any holder with a grant of scope `cloud` (PROTOCOL.md section
-    // 14, "Fencing").
+    // The grant must have the lease's scope. Otherwise one Byzantine cloud could name any holder with a grant of scope
+    // `cloud` (PROTOCOL.md section 14, "Fencing").
     if grant.scope != lease.spec.scope {
         let why = format!("its scope is {}, but the lease has scope {}", grant.scope, lease.spec.scope);
         return Err(Rejection::BadGrant(why).into());
@@ -238,7 +239,7 @@ fn change(scope: &mut Scope<'_, Fact>, lease: &mut Lease, asked: Asked, what: Wh
 }
 
 /// Drops all lease votes from state that is restored from a backup. Their holders may have been superseded since the
-/// backup, and could otherwise renew their old tokens.
+/// backup, and could otherwise renew their old fencing tokens.
 pub(crate) fn drop_votes(records: &mut dyn RecordsMut, now: Millis) -> Result<(), Broken> {
     if mutant!(RestoreKeepsRoleVotes) {
         return Ok(());
@@ -289,7 +290,7 @@ pub(crate) fn all(records: &dyn Records, tenant: &TenantId) -> Result<Vec<Lease>
     LEASES.of(records, tenant, MAX_LEASES)
 }
 
-/// The latest `limit` changes of a lease, the newest first.
+/// The latest `limit` rows of a lease's history, the newest first.
 pub(crate) fn history(records: &dyn Records, lease: &Lease, limit: u64) -> Result<Vec<Change>, Broken> {
     let Spec { tenant, lease: name, .. } = &lease.spec;
     let oldest = lease.changes.saturating_sub(limit.min(MAX_HISTORY));

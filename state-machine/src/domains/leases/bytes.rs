@@ -8,7 +8,7 @@ use crate::base::signature::{PublicKey, Signature};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Reader, WireError, Writer, domain};
 
-/// The longest claim in bytes, without its signature.
+/// The maximum size of an encoded lease claim in bytes, without its signature.
 pub const CLAIM_BYTES: usize = 512;
 /// The maximum size of an encoded grant, in bytes. It fits three clouds with nine signatures each.
 pub const MAX_GRANT_BYTES: usize = 8 << 10;
@@ -18,7 +18,7 @@ const STRICT: u8 = 2;
 const CLOUD: u8 = 3;
 
 impl Claim {
-    /// The bytes of the claim that the session key signs.
+    /// The bytes of the claim that the claiming process signs with its session key.
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         self.write(Writer::new(domain::LEASE_CLAIM).raw(&fed.0)).finish()
     }
@@ -47,7 +47,7 @@ impl Claim {
 }
 
 impl Release {
-    /// The bytes of the release that the session key signs.
+    /// The bytes of the release that the holder's process signs with its session key.
     pub fn message(&self, fed: &FedId) -> Vec<u8> {
         let out = Writer::new(domain::LEASE_RELEASE)
             .raw(&fed.0)

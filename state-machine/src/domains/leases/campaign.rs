@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// One cloud's answer to a candidate that asks when it may claim a lease, and with which token.
+/// One cloud's answer to a candidate that asks when it may claim a lease, and with which fencing token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Look {
@@ -37,7 +37,7 @@ pub enum Plan {
     Unreachable,
 }
 
-/// Why a vote does not count for this campaign.
+/// Why a vote does not count for this candidate's attempt to hold the lease.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
     #[error("the vote of {0} is for a different claim")]
@@ -46,7 +46,7 @@ pub enum Unusable {
     NotVoted(#[from] NotVoted),
 }
 
-/// One process's attempt to hold a lease, and its tenure.
+/// The state of one process that competes for a lease and, once elected, renews it.
 #[derive(Clone)]
 pub struct Campaign {
     genesis: Genesis,
@@ -72,8 +72,8 @@ impl Campaign {
     /// unresponsive cloud cannot delay the next round.
     pub const RENEWALS: u32 = 3;
 
-    /// Starts a campaign. `key` must be new for each one, because it distinguishes this process from others with the
-    /// same holder name.
+    /// Starts a campaign for a lease. `key` must be new for each campaign, because the key distinguishes this process
+    /// from others with the same holder name.
     pub fn new(genesis: Genesis, openings: Vec<Opening>, spec: Spec, holder: HolderId, key: SigningKey) -> Self {
         Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None }
     }
@@ -95,12 +95,12 @@ impl Campaign {
         }
     }
 
-    /// Decides whether to send a claim now, and chooses its token. A claim sent while too few clouds are ready to vote
-    /// would only split their votes.
+    /// Decides whether to send a claim now, and chooses its fencing token. A claim sent while too few clouds are ready
+    /// to vote would only split their votes.
     pub fn plan(&mut self, looks: &[Look]) -> Plan {
-        // Ignore a cloud that demands a token beyond the current range: the others would refuse that token, so one
-        // Byzantine cloud could block every candidate. If all clouds demand one, a cloud has opened an epoch that this
-        // candidate does not know yet.
+        // Ignore a cloud that demands a fencing token beyond the range that the known epochs allow: the other clouds
+        // would refuse that token, so one Byzantine cloud could block every candidate. If all clouds demand such a
+        // token, a cloud has opened an epoch that this candidate does not know yet.
         let mut usable: Vec<&Look> = looks.iter().filter(|look| self.may_be_granted(look.least_token)).collect();
         if usable.is_empty() {
             usable = looks.iter().collect();
@@ -109,11 +109,12 @@ impl Campaign {
             None => Plan::Unreachable,
             Some(wait @ 1..) => Plan::Wait(Duration::from_millis(wait)),
             Some(0) => {
-                // Take the token only from clouds that are ready to vote. A busy cloud may just have voted for a rival.
-                // If this candidate outbid the rival and lost, its voters would hold a higher token than the winner's,
-                // and could not join the winner's tenure.
+                // Take the fencing token only from clouds that are ready to vote. A busy cloud may just have voted for
+                // a rival. If this candidate outbid the rival and lost, its voters would hold a higher token than the
+                // winner's, and could not join the winner's tenure.
                 usable.retain(|look| look.free_in_ms == Some(0));
-                // Also ignore a demand far above the token that satisfies a quorum: it may come from a Byzantine cloud.
+                // Also ignore a cloud that demands a fencing token far above the one that satisfies a quorum: that
+                // cloud may be Byzantine.
                 let enough = self.quorum(usable.iter().map(|look| (look.least_token, &look.cloud))).unwrap_or_default();
                 usable.retain(|look| look.least_token <= enough.saturating_add(TOKEN_SPREAD));
                 usable.iter().for_each(|look| self.at_least(look.least_token));
@@ -122,8 +123,8 @@ impl Campaign {
         }
     }
 
-    /// Given one number from each cloud, returns the smallest value such that the clouds at or below it suffice for a
-    /// grant.
+    /// Given one number from each cloud, returns the smallest value such that the clouds whose numbers are at or below
+    /// that value suffice for a grant.
     fn quorum<'a>(&self, said: impl Iterator<Item = (u64, &'a CloudId)>) -> Option<u64> {
         let mut said: Vec<(u64, &CloudId)> = said.collect();
         said.sort_unstable();
@@ -134,7 +135,8 @@ impl Campaign {
         })
     }
 
-    /// Whether the token does not exceed the current token range, according to the epochs that this candidate knows.
+    /// Whether a fencing token is within the upper bound that follows from the epochs which this candidate knows. Each
+    /// new epoch of a cloud raises that bound.
     fn may_be_granted(&self, token: u64) -> bool {
         let newest = |cloud: &CloudId| {
             let epochs = self.openings.iter().filter(|opening| opening.cloud == *cloud);
@@ -144,7 +146,7 @@ impl Campaign {
         token.saturating_sub(floor) < TOKENS_BETWEEN_RENEWALS
     }
 
-    /// The token of the last claim, or of the tenure that ended last.
+    /// The fencing token of the last claim, or of the tenure that ended last.
     pub fn last_token(&self) -> Option<u64> {
         match &self.round {
             Some(round) => Some(round.claim.token),
@@ -152,7 +154,8 @@ impl Campaign {
         }
     }
 
-    /// Raises the token of the next tenure to at least `token`. It has no effect while a claim is outstanding or held.
+    /// Raises the fencing token of the next tenure to at least `token`. The call has no effect while a claim is
+    /// outstanding or the lease is held.
     pub fn at_least(&mut self, token: u64) {
         if self.round.is_none() {
             self.token = self.token.max(token);
@@ -160,7 +163,8 @@ impl Campaign {
     }
 
     /// Builds the next claim for all voters: the first of a tenure, or a renewal. The caller must read `now` before it
-    /// sends the claim (PROTOCOL.md section 14, "Time"), or the holder could act after the clouds' wait has ended.
+    /// sends the claim (PROTOCOL.md section 14, "Time"), or the holder could act after the clouds consider the lease
+    /// expired.
     pub fn ask(&mut self, now: Duration) -> SignedClaim {
         let renewal = self.round.as_ref().map_or(0, |round| round.claim.renewal + 1);
         let claim = Claim {
@@ -176,9 +180,9 @@ impl Campaign {
         claim.sign(&self.genesis.fed_id(), &self.key)
     }
 
-    /// Verifies and counts a vote for the latest claim. A vote for an earlier claim is refused: its cloud started to
-    /// wait before the latest claim was sent, so it does not cover the time that this claim would grant (PROTOCOL.md
-    /// section 14, "Time").
+    /// Verifies and counts a vote for the latest claim. A vote for an earlier claim is refused: its cloud started the
+    /// lease's expiry timer before the latest claim was sent, so the vote does not cover the time that this claim would
+    /// grant (PROTOCOL.md section 14, "Time").
     pub fn hear(&mut self, vote: SignedVote) -> Result<(), Unusable> {
         let cloud = vote.vote.cloud.clone();
         let Some(round) = self.round.as_mut() else { return Err(Unusable::OtherClaim(cloud)) };
@@ -190,7 +194,8 @@ impl Campaign {
         if self.spec.scope.is_met(&self.genesis, &round.votes.keys().collect()) {
             let votes = round.votes.values().cloned().collect();
             let grant = Grant { claim: round.claim.clone(), scope: self.spec.scope.clone(), votes };
-            // The duration counts from before the claim was sent, and so from before any cloud began to wait.
+            // The lease's duration counts from before the claim was sent, and so from before any cloud started its
+            // expiry timer.
             let until = round.asked_at + Duration::from_millis(u64::from(self.spec.duration_ms));
             self.held = Some((grant, until));
         }
@@ -207,8 +212,9 @@ impl Campaign {
         self.held.as_ref().map(|(_, until)| *until)
     }
 
-    /// The time until the next renewal. Like the lease, the interval starts when the claim is sent, so slow votes
-    /// shorten this pause and not the time left for the next round. A claim that got too few votes is retried sooner.
+    /// The time until the holder sends its next renewal. The renewal interval starts when a claim is sent, as the lease
+    /// does, so slow votes shorten this pause and not the time left for the next renewal. A claim that got too few
+    /// votes is retried sooner.
     pub fn renews_in(&self, now: Duration) -> Duration {
         let turn = Duration::from_millis(u64::from(self.spec.duration_ms)) / Self::RENEWALS;
         match &self.round {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct RoleSpec {
     /// How long a holder may act without renewing.
     pub lease_ms: u32,
-    /// The tenant in which each change of its holder becomes an event.
+    /// The tenant in which each change of the role's holder becomes an event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ledger: Option<TenantId>,
     pub scope: Scope,
@@ -53,7 +53,8 @@ impl Materialized for RoleSpec {
         let (tenant, name) = id.in_tenant().expect("it was checked");
         let lease = LeaseId::new(name).expect("it was checked");
         let mut asked = Asked { by: by.account.clone(), why: Some(by.why.clone()), at: by.at };
-        // The reason of a register change may not fit a history row. It is then omitted here; the register keeps it.
+        // The reason of a register change may not fit a row of the lease's history. The reason is then omitted here;
+        // the register keeps it.
         if asked.check().is_err() {
             asked.why = None;
         }

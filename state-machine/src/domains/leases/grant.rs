@@ -12,7 +12,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A vote with exactly as many signatures of its epoch's nodes as the threshold, sorted by node.
+/// A cloud's lease vote with its nodes' signatures, sorted by node. Their number is exactly the signing threshold of
+/// the cloud's epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedVote {
     pub vote: Vote,
@@ -79,7 +80,7 @@ impl Vote {
 
 impl SignedVote {
     /// Verifies the vote against the known epochs and signer sets (PROTOCOL.md section 14, "To verify a grant", steps 1
-    /// and 2). These must be signed by the cloud's root key; otherwise anyone could supply keys and forge a vote.
+    /// and 2). Those must be signed by the cloud's root key; otherwise anyone could supply keys and forge a vote.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotVoted> {
         let (fed, vote) = (genesis.fed_id(), &self.vote);
         let is_epoch =
@@ -87,7 +88,7 @@ impl SignedVote {
         let known = openings.iter().find(is_epoch).filter(|opening| opening.check(genesis).is_ok());
         let unknown = || NotVoted::UnknownEpoch { cloud: vote.cloud.clone(), epoch: vote.epoch.to_string() };
         let opening = known.ok_or_else(unknown)?;
-        // A vote has no key ids, so each signer set of its epoch is tried.
+        // A vote does not say which keys signed it, so each signer set of its epoch is tried.
         let mut sets = opening.with_signer_sets(openings).filter(|set| !set.is_epoch());
         if sets.any(|set| self.verify_in(&fed, set).is_ok() && set.check(genesis).is_ok()) {
             return Ok(());
@@ -96,7 +97,7 @@ impl SignedVote {
     }
 
     /// Verifies the vote against one opening or signer set that the caller already trusts. Exactly the threshold of
-    /// distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote for it.
+    /// distinct nodes must have signed, so that a minority of a cloud's nodes cannot vote in the cloud's name.
     pub fn verify_in(&self, fed: &FedId, opening: &Opening) -> Result<(), NotVoted> {
         let not_signed = || NotVoted::NotSigned { cloud: self.vote.cloud.clone(), threshold: opening.threshold };
         let sorted = self.signatures.windows(2).all(|pair| pair[0].0 < pair[1].0);

@@ -11,8 +11,8 @@ use crate::domains::scope::Cloud;
 use std::time::Duration;
 
 impl Lease {
-    /// Tells a candidate when it may claim the lease, and with which token. `known_for` is the time for which the Raft
-    /// leader has known the latest vote.
+    /// Tells a candidate when it may claim the lease, and with which fencing token. `known_for` is the time for which
+    /// the Raft leader has known the latest vote.
     pub fn look(
         &self,
         cloud: &Cloud<'_>,
@@ -32,13 +32,15 @@ impl Lease {
     }
 
     /// Decides on the Raft leader whether the claim gets this cloud's vote. `known_for` is the time for which the
-    /// leader has known the latest vote. Returns that vote's ballot if it has expired; the Raft entry must name it.
+    /// leader has known the latest vote. If that vote has expired, returns its fencing token and renewal number, which
+    /// the Raft entry must name.
     pub fn judge(&self, cloud: &Cloud<'_>, claim: &Claim, known_for: Duration) -> Result<Option<Ballot>, Rejection> {
         let left = self.left(known_for);
         let waited_out = if left.is_zero() { self.ballot() } else { None };
         self.admits(cloud, claim, waited_out)?;
-        // The first vote on a lease also waits W (PROTOCOL.md section 14, "Voting"). The cloud may have lost its state,
-        // and the holder of a forgotten vote may still be acting.
+        // The first vote on a lease also waits for the lease's duration plus the clock drift margin (PROTOCOL.md
+        // section 14, "Voting"). The cloud may have lost its state, and the holder of a forgotten vote may still be
+        // acting.
         if self.vote.is_none() && !left.is_zero() {
             return Err(Rejection::LeaseWaits { lease: self.spec.lease.clone(), left_ms: left.as_millis() as u64 });
         }
@@ -60,8 +62,8 @@ impl Lease {
                 spec.lease
             )));
         }
-        // The wait W is computed from the lease's duration (PROTOCOL.md section 14, "Time"). A holder that claimed a
-        // longer one would still be acting when its successor gets a vote.
+        // A cloud's wait before it votes for a successor is computed from the lease's duration (PROTOCOL.md section 14,
+        // "Time"). A holder that claimed a longer duration would still be acting when its successor gets a vote.
         if claim.duration_ms != spec.duration_ms {
             let (asked, is) = (claim.duration_ms, spec.duration_ms);
             return Err(Rejection::BadLease(format!("{} lasts {is} ms, but the claim asks for {asked}", spec.lease)));
@@ -77,17 +79,18 @@ impl Lease {
         }
         let least = self.least_token(cloud);
         let floor = floor(cloud);
-        // A cloud that missed the start of a tenure, or backed the loser of a split vote, may join the tenure once it
-        // was shown the grant (PROTOCOL.md section 14, "Voting", third case). This is safe because the grant's quorum
-        // votes for no other claim with that token. A tenure from before a cloud's renewal is not joined, because the
-        // votes for its successors may have been lost.
+        // A cloud that missed the start of a tenure, or backed the loser of a split vote, may vote for that tenure's
+        // renewals once it was shown the grant (PROTOCOL.md section 14, "Voting", third case). This is safe because the
+        // grant's quorum votes for no other claim with that fencing token. A tenure from before a cloud's new epoch
+        // gets no such vote, because the votes for its successors may have been lost.
         let shown = self.tenure.as_ref().is_some_and(|tenure| tenure.is_of(claim));
         let joins = shown && claim.token > floor && known.is_none_or(|vote| vote.claim.ballot() < claim.ballot());
         if claim.token < least && !joins {
             return Err(Rejection::StaleToken { lease: spec.lease.clone(), least });
         }
-        // The token has an upper bound (PROTOCOL.md section 14, "Voting"). Without it, one claim could exhaust the
-        // token range, or exceed the floor that applies after a cloud's next renewal, and tokens could then repeat.
+        // The fencing token has an upper bound (PROTOCOL.md section 14, "Voting"). Without it, one claim could exhaust
+        // the token range, or reach into the range reserved for after a cloud's next new epoch, and tokens could then
+        // repeat.
         let most = least.saturating_add(2 * TOKEN_SPREAD).min(floor.saturating_add(TOKENS_BETWEEN_RENEWALS - 1));
         if !joins && claim.token > most {
             return Err(Rejection::BadLease(format!(
@@ -111,8 +114,9 @@ impl Lease {
         }
     }
 
-    /// The lowest token for a new tenure. It is above the floor and above every token that this cloud has voted for or
-    /// was shown (PROTOCOL.md section 14, "Voting"); otherwise two tenures could share a token, and fencing would fail.
+    /// The lowest fencing token for a new tenure. It is above the start of the current token range and above every
+    /// token that this cloud has voted for or was shown (PROTOCOL.md section 14, "Voting"); otherwise two tenures could
+    /// share a token, and fencing would fail.
     pub fn least_token(&self, cloud: &Cloud<'_>) -> u64 {
         let voted = self.vote.as_ref().map_or(0, |vote| vote.claim.token);
         let shown = self.tenure.as_ref().map_or(0, |tenure| tenure.token);
@@ -124,8 +128,8 @@ impl Lease {
     }
 }
 
-/// The floor of the current token range. A cloud that lost its state forgot which tokens it voted for, so each renewal
-/// of a cloud raises the floor above all tokens that could have been granted before.
+/// The start of the current range of fencing tokens. A cloud that lost its state forgot which tokens it voted for, so
+/// each renewal of a cloud moves the range above all tokens that could have been granted before.
 fn floor(cloud: &Cloud<'_>) -> u64 {
     if mutant!(LeaseFloorIgnored) {
         return 0;

@@ -9,8 +9,8 @@ use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::table::{Record, Table, named};
 use crate::base::time::WallMillis;
 
-/// The ledger tenant of each role. It is not a field of [`Lease`](super::Lease), because nodes of different versions
-/// exchange that type.
+/// For each role, the tenant whose events record the role's holders. This is not a field of [`Lease`](super::Lease),
+/// because nodes of different versions exchange that type.
 const LEDGERS: Table<TenantId> = Table::new(b'i');
 
 impl Record for TenantId {}
@@ -23,8 +23,8 @@ pub(super) fn set(records: &mut dyn RecordsMut, tenant: &TenantId, lease: &Lease
     }
 }
 
-/// Builds the ledger event that names a lease's current holder, and returns it with the wall-clock time of acquisition.
-/// Returns `None` if the lease has no ledger or no tenure.
+/// Builds the event that records a lease's current holder in the role's `ledger` tenant, and returns it with the
+/// wall-clock time of acquisition. Returns `None` if the lease has no ledger or no tenure.
 pub(crate) fn entry(
     records: &dyn Records,
     tenant: &TenantId,
@@ -35,7 +35,8 @@ pub(crate) fn entry(
     let role = format!("{tenant}/{lease}");
     let said = serde_json::json!({ "holder": tenure.holder, "role": role, "token": tenure.token });
     let key = EventKey::new(format!("/roles/{role}"), tenure.token.to_string());
-    // This fails only for a token beyond 2^53, the limit of canonical JSON, which only a Byzantine cloud would grant.
+    // Building the event fails only for a fencing token beyond 2^53, the limit of canonical JSON, which only a
+    // Byzantine cloud would grant.
     let (Ok(key), Ok(payload)) = (key, canonicalise(said.to_string().as_bytes())) else { return Ok(None) };
     let (attributes, content_type) = (Vec::new(), "application/json".into());
     let content = Content { tenant: ledger, key, attributes, content_type, payload, supersedes: None };

@@ -36,14 +36,14 @@ use std::time::Duration;
 /// The shortest and the longest duration of a lease, in milliseconds.
 pub const MIN_DURATION_MS: u32 = 200;
 pub const MAX_DURATION_MS: u32 = 600_000;
-/// The maximum number of changes in the history of one lease. Older ones are overwritten.
+/// The maximum number of rows in the history of one lease. Older ones are overwritten.
 pub const MAX_HISTORY: u64 = 1_000;
 
 /// The size of the current range of fencing tokens. Renewing a cloud (a new epoch) moves all leases to the next range.
 const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
-/// The maximum by which a candidate raises its token beyond the one that a quorum requires, to satisfy another cloud. A
-/// cloud votes for tokens up to twice this far beyond its least one, so a Byzantine party needs tens of thousands of
-/// tenures, not one, to exhaust the range.
+/// The maximum by which a candidate raises its fencing token beyond the one that a quorum requires, to satisfy another
+/// cloud. A cloud votes for tokens up to twice this far beyond the lowest that it accepts, so a Byzantine party needs
+/// tens of thousands of tenures, not one, to exhaust the range of tokens.
 const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
@@ -59,7 +59,8 @@ pub enum Scope {
     /// One cloud's vote suffices. The lease is unavailable while that cloud is down.
     Cloud(CloudId),
     /// A quorum of clouds must vote, so the lease survives the loss of one cloud. A Byzantine cloud can vote twice and
-    /// give two holders grants with the same token; two such grants for the same renewal convict it.
+    /// give two holders grants with the same fencing token; two such grants with the same renewal number convict that
+    /// cloud.
     Global,
     /// All clouds must vote. The lease has at most one holder even if two clouds are Byzantine, but it is unavailable
     /// while any cloud is down.
@@ -79,7 +80,8 @@ pub struct Spec {
     pub frozen: bool,
 }
 
-/// A candidate's request for a cloud's vote. A cloud votes once per key (lease, token, renewal).
+/// A candidate's request for a cloud's vote. A cloud votes once for each combination of lease, fencing token and
+/// renewal number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub tenant: TenantId,
@@ -95,15 +97,15 @@ pub struct Claim {
     pub duration_ms: u32,
 }
 
-/// A claim and its session's signature.
+/// A lease claim, signed with the session key of the claiming process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedClaim {
     pub claim: Claim,
     pub signature: Signature,
 }
 
-/// A holder's signed statement that it has stopped acting under a token. Clouds may then vote for the next holder
-/// without waiting for the lease to expire.
+/// A holder's signed statement that it has stopped acting under a fencing token. Clouds may then vote for the next
+/// holder without waiting for the lease to expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub tenant: TenantId,
@@ -138,7 +140,7 @@ pub struct Ballot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub spec: Spec,
-    /// This cloud's latest vote.
+    /// This cloud's latest vote for a claim on this lease.
     pub vote: Option<Vote>,
     /// `Some` once the holder has released the tenure of the latest vote. The inner value is the successor, if the
     /// release named one.
@@ -162,11 +164,12 @@ pub struct Tenure {
     pub token: u64,
     pub acquired_at: WallMillis,
     pub released: bool,
-    /// The logged time after which the holder may no longer act. Each vote for a renewal extends it.
+    /// The time, by the Raft log's clock, after which the holder may no longer act. Each vote for a renewal extends it.
     pub ends: Millis,
-    /// The votes of the grant, kept as evidence in case a conflicting grant with the same token appears.
+    /// The votes of the grant, kept as evidence in case a conflicting grant with the same fencing token appears.
     pub votes: Vec<SignedVote>,
-    /// The session of the latest conflicting grant with this token, kept so that the conflict is reported only once.
+    /// The session key in the latest conflicting grant with this fencing token, kept so that the conflict is reported
+    /// only once.
     pub contested: Option<PublicKey>,
 }
 
@@ -175,14 +178,14 @@ pub struct Tenure {
 #[serde(rename_all = "camelCase")]
 pub struct Change {
     pub number: u64,
-    /// The cloud's logged time, in milliseconds.
+    /// The time of the history row by the clock of the cloud's Raft log, in milliseconds.
     pub at: Millis,
-    /// Unix time in milliseconds, by the wall clock of the node that received the change. It is for display only.
+    /// Unix time in milliseconds, by the wall clock of the node that received the request. It is for display only.
     pub time: WallMillis,
-    /// The author of the change: an account, an unverified name given without an account, or the holder for a change of
-    /// tenure.
+    /// The author of the history row: an account, an unverified name given without an account, or the holder for a
+    /// change of tenure.
     pub by: Option<String>,
-    /// The reason that the author of the change gave.
+    /// The reason that the history row's author gave.
     pub why: Option<String>,
     pub what: What,
 }
@@ -201,7 +204,8 @@ pub enum What {
         token: u64,
         acquired_at: WallMillis,
         because: Because,
-        /// The time for which the lease had no holder, in logged milliseconds. It is absent for the first holder.
+        /// The time for which the lease had no holder, in milliseconds of the Raft log's clock. It is absent for the
+        /// first holder.
         vacant_ms: Option<u64>,
     },
     Released {
@@ -209,7 +213,7 @@ pub enum What {
         token: u64,
         to: Option<HolderId>,
     },
-    /// Two holders showed a grant with one token: a cloud voted twice.
+    /// Two holders showed a grant with the same fencing token: a cloud voted twice.
     SplitBrain {
         token: u64,
         holder: HolderId,
@@ -226,8 +230,8 @@ pub enum Because {
     Released,
 }
 
-/// The author, reason and wall-clock time of a change to a lease. They only go into the history: the API has already
-/// authorized the change.
+/// The author, reason and wall-clock time of a request that modifies a lease. They only go into the lease's history:
+/// the API has already authorized the request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     pub by: Option<String>,
@@ -243,7 +247,7 @@ pub struct Candidate {
     pub epoch: u64,
     pub weight: u32,
     pub ready: bool,
-    /// The age of the agent's latest report, in logged milliseconds.
+    /// The age of the agent's latest report, in milliseconds of the Raft log's clock.
     pub heard_ms_ago: u64,
 }
 
@@ -264,15 +268,15 @@ impl Election {
 pub enum Command {
     /// Creates a lease, or changes its preferred holder and frozen flag.
     Put(Spec, Asked),
-    /// Requests this cloud's vote for a claim. The leader has already verified the session's signature.
+    /// Requests this cloud's vote for a claim. The Raft leader has already verified the claim's signature.
     Vote {
         claim: Claim,
-        /// The latest vote, if the leader has seen it expire (measured W since). It counts only if no newer vote exists
-        /// when the entry is applied.
+        /// This cloud's latest vote on the lease, if the Raft leader has seen it expire. The expiry counts only if no
+        /// newer vote exists when the Raft entry is applied.
         waited_out: Option<Ballot>,
         voted_at: WallMillis,
     },
-    /// Releases a tenure. The leader has already verified the session's signature.
+    /// Releases a tenure. The Raft leader has already verified the holder's signature.
     Release(Release, WallMillis),
     /// Shows this cloud a grant, so that it learns the current holder. `apply` verifies the grant.
     Show(Grant, WallMillis),
@@ -287,8 +291,8 @@ pub enum Command {
         ledger: Option<TenantId>,
         asked: Asked,
     },
-    /// Removes a lease, so that no claim on it gets a vote. Its last vote is kept, so that tokens keep increasing if
-    /// the lease is created again.
+    /// Removes a lease, so that no claim on it gets a vote. Its last vote is kept, so that fencing tokens keep
+    /// increasing if the lease is created again.
     Remove { tenant: TenantId, lease: LeaseId },
     /// A release on behalf of a holder that has stopped answering. The history gives [`ABANDONED`] as its reason.
     Abandon(Release, WallMillis),
@@ -302,7 +306,7 @@ pub const ABANDONED: &str = "the program did not renew it in time";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
-    /// A lease was created, or its policy changed.
+    /// A lease was created, or its preferred holder or frozen flag changed.
     LeasePut {
         tenant: TenantId,
         lease: LeaseId,
@@ -330,14 +334,14 @@ pub enum Fact {
         /// The milliseconds for which the lease had no holder. It is absent for the first holder.
         vacant_ms: Option<u64>,
     },
-    /// Two holders showed a grant with one token: a cloud voted twice.
+    /// Two holders showed a grant with the same fencing token: a cloud voted twice.
     SplitBrain {
         tenant: TenantId,
         lease: LeaseId,
         token: u64,
         holder: HolderId,
         other: HolderId,
-        /// The votes of both grants. A cloud that appears in both has voted twice.
+        /// The votes of the two conflicting grants. A cloud that appears in both has voted twice.
         #[serde(skip)]
         votes: [Vec<SignedVote>; 2],
     },
@@ -377,9 +381,9 @@ impl Asked {
     }
 }
 
-/// The time that a Raft leader waits after a vote before it votes for another tenure: W = D(1+r)/(1-r), rounded up
-/// (PROTOCOL.md section 14, "Time"). By then the holder has stopped, even if its clock is slow by r and the leader's is
-/// fast by r. A shorter wait would let two holders act at once.
+/// The time that a Raft leader waits after a vote before it votes for another tenure: W = D(1+r)/(1-r), rounded up, for
+/// the lease duration D and the maximum clock drift r (PROTOCOL.md section 14, "Time"). By then the holder has stopped,
+/// even if its clock is slow by r and the leader's is fast by r. A shorter wait would let two holders act at once.
 pub fn wait_for(duration_ms: u32) -> Duration {
     let (slow, of) = DRIFT;
     if mutant!(LeaseWaitTooShort) {
@@ -388,7 +392,8 @@ pub fn wait_for(duration_ms: u32) -> Duration {
     Duration::from_millis((u64::from(duration_ms) * (of + slow)).div_ceil(of - slow))
 }
 
-/// The floor of the current token range, given each cloud's latest epoch number. A new tenure needs a higher token.
+/// The start of the current range of fencing tokens, given each cloud's latest epoch number. A new tenure needs a
+/// higher token.
 fn token_floor(numbers: impl Iterator<Item = u32>) -> u64 {
     numbers.map(u64::from).sum::<u64>().saturating_mul(TOKENS_BETWEEN_RENEWALS)
 }
@@ -398,7 +403,7 @@ impl Claim {
         Ballot { token: self.token, renewal: self.renewal }
     }
 
-    /// Whether both claims belong to the same tenure: they have the same token, holder and session.
+    /// Whether both claims belong to the same tenure: they have the same fencing token, holder and session key.
     pub fn is_of_tenure(&self, other: &Self) -> bool {
         let same_session = self.session == other.session || mutant!(LeaseSessionIgnored);
         (self.token, &self.holder) == (other.token, &other.holder) && same_session
@@ -437,9 +442,9 @@ impl Tenure {
 }
 
 impl Lease {
-    /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15). Ready
-    /// agents rank in election order, followed by candidates that send no reports. A holder that failed to renew ranks
-    /// last, so no one waits for it.
+    /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15).
+    /// Agents that report themselves ready rank in the order of `election`, followed by all other candidates. A holder
+    /// that failed to renew ranks last, so no one waits for it.
     fn rank_delay(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);
@@ -459,12 +464,13 @@ impl Lease {
         wait_for(self.spec.duration_ms).saturating_sub(known_for)
     }
 
-    /// The token and renewal number of this cloud's latest vote.
+    /// The fencing token and renewal number of this cloud's latest vote.
     pub fn ballot(&self) -> Option<Ballot> {
         self.vote.as_ref().map(|vote| vote.claim.ballot())
     }
 
-    /// Whether the tenure of the latest vote was released, either to any candidate or to this one.
+    /// Whether the holder that this cloud last voted for has released the lease, either to any successor or to
+    /// `candidate`.
     pub fn is_free_for(&self, candidate: Option<&HolderId>) -> bool {
         match &self.released {
             None => false,

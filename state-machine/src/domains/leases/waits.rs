@@ -1,12 +1,14 @@
-//! Tracks, on the leader's monotonic clock, how long it has known each lease's latest vote. This is not persisted, so a
-//! new or restarted leader waits a full W. So does the first vote of a cloud that may have lost its state.
+//! Tracks, on the leader's monotonic clock, how long the leader has known each lease's latest vote. This is not
+//! persisted, so a new or restarted leader waits a full lease duration plus the clock drift margin. So does a cloud
+//! before its first vote, because it may have lost its state.
 
 use super::{Ballot, Lease};
 use crate::base::ids::{LeaseId, TenantId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum number of leases tracked. Beyond it all timers restart, which lengthens waits and is therefore safe.
+/// The maximum number of leases whose expiry timers are tracked. Beyond it all timers restart, which lengthens waits
+/// and is therefore safe.
 pub const MAX_WAITS: usize = 100_000;
 
 /// The time at which the Raft leader first saw each lease's latest vote.
