@@ -29,17 +29,18 @@ use tercet_core::time::Millis;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 
-/// Maximum entries, and approximate bytes, applied under one lock. These limits bound how long readers wait.
+/// Maximum Raft entries, and approximate bytes, applied in one hold of the state lock. These limits bound how long
+/// reads of the state wait.
 const BATCH_ENTRIES: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
-/// Capacity of the facts channel, in entries. A receiver that falls further behind gets `Lagged`.
+/// Capacity of the facts channel, in Raft entries. A receiver that falls further behind gets a `Lagged` error.
 const FACT_QUEUE_BATCHES: usize = 128;
-/// Number of recent facts kept for receivers that reconnect.
+/// Number of recent facts kept in memory for subscribers that reconnect.
 const RECENT_FACTS: usize = 65_536;
-/// Page size of `recent_facts`. A page always ends with a whole entry, so it may be larger.
+/// Number of facts in one page of `recent_facts`. A page never splits the facts of one Raft entry, so it may be larger.
 const PIECE_FACTS: usize = 1024;
 
-/// A buffer of the facts of all entries with an index above `after`.
+/// A buffer of the facts of all Raft entries with an index above `after`.
 #[derive(Default)]
 struct Recent {
     after: u64,
@@ -59,7 +60,8 @@ impl Recent {
     }
 }
 
-/// State shared by applying, flushing, snapshots and readers.
+/// The applied state, its storage engine and the Raft log. The tasks that apply entries, flush, transfer snapshots and
+/// serve reads all share this store.
 pub struct Store {
     genesis: Genesis,
     cloud: CloudId,
@@ -67,7 +69,7 @@ pub struct Store {
     pub engine: Arc<dyn Engine>,
     pub log: Arc<dyn Log>,
     machine: RwLock<Machine>,
-    /// The log position and membership of the state in the storage engine.
+    /// The Raft log position and membership of the state in the storage engine.
     stored: Mutex<Stored>,
     pub applied: watch::Sender<u64>,
     /// The time of the register's next timer.
@@ -79,14 +81,15 @@ pub struct Store {
     pub flush: FlushControl,
     pub sessions: Sessions,
     pub(super) scrub: super::scrub::Control,
-    /// Notified when a snapshot has replaced the engine's state.
+    /// Notified when a Raft snapshot has replaced the state in the storage engine.
     pub reloaded: Notify,
     /// Notified when the Raft group, the requested membership or the signer set may have changed.
     pub regrouped: watch::Sender<()>,
 }
 
 impl Store {
-    /// Loads the state from the engine. A partly installed snapshot is cleared, so the store then has no applied entry.
+    /// Loads the state from the storage engine. A partly installed Raft snapshot is cleared, so the store then has no
+    /// applied entry.
     pub fn open(
         genesis: Genesis,
         cloud: CloudId,
@@ -138,7 +141,7 @@ impl Store {
         self.machine.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the log position and membership of the state in the storage engine.
+    /// Returns the Raft log position and membership of the state in the storage engine.
     pub fn stored(&self) -> Stored {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -174,7 +177,7 @@ impl Store {
         Some(piece.cloned().collect())
     }
 
-    /// Replaces the in-memory state with the state that the engine now holds.
+    /// Replaces the in-memory state with the state that the storage engine now holds.
     pub fn reload(&self, stored: Stored) -> Result<(), Broken> {
         let loaded = load(&self.genesis, &self.cloud, &self.region, &self.engine, &stored)?;
         let (applied, next) = (loaded.applied_index(), loaded.next_index());
@@ -182,7 +185,8 @@ impl Store {
         *self.write() = loaded;
         self.tell(due, agreed);
         self.set_stored(stored);
-        // This node never saw the facts of the entries that the snapshot skipped.
+        // Empty the buffer of recent facts: this node never saw the facts of the entries that the Raft snapshot
+        // skipped.
         *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Recent { after: applied, ..Recent::default() };
         self.flush.flushed.send_replace(next);
         self.applied.send_replace(applied);
@@ -205,16 +209,18 @@ impl Store {
         drop(recent);
         self.applied.send_replace(applied);
         for batch in batches {
-            // Sending fails only if there is no receiver, which is harmless.
+            // Sending the facts fails only if there is no receiver, which is harmless.
             let _ = self.facts.send(batch);
         }
     }
 
-    /// Applies a run of entries. After an error the state is unusable, and the replica has failed.
+    /// Applies consecutive Raft entries under one lock. After an error the state is unusable, and the replica has
+    /// failed.
     fn apply(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), Broken> {
         let mut answers = Vec::new();
         let mut batches = Vec::new();
-        // Readers wait while the lock is held, so entries are decoded before it is taken and dropped after its release.
+        // Reads of the state wait while the write lock is held, so entries are decoded before the lock is taken and
+        // dropped after its release.
         let mut decoded = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
             decoded.push((entry.log_id, Decoded::from(entry.payload)));
@@ -254,7 +260,7 @@ impl Store {
             self.regrouped.send_replace(());
         }
         for (responder, outcome) in answers {
-            // An entry has a responder only on the leader that proposed it.
+            // Only the leader that proposed an entry has a responder, which returns the outcome to the waiting caller.
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
@@ -331,7 +337,7 @@ fn bytes((entry, _): &EntryResponder<TypeConfig>) -> usize {
     }
 }
 
-/// Splits a batch into runs of about `BATCH_BYTES`, so that readers can take the lock between runs.
+/// Splits a batch of Raft entries into runs of about `BATCH_BYTES`, so that reads can take the state lock between runs.
 fn runs(batch: Vec<EntryResponder<TypeConfig>>) -> Vec<Vec<EntryResponder<TypeConfig>>> {
     let (mut runs, mut run, mut size) = (Vec::new(), Vec::new(), 0);
     for entry in batch {

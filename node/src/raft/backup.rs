@@ -1,5 +1,5 @@
-//! The replica's part in backups: reading the state as a snapshot does (`sessions.rs`), and creating the first state
-//! and log of a new Raft group from a backup.
+//! The replica's part in backups: reading the state as a Raft snapshot transfer does (`sessions.rs`), and creating the
+//! first state and log of a new Raft group from a backup.
 //!
 //! Every member of that group starts with the same state, as if it had installed a snapshot at index 1. No log entries
 //! produce that state, so a member that lacks it must fetch it from the others instead of replaying an empty history.
@@ -25,10 +25,10 @@ use tercet_core::epochs::Opening;
 use tercet_core::records::Broken;
 use tercet_core::state::State;
 
-/// The position of a restored state in its new group's log.
+/// The Raft log position that a state restored from a backup has in its new Raft group.
 const RESTORED: Position = Position { term: 1, node: 1, index: 1 };
 
-/// Reads the applied state while it keeps changing.
+/// Reads the applied state for a backup, while the state keeps changing.
 pub(crate) struct StateReader {
     store: Arc<Store>,
     session: u64,
@@ -36,7 +36,7 @@ pub(crate) struct StateReader {
 }
 
 impl Replica {
-    /// Begins to read a state that includes everything applied so far.
+    /// Begins to read the state for a backup, which will include every Raft entry applied so far.
     pub(crate) async fn read_state(&self) -> io::Result<StateReader> {
         let store = self.inner.shared.store.clone();
         store.flush.flush_now(&store).await;
@@ -46,7 +46,8 @@ impl Replica {
 }
 
 impl StateReader {
-    /// Passes the next rows to `take`. With the last rows, it returns the log index of the state that was read.
+    /// Passes the next batch of the state's rows to `take`. After the last batch, returns the Raft log index that the
+    /// backup reflects; before that, `None`.
     pub async fn next(&mut self, take: impl FnOnce(&[RowRef<'_>]) -> io::Result<()>) -> io::Result<Option<u64>> {
         let (piece, end) = sessions::read(&self.store, self.session, self.piece).await?;
         self.piece += 1;
@@ -61,8 +62,8 @@ impl Drop for StateReader {
     }
 }
 
-/// Restores a backup into the empty engine and log of one node. `opening` is the new epoch of the backup's cloud. After
-/// an error, both the engine and the log must be discarded.
+/// Restores a backup into the empty storage engine and Raft log of one node. `opening` opens the new epoch of the
+/// backup's cloud. After an error, both the engine and the log must be discarded.
 pub async fn restore(
     mut backup: Reader<impl Read>,
     opening: &Opening,
@@ -95,8 +96,8 @@ pub async fn restore(
 
     let begin_log = async {
         log.purge(RESTORED)?;
-        // A node that has lost its disk and its Raft votes may be started from these files again. The mark makes it ask
-        // the other members before it votes.
+        // A node that has lost its disk and its Raft votes may be started from the restored files again. The `ASKS`
+        // mark in the Raft log makes that node ask the other members before it votes.
         durably(|done| log.save_mark((!is_alone).then_some(ASKS), done)).await?;
         let vote = SavedVote { term: RESTORED.term, node: RESTORED.node, committed: false };
         durably(|done| log.save_vote(vote, done)).await

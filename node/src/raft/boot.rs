@@ -1,8 +1,9 @@
-//! Starts a replica. What is on disk determines what must happen before it joins its Raft group:
+//! Starts a replica. The contents of its disk determine the steps that the replica takes before it joins its Raft
+//! group:
 //!
-//! - State and log are present: it starts.
-//! - The state is lost and the log does not go back far enough: it fetches a snapshot first. In a group of one, the
-//!   checkpoint has already restored it (`checkpoint.rs`).
+//! - The applied state and the Raft log are present: the replica starts.
+//! - The state is lost and the log does not go back far enough: the replica fetches a snapshot first. In a group of
+//!   one, the checkpoint has already restored the state (`checkpoint.rs`).
 //! - The log is empty. Either the group is new, or the disk was lost along with the node's votes and acknowledged
 //!   entries. The node cannot tell which, so it asks *all* other members. If none has an entry beyond the first,
 //!   nothing was ever committed: the group is new, and its first member initialises it (always with the same first
@@ -35,12 +36,12 @@ use tercet_core::mutant;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// The maximum number of entries in one message to a follower, and in one write to the log.
+/// The maximum number of entries in one message to a follower, and in one write to the Raft log.
 const MESSAGE_ENTRIES: u64 = 512;
 const APPEND_ENTRIES: u64 = 1024;
 /// The capacity of openraft's request and notification channels.
 const QUEUE: u64 = 16_384;
-/// How long a member may be silent while it fetches a snapshot.
+/// How long a member may be silent while it fetches a Raft snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const TELL_EVERY: Duration = Duration::from_secs(5);
@@ -48,14 +49,15 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The smallest gap between openraft's heartbeat interval and its election timeouts, which must differ.
 const TICK: Duration = Duration::from_millis(1);
 
-/// How to recover from a damaged log. It discards data, so it must never be the advice for an I/O error.
+/// Advice on recovering from a damaged Raft log. Following it discards data, so it must never be given for an I/O
+/// error.
 pub const DAMAGED_LOG: &str = "In a cloud of several nodes, move this node's raft and state directories away, and it fetches \
                            both from the others. A cloud of one node has no other copy: move them away and run \
                            `tercetd renew` to recover what the other clouds hold, with --from-backup if you \
                            have a backup";
 const IO_ERROR: &str = "Leave the log in place, fix the disk or the permissions, and start the node again";
 
-/// The error for a log in `dir` that does not open, with the advice that fits its cause.
+/// Returns the error for a Raft log in `dir` that cannot be opened, with advice that fits the cause.
 pub fn cannot_open_log(dir: &Path, error: &io::Error) -> anyhow::Error {
     let dir = dir.display();
     if wal::is_damage(error) {
@@ -70,8 +72,9 @@ pub fn cannot_open_log(dir: &Path, error: &io::Error) -> anyhow::Error {
 pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
     let alone = shared.is_alone();
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    // The configured timeouts count from the leader's last heartbeat. openraft first waits for its leader lease, which
-    // equals its maximum election timeout, and only then for an election timeout. So the lease is subtracted here.
+    // The configured election timeouts count from the leader's last heartbeat. openraft first waits for its leader
+    // lease, which equals its maximum election timeout, and only then for an election timeout. So the lease is
+    // subtracted here.
     let election_max = (shared.election_max / 2).max(shared.heartbeat + 2 * TICK);
     let election_min = shared.election_min.saturating_sub(election_max).max(shared.heartbeat + TICK);
     let config = openraft::Config {
@@ -84,7 +87,8 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         max_append_entries: Some(APPEND_ENTRIES),
         api_channel_size: Some(QUEUE),
         notification_channel_size: Some(QUEUE),
-        // A group of one takes no Raft snapshots. It purges only the entries that a checkpoint covers.
+        // A one-node Raft group takes no Raft snapshots. It purges only the log entries that its checkpoint file
+        // covers.
         snapshot_policy: if alone {
             SnapshotPolicy::Never
         } else {
@@ -95,7 +99,8 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
         enable_pre_vote: Some(true),
         // A leader that lost power may have lost the end of its log, so it must win a new election after a restart.
         enable_leader_restore: Some(mutant!(LeaderRestoreOn)),
-        // `reverted.rs` allows a follower's log to shrink only once, after that follower has begun to catch up.
+        // A follower's log must not shrink by default. `reverted.rs` allows one exception at a time, after a follower
+        // that lost entries has stopped voting.
         allow_log_reversion: Some(false),
         enable_elect: shared.may_vote.load(Ordering::SeqCst),
         backoff: "50ms 100ms 200ms ...1s".into(),
@@ -106,10 +111,11 @@ pub fn config(shared: &Shared) -> anyhow::Result<openraft::Config> {
 
 /// The recovery steps that this replica needs before it joins its Raft group.
 pub struct Plan {
-    /// Set if the applied state is lost: the replica must fetch a snapshot that reaches at least this position.
+    /// Set if the applied state is lost: the replica must fetch a Raft snapshot that reaches at least this log
+    /// position.
     pub needs_state: Option<Position>,
     pub empty_log: bool,
-    /// Whether the log lacks entries that this node has acknowledged.
+    /// Whether the Raft log lacks entries that this node has acknowledged.
     pub reverted: bool,
 }
 
@@ -124,8 +130,8 @@ pub fn plan(store: &Store, log: &dyn Log, alone: bool) -> anyhow::Result<Plan> {
     let (stored, state) = (store.stored(), log.state());
     let applied = stored.applied.as_ref().map(position);
     let empty_log = state.last.is_none() && state.vote.is_none();
-    // A log that ends before the applied state has lost entries, unless the state came from a snapshot or the log has
-    // the mark of a rejoining member.
+    // A Raft log that ends before the applied state has lost entries, unless the state came from a snapshot or the log
+    // is marked as that of a member that is still catching up.
     if !empty_log && state.last < applied && stored.applied != stored.installed && state.mark.is_none() {
         bail!(
             "the Raft log ends at {:?}, but entries up to {:?} are applied: it lost acknowledged entries. {DAMAGED_LOG}",
@@ -179,9 +185,9 @@ pub async fn run(shared: &Arc<Shared>, plan: Plan) -> anyhow::Result<Raft> {
     let raft = match started {
         Ok(raft) => raft,
         Err(error) => match shared.store.read().unusable.clone() {
-            // The log is readable, but its entries do not continue the stored state.
+            // The Raft log is readable, but its entries do not continue the stored state.
             Some(why) => bail!("{}", shared.store.engine.condemn(&why)),
-            // openraft turns the cause into text, so its kind is not known here.
+            // openraft reports the cause only as text, so an I/O error cannot be told from a damaged log here.
             None => bail!(
                 "cannot start Raft: {error}. If that is an I/O error: {IO_ERROR}. Only if the log is damaged: {DAMAGED_LOG}"
             ),
@@ -219,8 +225,8 @@ async fn tell_progress(store: Arc<Store>) {
     }
 }
 
-/// Truncates the uncommitted tail of the log if a fetched snapshot has superseded it. openraft refuses to start with a
-/// log that ends in an earlier term than the applied state, but at the same or a higher index.
+/// Truncates the uncommitted tail of the Raft log if a fetched snapshot has superseded that tail. openraft refuses to
+/// start with a log that ends in an earlier term than the applied state, but at the same or a higher index.
 fn cut_lost_tail(shared: &Shared) -> io::Result<()> {
     let log = &shared.store.log;
     let (state, applied) = (log.state(), shared.store.stored().applied.as_ref().map(position));
@@ -232,8 +238,8 @@ fn cut_lost_tail(shared: &Shared) -> io::Result<()> {
     }
 }
 
-/// Lets a rejoining node vote and campaign again once it has applied the log up to its mark. If it voted earlier, it
-/// could help elect a leader that lacks committed entries.
+/// Lets a node that lost its Raft log vote and campaign again, once it has applied entries up to the catch-up position
+/// saved as the log's mark. By voting earlier, the node could help elect a leader that lacks committed entries.
 pub async fn watch_rejoin(shared: Arc<Shared>, raft: Raft) {
     let Some(target) = shared.store.log.state().mark else { return };
     let mut applied = shared.store.applied.subscribe();
@@ -265,9 +271,9 @@ enum Found {
     Group { vote: Option<SavedVote>, last: Position },
 }
 
-/// Asks the other members for their votes and log positions, which bound the votes and acknowledgements that this node
-/// may have lost with its log. It starts again when the members change, so a dead member stops blocking it once it is
-/// removed.
+/// Asks the other members for their Raft votes and log positions, which bound the votes and acknowledgements that this
+/// node may have lost with its log. The round restarts when the member list changes, so removing a dead member unblocks
+/// this node.
 async fn find_group(shared: &Shared) -> Found {
     let found = loop {
         tokio::select! {
@@ -281,7 +287,7 @@ async fn find_group(shared: &Shared) -> Found {
     found
 }
 
-/// Returns the leader's vote and last log position, once the leader confirms that this node is a learner.
+/// Returns the leader's Raft vote and last log position, once the leader confirms that this node is a learner.
 async fn ask_leader(shared: &Shared) -> Found {
     loop {
         let ask = |member: NodeId| {
@@ -299,7 +305,7 @@ async fn ask_leader(shared: &Shared) -> Found {
     }
 }
 
-/// Asks every other member for its vote and last log position, and waits until all have answered.
+/// Asks every other member for its Raft vote and last log position, and waits until all have answered.
 async fn ask_all(shared: &Shared) -> Found {
     let unheard = || shared.unheard.lock().unwrap_or_else(PoisonError::into_inner);
     let others = shared.known.others();
@@ -343,8 +349,8 @@ async fn ask(shared: &Shared, member: &NodeId) -> (Option<SavedVote>, Option<Pos
     }
 }
 
-/// Fetches and merges a member's member lists. Returns whether one was newer than this node's. A member that runs an
-/// older version does not know the request.
+/// Fetches the member lists that `member` holds, and merges them into this node's. Returns whether any list was newer.
+/// A member that runs an older version does not know the request.
 async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
     let Some(members) = &shared.known.members else { return false };
     let before = members.versions();
@@ -359,8 +365,8 @@ async fn learn_members(shared: &Shared, member: &NodeId) -> bool {
 
 async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> anyhow::Result<()> {
     let log = &shared.store.log;
-    // The mark is written first. After a crash, a log with a vote and no mark would look like that of a member that
-    // lost nothing, and the node would vote too early.
+    // The mark (the log position to catch up to before voting) is written before the Raft vote. After a crash, a log
+    // with a vote and no mark would look like that of a member that lost nothing, and the node would vote too early.
     durably(|done| log.save_mark(Some(last), done)).await.context("writing the Raft log")?;
     if let Some(vote) = vote.filter(|vote| Some(*vote) > log.state().vote) {
         durably(|done| log.save_vote(vote, done)).await.context("writing the Raft log")?;
@@ -368,8 +374,8 @@ async fn rejoin(shared: &Shared, vote: Option<SavedVote>, last: Position) -> any
     Ok(())
 }
 
-/// Fetches a snapshot from any member whose state reaches `purged`, the position after which this node's log begins. It
-/// retries until it succeeds.
+/// Fetches a Raft snapshot from any member whose state reaches `purged`, the position after which this node's log
+/// begins. Retries until a fetch succeeds.
 async fn fetch_state(shared: &Arc<Shared>, purged: Position) {
     let mut attempt = 0u32;
     loop {

@@ -25,16 +25,17 @@ use tercet_core::codec;
 use tercet_core::records::Broken;
 
 const NAME: &str = "checkpoint";
-/// The draft is named like a spool file, so that the next start removes it after a crash.
+/// File name of a checkpoint that is still being written. The `spool-` prefix marks it as temporary, so the next start
+/// removes it after a crash.
 const DRAFT: &str = "spool-checkpoint";
 const FORMAT: &[u8] = b"tercet checkpoint 1";
-/// Free space that writing a checkpoint must leave for the log and the state, in bytes.
+/// Free disk space that writing a checkpoint file must leave for the Raft log and the state, in bytes.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// A checkpoint whose checksums were all verified.
+/// A checkpoint file (a one-node cloud's copy of its state) whose checksums were all verified.
 #[derive(Clone, Copy)]
 pub struct Verified {
-    /// The last log entry that the checkpoint includes.
+    /// The index of the last Raft log entry that the checkpoint includes.
     pub index: u64,
     pub bytes: u64,
 }
@@ -43,12 +44,12 @@ pub fn exists(dir: &Path) -> bool {
     dir.join(NAME).exists()
 }
 
-/// Deletes the checkpoint, and a draft that was being written.
+/// Deletes the checkpoint file, and any partly written one.
 pub fn remove(dir: &Path) -> io::Result<()> {
     [NAME, DRAFT].iter().map(|name| dir.join(name)).filter(|path| path.exists()).try_for_each(fs::remove_file)
 }
 
-/// Reads the whole checkpoint, and checks every checksum.
+/// Reads the whole checkpoint file, and checks every checksum.
 pub async fn verify(dir: &Path) -> io::Result<Verified> {
     verify_file(dir.join(NAME)).await
 }
@@ -57,14 +58,14 @@ async fn verify_file(path: PathBuf) -> io::Result<Verified> {
     let mut reader = Reader::open(&path)?;
     while let Some(piece) = off_worker(true, || reader.next_piece())? {
         off_worker(true, || with_rows(&piece, |_| ()))?;
-        // Yield, so that shutdown can cancel a long verification.
+        // Yield, so that shutdown can cancel the verification of a large checkpoint file.
         tokio::task::yield_now().await;
     }
     let index = reader.end()?.last_log_id.map_or(0, |id| id.index);
     Ok(Verified { index, bytes: fs::metadata(path)?.len() })
 }
 
-/// Writes a checkpoint of everything applied so far. The previous one stays if that fails.
+/// Writes the state applied so far to a new checkpoint file. If writing fails, the previous checkpoint stays.
 pub async fn write(store: &Arc<Store>, dir: &Path) -> io::Result<Verified> {
     store.flush.flush_now(store).await;
     let (session, draft) = (store.sessions.open(None)?, dir.join(DRAFT));
@@ -98,14 +99,15 @@ async fn write_pieces(store: &Arc<Store>, session: u64, path: &Path) -> io::Resu
     spool::write(&mut file, &[])?;
     spool::write(&mut file, &codec::encode(&(pieces, meta)))?;
     off_worker(true, || file.sync_all())?;
-    // Drop the cached pages, so that verification reads the disk. This is only a hint, so an error is ignored.
+    // Drop the checkpoint file from the page cache, so that verification reads the disk. The call is only a hint, so an
+    // error is ignored.
     let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     Ok(())
 }
 
-/// Loads the checkpoint into the engine if the log does not go back to the state that the engine holds.
+/// Loads the checkpoint file into the storage engine, if the Raft log no longer reaches back to the engine's state.
 pub fn restore_if_needed(dir: &Path, engine: &dyn Engine, log: &dyn Log) -> anyhow::Result<()> {
-    // A state that cannot be read is reported when it is loaded.
+    // An unreadable state is not reported here, but later by `Store::open`.
     let (Some(purged), Ok(stored)) = (log.state().purged, Stored::read(engine)) else { return Ok(()) };
     let applied = stored.filter(|stored| stored.complete).and_then(|stored| stored.applied);
     if applied.as_ref().map(position) >= Some(purged) {
@@ -153,7 +155,7 @@ impl Reader {
         Ok(piece)
     }
 
-    /// Reads the remaining pieces, and returns the snapshot's log position, which follows them.
+    /// Reads the rest of the checkpoint file, and returns the Raft log position that is stored at its end.
     fn end(mut self) -> io::Result<SnapshotMeta> {
         while !self.is_at_end {
             self.next_piece()?;

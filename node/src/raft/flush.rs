@@ -1,8 +1,8 @@
-//! Flushes applied changes from memory to the storage engine in the background. The latest values, the hot rows and the
-//! applied index are written as one atomic generation. An idle node writes nothing.
+//! Flushes applied changes from memory to the storage engine in the background. The changed records, the rows of the
+//! in-memory state (hot rows) and the applied index are written in one atomic commit. An idle node writes nothing.
 //!
-//! A flush never runs ahead of the Raft log: an entry is durable there before its effects are flushed. Snapshots that
-//! are being read are told which keys a flush changes.
+//! A flush never runs ahead of the Raft log: an entry is durable in the log before its effects are flushed. Running
+//! snapshot transfers are told which keys a flush changes.
 
 use super::apply::Store;
 use super::machine::Rows;
@@ -15,24 +15,24 @@ use tercet_core::records::{Broken, Row};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
-/// Maximum time that a change stays unflushed, if the disk keeps up.
+/// Maximum time that an applied write stays in memory before it is flushed to the storage engine, if the disk keeps up.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
-/// A flush starts at once when this many bytes have changed. An event's record changes with every vote and audit, so a
-/// later flush merges more of those changes into one write.
+/// A flush to the storage engine starts at once when this many bytes of records are unflushed. An event's record
+/// changes with every vote and audit, so a later flush merges more of those updates into one write.
 const FLUSH_BYTES: usize = 16 << 20;
-/// Applying pauses while this many bytes are unflushed.
+/// The node stops applying Raft entries while this many bytes of writes are unflushed.
 const MAX_UNFLUSHED_BYTES: usize = 128 << 20;
 
 pub struct FlushControl {
-    /// The index after the last entry whose effect is in the engine.
+    /// The index after the last Raft entry whose writes are in the storage engine.
     pub flushed: watch::Sender<u64>,
-    /// Counts the bytes of changed records that were flushed. It wraps around.
+    /// Total bytes of records flushed to the storage engine. The counter wraps around.
     pub flushed_bytes: AtomicUsize,
-    /// The time of the oldest unflushed change, and the number of unflushed bytes.
+    /// The time of the oldest unflushed write, and the number of unflushed bytes.
     pending: watch::Sender<Option<(Instant, usize)>>,
     forced: AtomicBool,
     wake: Notify,
-    /// Held to write to the engine, and to read rows that must be consistent with each other.
+    /// The lock for writing to the storage engine, and for reading rows that must be consistent with each other.
     exclusive: Arc<Mutex<()>>,
 }
 
@@ -48,7 +48,8 @@ impl FlushControl {
         }
     }
 
-    /// Records unflushed changes. It wakes the flush task only if the next flush becomes due earlier.
+    /// Records the age and size of the unflushed writes. Wakes the flush task only if the next flush becomes due
+    /// earlier.
     pub fn changed(&self, since: Instant, bytes: usize) {
         self.pending.send_if_modified(|pending| {
             let is_due_earlier = pending.is_none_or(|(_, before)| before < FLUSH_BYTES && bytes >= FLUSH_BYTES);
@@ -57,12 +58,13 @@ impl FlushControl {
         });
     }
 
-    /// Takes the exclusive lock on the engine. Callers get it in FIFO order.
+    /// Takes the exclusive lock on the storage engine, which blocks flushes. Callers get the lock in FIFO order.
     pub async fn exclude(&self) -> OwnedMutexGuard<()> {
         self.exclusive.clone().lock_owned().await
     }
 
-    /// Flushes everything applied up to now, and waits for it. Returns early if the replica failed.
+    /// Flushes everything applied so far to the storage engine, and waits for the flush. Returns early if the replica
+    /// failed.
     pub async fn flush_now(&self, store: &Store) {
         let target = store.read().next_index();
         let mut flushed = self.flushed.subscribe();
@@ -75,7 +77,7 @@ impl FlushControl {
         }
     }
 
-    /// Applies backpressure: waits for a flush if the unflushed changes have reached `MAX_UNFLUSHED_BYTES`.
+    /// Applies backpressure: waits for a flush if the unflushed writes have reached `MAX_UNFLUSHED_BYTES`.
     pub async fn wait_for_room(&self, store: &Store) {
         if store.read().overlay.active_bytes() < MAX_UNFLUSHED_BYTES {
             return;
@@ -87,7 +89,7 @@ impl FlushControl {
         self.flush_now(store).await;
     }
 
-    /// Waits until a flush is due.
+    /// Waits until a flush to the storage engine is due.
     async fn due(&self) {
         let mut pending = self.pending.subscribe();
         loop {
@@ -115,7 +117,7 @@ impl FlushControl {
     }
 }
 
-/// Runs each flush when it is due, until the replica fails or stops.
+/// Runs each flush to the storage engine when the flush is due, until the replica fails or stops.
 pub async fn run(store: Arc<Store>) {
     loop {
         store.flush.due().await;
@@ -126,7 +128,7 @@ pub async fn run(store: Arc<Store>) {
     }
 }
 
-/// Flushes everything applied so far.
+/// Flushes the writes of all applied Raft entries to the storage engine.
 pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
     let _exclusive = store.flush.exclude().await;
     let (frozen, rows, stored) = {
@@ -142,15 +144,15 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
         store.flush.flushed_bytes.fetch_add(machine.overlay.active_bytes(), Ordering::Relaxed);
         let frozen = machine.overlay.freeze();
         let stored = machine.stored();
-        // These rows must share no key with the frozen records, because an engine may keep either of two values that
-        // one generation has for a key.
+        // The in-memory state's rows must share no key with the changed records in `frozen`. If one commit has two
+        // values for a key, the storage engine may keep either.
         let mut rows = machine.state.hot_rows();
         rows.extend([if mutant!(FlushedWithoutLastApplied) { store.stored().row() } else { stored.row() }]);
         (frozen, rows, stored)
     };
     let next = stored.applied.as_ref().map_or(0, |id| id.index + 1);
-    // The state must not get ahead of the durable log. An error means that the log was dropped, which happens only at
-    // shutdown.
+    // The flushed state must not get ahead of the durable Raft log. The wait fails only if the log was dropped, which
+    // happens only at shutdown.
     let _ = store.log.durable().wait_for(|durable| *durable >= next).await;
     // After a failed write, the engine may hold rows without their log position, so the state becomes unusable.
     write(store, frozen, rows).await.inspect_err(|broken| store.write().unusable = Some(broken.to_string()))?;
@@ -161,7 +163,7 @@ pub async fn once(store: &Arc<Store>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Writes rows as one generation, off the async workers if the engine may wait for a disk.
+/// Writes rows to the storage engine in one atomic commit, on a blocking thread if the engine may wait for a disk.
 async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>) -> Result<(), Broken> {
     let work = move |store: &Store| {
         let mut rows = refs(&more);
@@ -173,7 +175,7 @@ async fn write(store: &Arc<Store>, frozen: Arc<Rows>, more: Vec<Row>) -> Result<
     blocking(store, work).await
 }
 
-/// Runs engine work off the async workers if the engine may wait for a disk.
+/// Runs `work` on a blocking thread if the storage engine may wait for a disk, and otherwise in place.
 pub async fn blocking<T: Send + 'static>(
     store: &Arc<Store>,
     work: impl FnOnce(&Store) -> Result<T, Broken> + Send + 'static,

@@ -9,7 +9,7 @@ use tercet_core::records::{Broken, MemoryRecords, Records, RecordsMut, Row};
 use tercet_core::state::State;
 use tercet_core::transparency::NoteBody;
 
-/// Temporary changes on top of the applied state, which are never stored.
+/// Temporary writes on top of the applied state, which are never stored.
 struct Draft<'a> {
     applied: &'a Overlay,
     changes: MemoryRecords,
@@ -34,7 +34,8 @@ impl RecordsMut for Draft<'_> {
 }
 
 impl Replica {
-    /// Returns the index of the log's last entry and the note at that index, or `None` if the log ends before `least`.
+    /// Returns the index of the Raft log's last entry, and the note that this cloud would sign at that index. A nonzero
+    /// `least` stops at that index instead; the result is `None` if the log ends before it.
     pub fn foresee(&self, least: u64) -> Result<Option<(u64, NoteBody)>, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();

@@ -1,7 +1,7 @@
 //! The members of the Raft group: their ids, and the changes that a leader makes to them. `members/change.rs` decides what to change.
 //!
-//! A node keeps one id for life. The nodes that a group begins with are numbered by name, and later ones by their place in the cloud's
-//! member list, which only grows.
+//! A node keeps one Raft id for life. The nodes that a group begins with are numbered by name, and later ones by their
+//! position in the cloud's member list, which only grows.
 
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
@@ -28,9 +28,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The Raft group as of one log entry.
 pub(crate) struct Group {
-    /// Voters and learners.
+    /// The Raft id of each voter and learner.
     pub ids: BTreeMap<NodeId, u64>,
-    /// The voters. During a joint configuration, this includes both the old and the new ones.
+    /// The Raft voters. During a joint configuration, the set includes both the old and the new ones.
     pub voters: BTreeSet<NodeId>,
     pub is_joint: bool,
     stored: StoredMembership,
@@ -45,7 +45,7 @@ impl Group {
         Self { ids, voters, is_joint: stored.get_joint_config().len() > 1, stored: stored.clone() }
     }
 
-    /// Returns the latest group in this node's log, committed or not.
+    /// Returns the latest membership in this node's Raft log, committed or not.
     pub(super) fn latest(raft: &Raft) -> Self {
         Self::of(&raft.server_metrics().borrow_watched().membership_config)
     }
@@ -55,10 +55,10 @@ impl Group {
     }
 }
 
-/// This node's knowledge of its group apart from the Raft log, which it may have lost.
+/// The information about its Raft group that this node has outside the Raft log, because the log may be lost.
 pub(super) struct Known {
     pub node: NodeId,
-    /// The members in the configuration, sorted.
+    /// The cloud's nodes according to the configuration file, sorted.
     pub configured: Vec<NodeId>,
     pub members: Option<Members>,
 }
@@ -77,8 +77,8 @@ impl Known {
         self.members.as_ref().is_some_and(Members::has_joined)
     }
 
-    /// Returns the initial members by id, if this node may initialise the group. Returns `None` after any membership
-    /// change, because the group then exists already.
+    /// Returns the initial members by Raft id, if this node may initialise the group. Returns `None` after any
+    /// membership change, because the group then exists already.
     pub fn founders(&self) -> Option<BTreeMap<u64, String>> {
         let nodes = match self.members.as_ref().and_then(Members::own_list) {
             _ if self.has_joined() => return None,
@@ -112,7 +112,7 @@ impl Known {
 }
 
 impl Replica {
-    /// Like [`Replica::read`], with the Raft group as of the same entry.
+    /// Like [`Replica::read`], but also returns the Raft membership as of the same applied entry.
     pub(crate) fn read_with_group<R>(&self, f: impl Fn(View<'_>) -> Result<R, Broken>) -> Result<(R, Group), Broken> {
         let stored = || self.inner.shared.store.read().membership.clone();
         loop {
@@ -123,7 +123,7 @@ impl Replica {
         }
     }
 
-    /// The voters in this node's applied state.
+    /// Returns the Raft voters according to this node's applied state.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         Group::of(&self.inner.shared.store.read().membership).voters
     }
@@ -141,12 +141,12 @@ impl Replica {
         2 * silent > heard.len()
     }
 
-    /// Wakes when the Raft group, the requested membership or the signer set may have changed.
+    /// Returns a receiver that wakes when the Raft group, the requested membership or the signer set may have changed.
     pub(crate) fn regrouped(&self) -> watch::Receiver<()> {
         self.inner.shared.store.regrouped.subscribe()
     }
 
-    /// Whether this node joined a running cloud and does not have its state yet.
+    /// Whether this node joined a running cloud and does not have the cloud's state yet.
     pub(crate) fn is_joining(&self) -> bool {
         !self.takes_part() && self.inner.shared.known.has_joined()
     }
@@ -161,8 +161,8 @@ impl Replica {
         self.change(group, ChangeMembers::RemoveNodes([group.id(node)?].into())).await
     }
 
-    /// Takes one step towards these voters. A former voter becomes a learner. A leader that is to leave transfers its leadership instead,
-    /// so that the cloud is never without one.
+    /// Takes one step towards making `voters` the Raft group's voters. A former voter becomes a learner. A leader that
+    /// is not in `voters` transfers its leadership instead, so that the cloud is never without a leader.
     pub(crate) async fn set_voters(&self, group: &Group, voters: &BTreeSet<NodeId>) -> Result<(), String> {
         let ids = voters.iter().map(|node| group.id(node)).collect::<Result<BTreeSet<u64>, _>>()?;
         if group.is_joint {
@@ -181,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// Changes the membership. Fails if the current membership is no longer `group`.
+    /// Changes the Raft membership. Fails if the current membership is no longer `group`.
     async fn change(&self, group: &Group, change: ChangeMembers<u64, String>) -> Result<(), String> {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *group.stored.log_id() };
         let changed = super::serve::raft(self)?.change_membership_if(change, true, [unchanged]).await;
@@ -200,7 +200,8 @@ impl Replica {
         match answer {
             Ok(MemberAnswer::CaughtUp(true)) => MemberHealth::Healthy,
             Ok(_) => MemberHealth::CatchingUp,
-            // A node of an older version does not know the request.
+            // A member that runs an older version refuses the `CaughtUp` request, and counts as healthy if it answers
+            // heartbeats.
             Err(error) if is_heard && is_refusal(&error) => MemberHealth::Healthy,
             Err(error) if is_heard && error.kind() == std::io::ErrorKind::TimedOut => MemberHealth::CatchingUp,
             Err(_) => MemberHealth::Unreachable,
@@ -214,8 +215,9 @@ pub(super) async fn answer_caught_up(shared: &Shared, index: u64) -> MemberAnswe
     MemberAnswer::CaughtUp(has_applied && shared.raft.get().is_some() && shared.may_vote.load(Ordering::SeqCst))
 }
 
-/// Tells a node with an empty log where the leader's log ends, if that node is a learner. No quorum has counted a learner, so it need not
-/// wait for all other members as a voter must (`boot.rs`). That matters when it replaces a dead one.
+/// Tells a node with an empty Raft log where the leader's log ends, if that node is a learner. No quorum has counted a
+/// learner, so a learner need not wait for all other members as a voter must (`boot.rs`). That matters when the learner
+/// replaces a dead member.
 pub(super) async fn answer_learner(replica: &Replica, from: &NodeId) -> Result<MemberAnswer, String> {
     replica.linearize().await.map_err(|error| error.to_string())?;
     let read = replica.read_with_group(|view| Ok(view.state.signer_set().is_some_and(|set| set.key(from).is_some())));
@@ -228,8 +230,8 @@ pub(super) async fn answer_learner(replica: &Replica, from: &NodeId) -> Result<M
     Ok(MemberAnswer::Status { vote: state.vote.map(vote), last: state.last.map(log_id) })
 }
 
-/// A group's only voter never hears from a leader that joined without its knowledge. If it does, it runs on a copy from before its cloud grew,
-/// and its log may hold other entries under the same ids.
+/// Stops this node if it leads a one-node Raft group, yet receives entries from an unknown leader. Its disk is then a
+/// copy from before its cloud grew, and its log may hold different entries under the same log ids.
 pub(super) fn check_sole_voter(replica: &Replica, from: &NodeId) -> Result<(), String> {
     let shared = &replica.inner.shared;
     if !shared.leadership.borrow().is_leader
@@ -237,7 +239,7 @@ pub(super) fn check_sole_voter(replica: &Replica, from: &NodeId) -> Result<(), S
     {
         return Ok(());
     }
-    // A former leader may not know yet that it was removed.
+    // The sender may be a former leader that does not know yet that it was removed.
     let requested = replica.read(|view| members::requested(view.records)).map_err(|broken| broken.to_string())?;
     if requested.is_some_and(|change| change.list.get(from).is_some()) {
         return Ok(());

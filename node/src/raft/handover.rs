@@ -17,8 +17,8 @@ use tokio::time::timeout;
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replica {
-    /// Transfers leadership, and returns once another member leads or after a short timeout. On a follower it does
-    /// nothing.
+    /// Transfers Raft leadership, and returns once another member leads or after a short timeout. Does nothing on a
+    /// follower.
     pub async fn hand_over(&self) {
         let Some(next) = self.successor(|_| true) else { return };
         if !matches!(timeout(HANDOVER_TIMEOUT, self.transfer_to(next)).await, Ok(Some(_))) {
@@ -26,7 +26,8 @@ impl Replica {
         }
     }
 
-    /// Asks a voter to take over, and returns the next leader if there is one soon.
+    /// Asks the voter `next` to take over Raft leadership. Returns the new leader, if one is elected within two
+    /// election timeouts.
     pub(crate) async fn transfer_to(&self, next: u64) -> Option<NodeId> {
         let mut leadership = self.leadership();
         // An error means that Raft has stopped, so this node no longer leads anyway.
@@ -37,7 +38,8 @@ impl Replica {
         Some(leader)
     }
 
-    /// Returns the id of the eligible voter with the longest replicated log, among those heard from recently.
+    /// Chooses the next Raft leader: returns the id of the eligible voter with the longest replicated log, among those
+    /// heard from recently.
     pub(crate) fn successor(&self, is_eligible: impl Fn(&NodeId) -> bool) -> Option<u64> {
         let raft = self.inner.shared.raft.get()?;
         let (group, replicated) = (Group::latest(raft), raft.metrics().borrow_watched().replication.clone()?);

@@ -10,21 +10,22 @@ use crate::storage::Engine;
 use std::sync::Arc;
 use tercet_core::records::{Broken, EVENTS};
 
-/// Capacity of the filter's first part, in keys. Each further part is twice as large. Ten million events take 20 MB.
+/// Capacity of the Bloom filter's first part, in keys. Each further part is twice as large. Ten million events take 20
+/// MB.
 const FIRST_KEYS: usize = 1 << 20;
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 5;
 /// Bits in a cache line.
 const LINE_BITS: usize = 512;
 const LINE_SHIFT: u32 = LINE_BITS.trailing_zeros();
-/// Keys read from the engine at once.
+/// Number of event keys read from the storage engine at once to fill the Bloom filter.
 const READ_KEYS: usize = 4096;
 
 type Line = [u64; LINE_BITS / u64::BITS as usize];
 
 struct Part {
     lines: Vec<Line>,
-    /// Remaining capacity, in keys.
+    /// The number of keys that this part of the Bloom filter can still take.
     room: usize,
 }
 
@@ -58,7 +59,8 @@ fn probes(bits: u64) -> impl Iterator<Item = (usize, u64)> {
     })
 }
 
-/// Uses the key's last 16 bytes as its hash. An event's key ends with its tag, which is already a salted hash.
+/// Uses the key's last 16 bytes as its hash for the Bloom filter. An event's key ends with its tag, which is already a
+/// salted hash.
 fn hash(key: &[u8]) -> (u64, u64) {
     let mut end = [0; 16];
     let take = key.len().min(end.len());
@@ -67,10 +69,11 @@ fn hash(key: &[u8]) -> (u64, u64) {
     (half(0..8), half(8..16))
 }
 
-/// A Bloom filter of event keys. It includes the keys that were already in the engine once `fill` has read them.
+/// A Bloom filter of event keys. The keys that were already in the storage engine are included once `fill` has read
+/// them.
 pub struct Known {
     parts: Vec<Part>,
-    /// The key at which `fill` continues reading the engine; `None` once it has read all keys.
+    /// The storage engine's key at which `fill` continues loading the Bloom filter; `None` once all keys are loaded.
     unread: Option<Vec<u8>>,
 }
 
@@ -81,7 +84,7 @@ impl Default for Known {
 }
 
 impl Known {
-    /// Whether this key has certainly never been written.
+    /// Whether the Bloom filter proves that this event key has never been written.
     pub fn is_new(&self, key: &[u8]) -> bool {
         self.unread.is_none() && !self.holds(hash(key))
     }
@@ -104,7 +107,7 @@ impl Known {
         }
     }
 
-    /// Adds the next page of the engine's keys, which begins at `unread`.
+    /// Adds a page of the storage engine's event keys to the Bloom filter. The page must begin at `unread`.
     pub fn read(&mut self, keys: &[Vec<u8>]) {
         for key in keys {
             self.insert(key);
@@ -120,10 +123,11 @@ fn read_keys(engine: &dyn Engine, from: &[u8]) -> Result<Vec<Vec<u8>>, Broken> {
     engine.keys(from, &[EVENTS + 1], READ_KEYS)
 }
 
-/// Fills the filter with the engine's event keys, at startup and again after each installed snapshot.
+/// Fills the Bloom filter with the storage engine's event keys, at startup and again after each installed Raft
+/// snapshot.
 pub async fn fill(store: Arc<Store>) {
     loop {
-        // The lock keeps a snapshot from being installed during this read.
+        // The lock keeps a Raft snapshot from being installed while keys are read from the storage engine.
         let exclusive = store.flush.exclude().await;
         let from = store.read().overlay.known.unread.clone();
         let Some(from) = from else {

@@ -1,5 +1,5 @@
-//! When this node last ran, by its wall clock. The time is stored beside the applied state, so a copy of the disk carries it along.
-//! Installing a snapshot removes it, because that state comes from a running node.
+//! Records when this node last ran, by its wall clock. The time is stored beside the applied state, so a copy of the
+//! disk includes it. Installing a Raft snapshot removes the time, because the snapshot comes from a running node.
 
 use super::{Replica, flush};
 use crate::storage::refs;
@@ -19,10 +19,11 @@ impl Replica {
         self.read_flushed(|records| Ok(records.get(KEY)?.map(|bytes| codec::decode(&bytes)).transpose()?))
     }
 
-    /// A failed write stops the replica, as a failed flush does.
+    /// Stores `now` as the time when this node last ran. A failed write stops the replica, as a failed flush does.
     pub(crate) async fn store_last_run(&self, now: WallMillis) {
         let store = self.inner.shared.store.clone();
-        // The lock moves into the blocking task, so that it stays held even if the caller is cancelled.
+        // The storage engine's lock moves into the blocking task, so that the lock stays held even if the caller is
+        // cancelled.
         let exclusive = store.flush.exclude().await;
         let written = flush::blocking(&store, move |store| {
             let _exclusive = exclusive;

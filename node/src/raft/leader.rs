@@ -1,8 +1,8 @@
 //! Queries that only this cloud's leader can answer. Every node serves its own clients, so a follower forwards the
 //! query and relays the answer.
 //!
-//! To add one, give it a [`Method`], implement how the leader answers it, and register it with the node's methods.
-//! `Replica::ask` then works on any node.
+//! To add a query, give it a [`Method`], implement the leader's answer, and register the handler with the node's peer
+//! RPC methods. `Replica::ask` then works on any node.
 
 use super::network::call;
 use super::{Leadership, ProposeError, Replica};
@@ -20,14 +20,15 @@ pub trait ForLeader: Serialize + DeserializeOwned + Send + 'static {
     /// The peer RPC method that carries the query.
     const METHOD: Method;
     type Answer: Serialize + DeserializeOwned + Send;
-    /// The context that the leader needs to answer the query.
+    /// The part of the node that the leader needs to answer the query.
     type Node: Send + Sync + 'static;
 
-    /// Answers the query on the leader. It fails with `NotLeader` if this node does not lead after all.
+    /// Answers the query on the leader. Fails with `NotLeader` if this node does not lead after all.
     fn answer(self, node: &Self::Node) -> impl Future<Output = Result<Self::Answer, ProposeError>> + Send;
 }
 
-/// Returns the handler with which a leader answers its followers. A query is never forwarded a second time.
+/// Returns the peer RPC handler with which a leader answers the queries that followers forward. A query is never
+/// forwarded a second time.
 pub fn method<Q: ForLeader>(node: Arc<Q::Node>) -> (Method, Handler) {
     let handler: Handler = Arc::new(move |_, request| {
         let node = node.clone();
@@ -40,8 +41,8 @@ pub fn method<Q: ForLeader>(node: Arc<Q::Node>) -> (Method, Handler) {
 }
 
 impl Replica {
-    /// Returns the leader's answer. `limit` is the timeout if the leader is another node. Retries are left to the
-    /// caller.
+    /// Returns the Raft leader's answer to a query. `limit` is the timeout if the leader is another node. Retries are
+    /// left to the caller.
     pub async fn ask<Q: ForLeader>(
         &self,
         question: Q,
@@ -67,7 +68,7 @@ impl Replica {
         let mut leadership = self.leadership();
         let replaced = async {
             let other = |now: &Leadership| now.is_leader || now.leader.as_ref().is_some_and(|now| now != leader);
-            // This cannot fail, because the replica outlives the call.
+            // The wait cannot fail, because the replica, which holds the sender, outlives the call.
             let _ = leadership.wait_for(other).await;
             // An answer that the old leader has already sent may still be in flight.
             tokio::time::sleep(self.inner.heartbeat).await;
@@ -75,7 +76,7 @@ impl Replica {
         let answer = tokio::select! {
             biased;
             answer = call::<_, Result<A, ProposeError>>(&self.inner.peers, leader, method, question, limit) => answer,
-            // The old leader hangs. The caller can retry with the new one.
+            // A new leader was elected, and the old one has not answered. The caller can retry with the new leader.
             () = replaced => return Err(ProposeError::OutcomeUnknown),
         };
         answer.unwrap_or_else(|error| {

@@ -1,4 +1,4 @@
-//! Adapts the log to openraft's storage traits. Durability and the handling of torn writes are in `storage::wal`.
+//! Adapts the Raft log to openraft's storage traits. Durability and the handling of torn writes are in `storage::wal`.
 
 use super::types::{Entry, LogId, TypeConfig, Vote, log_id, position, saved_vote, to_entry, to_record, vote};
 use crate::storage::wal::{Done, Log, Record};
@@ -16,18 +16,18 @@ use tercet_core::mutant;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// Maximum bytes of entries in one message to a follower. A single larger entry is still sent.
+/// Maximum bytes of Raft entries in one message to a follower. A single larger entry is still sent.
 const REPLICATION_BYTES: usize = 2 << 20;
-/// Maximum bytes of entries that are read ahead for applying.
+/// Maximum bytes of Raft entries that are read from the log at once to be applied.
 const APPLY_READ_BYTES: usize = 2 << 20;
 
-/// Work up to this many bytes, or entries, runs directly on the async worker. A write is only queued, and a read
-/// usually hits the log's cache. Moving the worker's other tasks to another thread costs more than the rare wait: a
-/// fifth of the CPU time with one client.
+/// Raft log work up to this many bytes, or entries, runs directly on the async worker. A write is only queued, and a
+/// read usually hits the log's cache. Moving the worker's other tasks to another thread costs more than the rare wait:
+/// a fifth of the CPU time with one client.
 pub const IN_PLACE_BYTES: usize = 1 << 20;
 const IN_PLACE_ENTRIES: u64 = 64;
 
-/// Runs `work`. If it may block on the disk, the async worker's other tasks first move to another thread.
+/// Runs `work`. If the work may block on the disk, the async worker's other tasks first move to another thread.
 pub fn off_worker<T>(blocks: bool, work: impl FnOnce() -> T) -> T {
     let multi = Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread);
     if blocks && multi { tokio::task::block_in_place(work) } else { work() }
@@ -80,7 +80,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = self.read(start, end, REPLICATION_BYTES)?;
-        // A superseded replication stream may ask for purged entries (`network.rs`). It would send the later ones across the gap.
+        // A superseded replication stream may ask for purged entries (`network.rs`). Return none, or that stream would
+        // send the later entries and leave a gap.
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }
@@ -97,7 +98,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             if ready.is_empty() {
                 match store.read(from, to, APPLY_READ_BYTES) {
                     Ok(entries) => ready = entries.into(),
-                    // The stream ends after the error.
+                    // Setting `from` to `to` ends the stream of entries after this read error.
                     Err(error) => return Some((Err(error), (store, ready, to, to))),
                 }
             }
@@ -109,7 +110,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// For the planted bug `ReceivedVotesNotSynced`: whether all of these records hold input from other clouds.
+/// For the planted bug `ReceivedVotesNotSynced`: whether all of these Raft log records hold input from other clouds.
 fn come_from_clouds(records: &[Record]) -> bool {
     records.iter().all(|record| match to_entry(record.clone()).map(|entry| entry.payload) {
         Ok(EntryPayload::Normal(proposal)) => {
@@ -133,7 +134,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (tell, told) = oneshot::channel();
-        // The receiver is gone if Raft has stopped in the meantime.
+        // Sending the result of the write fails only if Raft has stopped in the meantime, so the failure is ignored.
         let done = Done::new(move |result| drop(tell.send(result)));
         off_worker(self.log.blocks(), || self.log.save_vote(saved_vote(vote), done))?;
         if mutant!(VotesNotSynced) {

@@ -1,8 +1,8 @@
 //! The applied state of one replica: the core state, the records changed since the last flush, and the storage engine.
-//! Reads check the active changes, then the frozen ones, then the engine. A deleted row is a tombstone (an empty value) among
-//! the changes, until a flush deletes it in the engine.
+//! Reads check the newest writes (active), then those being flushed (frozen), then the engine. A deleted row is a
+//! tombstone (an empty value) among those writes, until a flush deletes it in the engine.
 //!
-//! Nothing here is the only copy: everything that is not flushed is still in the Raft log.
+//! Unflushed writes are never the only copy: their entries are still in the Raft log.
 
 use super::known::Known;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -18,20 +18,22 @@ use tercet_core::state::State;
 use tercet_core::time::Millis;
 use tokio::time::Instant;
 
-/// First byte of the node's own keys. All keys of the state machine sort before it.
+/// First byte of the storage keys that are local to this node and not replicated. All keys of the state machine sort
+/// before this byte.
 pub const NODE_PREFIX: u8 = 0xff;
 const APPLIED_KEY: &[u8] = b"\xffapplied";
-/// A scan that meets tombstones continues with pages that double in size, up to this many rows.
+/// A range scan that meets tombstones continues with pages that double in size, up to this many rows.
 const MAX_PAGE_ROWS: usize = 4096;
 
 /// Metadata of the state in the storage engine, stored in the same engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// False while a snapshot is being installed, when the engine holds neither the old state nor the new one.
+    /// False while a Raft snapshot is being installed, when the storage engine holds neither the old state nor the new
+    /// one.
     pub complete: bool,
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
-    /// The position of the last installed snapshot. The log may lack entries up to this position.
+    /// The log position of the last installed Raft snapshot. The log may lack entries up to this position.
     pub installed: Option<LogId>,
 }
 
@@ -41,12 +43,12 @@ impl Stored {
         Ok(Some(codec::decode(&bytes)?))
     }
 
-    /// A complete state at the position of a snapshot.
+    /// Returns the metadata of a complete state at the log position of a Raft snapshot.
     pub fn of(meta: &SnapshotMeta) -> Self {
         Self { complete: true, applied: meta.last_log_id, membership: meta.last_membership.clone(), installed: None }
     }
 
-    /// Returns the snapshot metadata of this state.
+    /// Returns this state's log position and membership as Raft snapshot metadata.
     pub fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
@@ -56,10 +58,11 @@ impl Stored {
     }
 }
 
-/// Keys of the usual length are stored inline in the maps, so comparing one follows no pointer.
+/// A row's key. Keys of the usual length are stored inline, so comparing them in a map follows no pointer.
 type Key = SmallVec<[u8; 40]>;
 
-/// Changed rows. Most are event records, whose keys are hashes, so those are kept in a hash map instead of in order.
+/// Rows written since a flush to the storage engine. Most are event records, whose keys are hashes, so those are kept
+/// in a hash map instead of in order.
 #[derive(Default)]
 pub struct Rows {
     events: HashMap<Key, Vec<u8>, TagHashes>,
@@ -79,23 +82,24 @@ impl Rows {
         if is_event(key) { self.events.get_mut(key) } else { self.others.get_mut(key) }
     }
 
-    /// Returns whether the key is new among these rows.
+    /// Inserts or replaces a row. Returns whether the key is new among these rows.
     fn insert(&mut self, key: &[u8], value: Vec<u8>) -> bool {
         let key = Key::from_slice(key);
         if is_event(&key) { self.events.insert(key, value) } else { self.others.insert(key, value) }.is_none()
     }
 
-    /// Every row, ascending.
+    /// Returns every row, sorted by key.
     pub fn sorted(&self) -> Vec<RowRef<'_>> {
         let mut rows: Vec<RowRef<'_>> = self.events.iter().map(as_refs).collect();
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows.extend(self.others.iter().map(as_refs));
-        // Both parts are in order, so this only merges them.
+        // The event rows and the other rows are each sorted already, so this sort only merges them.
         rows.sort_by_key(|(key, _)| *key);
         rows
     }
 
-    /// Returns at most `limit` rows of a range, ascending. This is slow for event records, which are not kept in order.
+    /// Returns at most `limit` rows of a key range, sorted by key. This is slow for event records, which are not kept
+    /// in order.
     fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Row> {
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         let copy = |(key, value): (&Key, &Vec<u8>)| (key.to_vec(), value.clone());
@@ -117,7 +121,7 @@ fn as_refs<'r>((key, value): (&'r Key, &'r Vec<u8>)) -> RowRef<'r> {
     (key, value)
 }
 
-/// Unflushed changes on top of the storage engine.
+/// Unflushed writes, held in memory on top of the storage engine.
 pub struct Overlay {
     active: Rows,
     active_bytes: usize,
@@ -135,7 +139,7 @@ impl Overlay {
         self.active_bytes
     }
 
-    /// Sets the active changes aside for a flush; they stay readable until [`Self::thaw`].
+    /// Sets the unflushed writes aside for a flush; they stay readable until [`Self::thaw`].
     pub fn freeze(&mut self) -> Arc<Rows> {
         debug_assert!(self.frozen.is_empty(), "one flush at a time");
         self.frozen = Arc::new(std::mem::take(&mut self.active));
@@ -143,8 +147,8 @@ impl Overlay {
         self.frozen.clone()
     }
 
-    /// Removes the frozen changes once they are in the engine. They are returned, so that the caller can free them
-    /// outside the lock.
+    /// Removes the writes that `freeze` set aside, once they are in the storage engine. They are returned, so that the
+    /// caller can free them outside the state lock.
     pub fn thaw(&mut self) -> Arc<Rows> {
         std::mem::take(&mut self.frozen)
     }
@@ -155,8 +159,8 @@ impl Overlay {
         if frozen.is_empty() && active.is_empty() {
             return Ok(stored);
         }
-        // Tombstones count as rows here, so the first `limit` rows of the union are among the first `limit` of each
-        // source.
+        // Tombstones count as rows here, so the first `limit` rows of the merged scan are among the first `limit` of
+        // each source (storage engine, frozen writes, active writes).
         let mut merged: BTreeMap<_, _> = stored.into_iter().collect();
         merged.extend(frozen);
         merged.extend(active);
@@ -210,7 +214,7 @@ impl RecordsMut for Overlay {
     }
 }
 
-/// Records of an engine, for loading a state from it.
+/// Reads records directly from a storage engine, without the unflushed writes.
 pub struct EngineRecords<'a>(pub &'a dyn Engine);
 
 impl Records for EngineRecords<'_> {
@@ -230,11 +234,11 @@ pub struct Machine {
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
     pub installed: Option<LogId>,
-    /// The time of the oldest unflushed change.
+    /// The time of the oldest write that is not yet flushed to the storage engine.
     pub dirty_since: Option<Instant>,
-    /// When the latest entry was applied here.
+    /// When the latest Raft entry was applied on this node.
     pub applied_at: Instant,
-    /// Why this state must not be read, changed or flushed any more.
+    /// If set, the reason why this state must not be read, changed or flushed any more.
     pub unusable: Option<String>,
 }
 
@@ -246,7 +250,7 @@ impl Machine {
         }
     }
 
-    /// Returns the logged time of the latest entry, plus the time since it was applied.
+    /// Returns the timestamp of the latest applied Raft entry, plus the time since that entry was applied.
     pub fn now(&self) -> Millis {
         Millis(self.state.now().0 + self.applied_at.elapsed().as_millis() as u64)
     }
@@ -255,7 +259,7 @@ impl Machine {
         self.applied.as_ref().map_or(0, |id| id.index)
     }
 
-    /// The index of the entry to apply next.
+    /// The index of the Raft entry to apply next.
     pub fn next_index(&self) -> u64 {
         self.applied.as_ref().map_or(0, |id| id.index + 1)
     }

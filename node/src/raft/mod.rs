@@ -95,8 +95,8 @@ pub struct Leadership {
     pub is_leader: bool,
 }
 
-/// The facts of one applied entry. A batch without facts means that a snapshot replaced the state, so facts before this
-/// index are missing.
+/// The facts of one applied Raft entry. A batch without facts means that a Raft snapshot replaced the state, so facts
+/// before this index are missing.
 #[derive(Debug, Clone)]
 pub struct FactBatch {
     pub index: u64,
@@ -124,17 +124,18 @@ pub struct Committed {
     pub reply: Result<Reply, Rejection>,
 }
 
-/// A view of the local applied state and its records, valid while the read lock is held.
+/// A view of this node's applied state and its records, valid while the state's read lock is held.
 pub struct View<'a> {
     pub state: &'a State,
     pub records: &'a dyn Records,
     /// The index of the last applied log entry.
     pub applied: u64,
-    /// The logged time of the latest entry, plus the time since then on this node's monotonic clock.
+    /// The timestamp of the latest applied Raft entry, plus the time since then on this node's monotonic clock.
     pub now: Millis,
 }
 
-/// The progress of the state that all clouds share. Unlike the applied index, it does not change with ordinary events.
+/// This node's progress in the state that all clouds share: the register and the evidence. Unlike the applied Raft
+/// index, this value does not change with ordinary events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
     /// The register's last link.
@@ -148,7 +149,7 @@ impl Agreed {
     }
 }
 
-/// Timeout for the final flush at shutdown.
+/// Timeout for the final flush of the applied state to disk at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// State shared by the replica's tasks.
@@ -161,14 +162,14 @@ struct Shared {
     store: Arc<Store>,
     raft: OnceLock<Raft>,
     peers: PeerClient,
-    /// Used only by the planted bug `WallClockForAt`. Logged time never follows the wall clock.
+    /// The wall clock, used only by the planted bug `WallClockForAt`. The timestamps of Raft entries never follow it.
     wall: Arc<dyn WallClock>,
     incoming: Mutex<Option<serve::Incoming>>,
     may_vote: AtomicBool,
     leadership: watch::Sender<Leadership>,
     alerts: LocalAlerts,
     acknowledged: reverted::Acknowledged,
-    /// Members that must answer once before this node starts Raft.
+    /// The other Raft members that must answer once before this node starts Raft.
     unheard: Mutex<BTreeSet<NodeId>>,
     /// When this node, as a follower, last accepted a message from a leader.
     heard_leader: watch::Sender<Option<Instant>>,
@@ -193,7 +194,7 @@ struct Inner {
     election_max: Duration,
     limits: propose::Limits,
     proposals: mpsc::Sender<propose::Pending>,
-    /// Background tasks. They end when the last handle is dropped, or in `stop`.
+    /// The replica's background tasks. They end when the last handle is dropped, or in `stop`.
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -214,13 +215,13 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Opens the log and the state, joins the group, and returns before there is a leader.
+    /// Opens the Raft log and the applied state, and joins the Raft group. Returns without waiting for a leader.
     pub async fn start(config: ReplicaConfig, env: Env, peers: PeerClient) -> anyhow::Result<Self> {
         let log = open_log(config.log_dir.clone()).await?;
         Self::start_on(config, log, env, peers).await
     }
 
-    /// Like `start`, but with a given log, such as a simulated disk that outlives its node.
+    /// Like `start`, but with a given Raft log, such as one on a simulated disk that outlives its node.
     pub async fn start_on(
         config: ReplicaConfig,
         log: Arc<dyn Log>,
@@ -242,7 +243,8 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            // Just after a one-node cloud has grown, this node's checkpoint may still be the only copy of the state.
+            // Just after a one-node cloud has grown, this node's checkpoint file may still be the only copy of the
+            // state.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
                 checkpoint::restore_if_needed(dir, &*engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
@@ -285,8 +287,9 @@ impl Replica {
         tasks.spawn(sessions::sweep(shared.store.clone()));
         tasks.spawn(retention::run(shared.clone()));
         tasks.spawn(reclaim::run(shared.store.clone(), shared.alerts.clone()));
-        // A replica that must first ask the other members starts in the background. They may be waiting for its answer
-        // too, and it can answer only after this function has returned and its methods are registered.
+        // A replica that must first ask the other members starts in the background. Those members may be waiting for
+        // this replica too, and it can answer only after this function has returned and its RPC handlers are
+        // registered.
         if !alone && !plan.needs_others() && shared.store.log.state().mark.is_none() {
             plan.reverted = reverted::is_reverted(&shared).await;
         }
@@ -319,7 +322,8 @@ impl Replica {
         serve::methods(self)
     }
 
-    /// Proposes on this node, which must lead. Waits for commit and apply.
+    /// Proposes a command on this node, which must be the Raft leader. Waits until the command is committed and
+    /// applied.
     pub async fn propose(
         &self,
         request_id: Option<RequestId>,
@@ -337,7 +341,8 @@ impl Replica {
         self.propose_there(request_id, &command).await
     }
 
-    /// Reads the local applied state, which may be stale. Keep `f` short, because it blocks applying.
+    /// Reads the local applied state, which may be stale. Keep `f` short, because no Raft entry is applied while it
+    /// runs.
     pub fn read<R>(&self, f: impl FnOnce(View<'_>) -> Result<R, Broken>) -> Result<R, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();
@@ -352,8 +357,8 @@ impl Replica {
         result.inspect_err(|broken| store.fail(format!("applied state cannot be read: {broken}")))
     }
 
-    /// Reads flushed records without the state lock. Rows that no longer change are the same as in `read`; other rows
-    /// may be older.
+    /// Reads records directly from the storage engine, without the state lock. Rows that no longer change are the same
+    /// as in `read`; other rows may lack unflushed changes.
     pub fn read_flushed<R>(&self, f: impl FnOnce(&dyn Records) -> Result<R, Broken>) -> Result<R, Broken> {
         let store = &self.inner.shared.store;
         let result = f(&machine::EngineRecords(&*store.engine));
@@ -379,7 +384,8 @@ impl Replica {
         }
     }
 
-    /// Whether this replica votes and stands for election. It does neither while it catches up after losing its log.
+    /// Whether this replica votes and campaigns in Raft elections. The replica does neither while it catches up after
+    /// losing its Raft log.
     pub fn takes_part(&self) -> bool {
         self.inner.shared.raft.get().is_some() && self.inner.shared.may_vote.load(Ordering::SeqCst)
     }
@@ -390,7 +396,8 @@ impl Replica {
         self.inner.shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
-    /// Why this node refuses members of its cloud, or is refused by them, after a renewal.
+    /// Returns the reason if this node and other members of its cloud refuse each other because one side missed a
+    /// `tercetd renew`.
     pub(crate) fn missed_renewal(&self) -> Option<String> {
         self.inner.shared.known.members.as_ref()?.missed_renewal()
     }
@@ -428,13 +435,13 @@ impl Replica {
         self.inner.shared.alerts.clone()
     }
 
-    /// Subscribes to future facts. The channel is bounded, so a slow receiver gets `Lagged`.
+    /// Subscribes to future facts. The channel is bounded, so a slow receiver gets a `Lagged` error.
     pub fn facts(&self) -> broadcast::Receiver<Arc<FactBatch>> {
         self.inner.shared.store.facts.subscribe()
     }
 
-    /// Returns a bounded page of the facts of entries after index `after`, oldest first. The page is empty if there are
-    /// no such facts. Returns `None` if the buffer of recent facts does not reach back that far.
+    /// Returns a bounded page of the facts of Raft entries after index `after`, oldest first. The page is empty if
+    /// there are no such facts. Returns `None` if the buffer of recent facts does not reach back that far.
     pub fn recent_facts(&self, after: u64) -> Option<Vec<Arc<FactBatch>>> {
         self.inner.shared.store.recent_facts(after)
     }
@@ -446,16 +453,16 @@ impl Replica {
         reason.ok().and_then(|reason| reason.clone()).unwrap_or_else(|| "the replica has stopped".into())
     }
 
-    /// Flushes applied state and stops. Idempotent.
+    /// Flushes the applied state to disk and stops the replica. A second call does nothing.
     pub async fn stop(&self) {
         let shared = &self.inner.shared;
         if shared.stopping.swap(true, Ordering::SeqCst) {
             return;
         }
-        // An open snapshot session may be blocking flushes, including the final one below.
+        // A running snapshot transfer may be blocking flushes, including the final one below.
         shared.store.sessions.close_all();
         if let Some(raft) = shared.raft.get() {
-            // The error is ignored, because `failed` has already reported a task that panicked.
+            // A shutdown error is ignored, because `failed` has already reported any Raft task that panicked.
             let _ = raft.shutdown().await;
         }
         // The final flush is optional: unflushed entries are applied again from the log at the next start.
@@ -480,8 +487,8 @@ impl Replica {
         others.map(|(member, id)| (member, ago(id))).collect()
     }
 
-    /// Returns the leader, if it is this node or was heard from recently. Raft alone would keep naming a dead leader
-    /// until the next one is elected.
+    /// Returns the Raft leader, if that is this node or a node heard from recently. Raft alone would keep naming a dead
+    /// leader until the next one is elected.
     pub fn leader(&self) -> Option<NodeId> {
         let Leadership { leader, is_leader, .. } = self.leadership().borrow().clone();
         let heard = *self.inner.shared.heard_leader.borrow();
@@ -501,7 +508,7 @@ impl Replica {
 
 /// Runs the tasks that need a started Raft instance.
 async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose::Pending>) {
-    // This cannot fail, because only this task sets `shared.raft`.
+    // Setting the cell cannot fail, because only this task sets `shared.raft`.
     let _ = shared.raft.set(raft.clone());
     let leadership = shared.leadership.subscribe();
     tokio::join!(
@@ -513,14 +520,15 @@ async fn operate(shared: Arc<Shared>, raft: Raft, queue: mpsc::Receiver<propose:
 
 /// Publishes changes of leadership, and fails the replica if Raft stops unexpectedly.
 async fn watch_raft(shared: Arc<Shared>, raft: Raft) {
-    // Server metrics change only with leadership or membership, whereas `metrics` changes with every entry and
-    // heartbeat.
+    // openraft's `server_metrics` change only with leadership or membership, whereas `metrics` changes with every entry
+    // and heartbeat.
     let mut metrics = raft.server_metrics();
     loop {
         {
             let now = metrics.borrow_watched();
             let is_leader = now.state == ServerState::Leader;
-            // After a restart, Raft may still name this node as leader. It is not the leader until it is elected again.
+            // After a restart, Raft may still name this node as leader. The node does not lead until it is elected
+            // again.
             let leader = now.current_leader.filter(|id| is_leader || *id != now.id);
             let leader = leader.and_then(|id| NodeId::new(now.membership_config.get_node(&id)?).ok());
             let leadership = Leadership { term: now.vote.leader_id.term, leader, is_leader };

@@ -29,12 +29,12 @@ use tokio::time::{Instant, timeout_at};
 
 /// Maximum append requests in flight to one follower.
 const PIPELINE_REQUESTS: usize = 32;
-/// How long a follower may take to make entries durable.
+/// How long a follower may take to make appended Raft entries durable.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum timeout of a call that carries no entries.
+/// Minimum timeout of a Raft RPC that carries no entries, such as a heartbeat or a vote request.
 const MIN_CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Calls one method of a peer.
+/// Calls one RPC method of another node, and waits for the answer.
 pub async fn call<Q: Serialize, A: DeserializeOwned>(
     peers: &PeerClient,
     to: &NodeId,
@@ -81,7 +81,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The RPC client for one other member.
+/// The RPC client for one other member of the Raft group.
 #[derive(Clone)]
 pub struct Member {
     peers: PeerClient,
@@ -154,8 +154,8 @@ impl Member {
     }
 }
 
-/// Returns the vote that member `from` answered with, unless that vote is for the asking node in a later term than the
-/// request's. The asking node has then forgotten that term, because its disk was restored from an older copy.
+/// Returns the Raft vote that member `from` answered with, unless that vote is for the asking node in a later term than
+/// the request's. The asking node has then forgotten that term, because its disk was restored from an older copy.
 ///
 /// openraft 0.10.0-alpha.37 would adopt such a vote as its own, beside its running campaign, and could then lead in the
 /// lower term, or without the entries of the higher one. So the vote is replaced by one for `from`, and the node learns
@@ -168,7 +168,7 @@ fn without_forgotten_vote(asked: &Vote, answered: Vote, from: u64) -> Vote {
     }
 }
 
-/// Ends a stream of requests once the entries that it would send next are purged.
+/// Ends a stream of append requests once the entries that it would send next are purged from the Raft log.
 ///
 /// If a member loses its log while its stream waits out a backoff, Raft sends a snapshot and stops keeping entries for that stream.
 /// openraft 0.10.0-alpha.37 looks for newer work only when a stream has caught up or ended, so the member would get no more entries.
@@ -235,7 +235,8 @@ impl RaftNetworkV2<TypeConfig> for Member {
                 }
             }
         };
-        // The stream ends at the first refusal, because the follower will also refuse all later requests.
+        // The stream of append requests ends at the first refusal, because the follower will also refuse all later
+        // requests.
         let until_refused = |goes_on: &mut bool, (result, next): (_, bool)| {
             let result = std::mem::replace(goes_on, next).then_some(result);
             future::ready(result)
@@ -260,8 +261,8 @@ impl RaftNetworkV2<TypeConfig> for Member {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let answer = self.ask_vote(Method::RaftPreVote, &request, option).await?;
         // A refused pre-vote carries the responder's vote. openraft 0.10.0-alpha.37 clears that vote's `committed` flag
-        // only after comparing it with its own. The same vote, committed there but not here, would end the round and
-        // discard later grants, so the flag is cleared here.
+        // only after comparing it with the candidate's own. The same vote, committed at the responder but not at the
+        // candidate, would end the pre-vote round and discard later grants, so the flag is cleared here.
         Ok(VoteResponse { vote: Vote { committed: false, ..answer.vote }, ..answer })
     }
 

@@ -1,5 +1,5 @@
-//! Compresses large payloads for disk or network when that makes them smaller. This pays off for snapshot chunks, and
-//! for log entries with many events, whose signatures and Merkle paths mostly repeat.
+//! Compresses large payloads for disk or network when that makes them smaller. Compression pays off for snapshot
+//! chunks, and for log entries with many events, whose signatures and Merkle paths mostly repeat.
 
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -11,10 +11,10 @@ const COMPRESSED: u8 = b'z';
 const PREFIX_BYTES: usize = 5;
 /// Data shorter than this many bytes is not compressed.
 const COMPRESSED_FROM: usize = 8 << 10;
-/// Size of the sample that decides whether compression is worthwhile. A snapshot is mostly hashes, which do not
+/// Size of the sample that decides whether compression is worthwhile. A Raft snapshot is mostly hashes, which do not
 /// compress.
 const SAMPLE_BYTES: usize = 16 << 10;
-/// First byte of packed strings.
+/// First byte of the uncompressed output of `pack`, which is a list of length-prefixed byte strings.
 const STRINGS: u8 = 0;
 
 /// Compresses the bytes, or returns them unchanged if compression saves too little.

@@ -1,4 +1,5 @@
-//! Proposes commands: the leader stamps each one with logged time and submits it to Raft, in order.
+//! Proposes commands: the leader stamps each one with logged time (the state machine's clock) and submits the command
+//! to Raft, in order.
 //!
 //! Logged time continues from the last entry and advances only with this leader's monotonic clock. A new leader therefore waits until
 //! all earlier entries are applied. Time without a leader is not counted here; queues add it themselves (`queues/clock.rs` in the core).
@@ -28,17 +29,18 @@ use tokio::time::Instant;
 
 /// Maximum client commands on this node that wait for their outcome.
 const MAX_IN_FLIGHT: usize = 4096;
-/// The size of waiting commands is counted in units of this many bytes.
+/// The size of commands that await their outcome is counted, for admission control, in units of this many bytes.
 const BYTE_UNIT: usize = 1024;
 const MAX_IN_FLIGHT_UNITS: usize = 64 << 10;
-/// Maximum size of client events inside Raft at once, in units. Further events wait outside. Input from other clouds
-/// and lease votes bypass that wait, so at most this much of events is ahead of them.
+/// Maximum total size of the client events that are inside Raft at once, in `BYTE_UNIT`s. Further events wait outside.
+/// Input from other clouds and votes on roles bypass that wait, so they queue behind at most this much event data.
 const MAX_IN_RAFT_UNITS: usize = 256;
-/// Maximum waiting commands with input from other clouds: a few per peer, each with full chunks.
+/// Maximum commands with input from other clouds that await their outcome: a few per peer, each with full chunks of
+/// that cloud's log.
 const MAX_CLOUDS: usize = 256;
 const MAX_CLOUDS_UNITS: usize = 128 << 10;
-/// Maximum waiting lease votes and agent reports. They are small, and a delay can cost a holder its role, so they do
-/// not share a limit with events or with input from other clouds.
+/// Maximum role votes and agent reports that await their outcome. They are small, and a delay can cost a holder its
+/// role, so they do not share a limit with events or with input from other clouds.
 const MAX_LEASES: usize = 1024;
 const MAX_LEASES_UNITS: usize = 4 << 10;
 /// Maximum size of a command, in bytes. It must fit into one message to a follower.
@@ -49,7 +51,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Raft's result for a submitted command.
 type Written = ClientWriteResult<TypeConfig>;
 
-/// A command that is queued for the proposer task.
+/// A command that is queued for the task that timestamps commands and submits them to Raft.
 pub struct Pending {
     body: Bytes,
     answer: oneshot::Sender<Result<Sent, ProposeError>>,
@@ -61,12 +63,13 @@ struct Sent(tokio::sync::oneshot::Receiver<Written>);
 /// Admission control for commands. Input from other clouds (logs, evidence, epochs) has its own limits, so that a flood
 /// of client requests cannot keep this cloud from auditing and voting. Clients are shed first.
 pub struct Limits {
-    /// Set while this cloud refuses to sign. An event that it accepted now would be lost when the cloud is renewed.
+    /// Set while this cloud refuses to sign. An event that the cloud accepted now would be lost when the cloud is
+    /// renewed.
     no_events: AtomicBool,
     clients: Budget,
     clouds: Budget,
     leases: Budget,
-    /// Limits the size of client events inside Raft. Permits are granted in FIFO order.
+    /// Limits the total size of the client events that are inside Raft at once. Permits are granted in FIFO order.
     turns: Arc<Semaphore>,
 }
 
@@ -107,7 +110,7 @@ impl Limits {
         }
     }
 
-    /// Waits until a command may enter Raft. Only events wait, and one that times out here has changed nothing.
+    /// Waits until a command may enter Raft. Only events wait, and an event that times out here has changed nothing.
     async fn turn(
         &self,
         command: &Command,
@@ -144,7 +147,7 @@ pub fn queue() -> (mpsc::Sender<Pending>, mpsc::Receiver<Pending>) {
     mpsc::channel(MAX_IN_FLIGHT + MAX_CLOUDS + MAX_LEASES)
 }
 
-/// The source of logged time during one leader's term.
+/// The clock that timestamps Raft entries during one leader's term.
 struct Clock {
     leader: LeaderId,
     base: u64,
@@ -172,7 +175,7 @@ pub async fn run(
     loop {
         let pending = tokio::select! {
             pending = queue.recv() => pending,
-            // A new leader starts its clock at once, even if nothing is proposed yet.
+            // A new leader starts the clock that timestamps its entries at once, even if nothing is proposed yet.
             changed = leadership.changed() => {
                 if changed.is_err() {
                     return;
@@ -194,7 +197,7 @@ pub async fn run(
             }
             Err(error) => Err(error),
         };
-        // The caller may have given up. A submitted command proceeds anyway.
+        // Sending fails if the caller has stopped waiting. A command that was submitted to Raft proceeds anyway.
         let _ = pending.answer.send(sent);
     }
 }
@@ -205,7 +208,8 @@ async fn submit(raft: &Raft, leader: LeaderId, proposal: Proposal) -> Result<Sen
     written.map(|()| Sent(outcome)).map_err(|_| ProposeError::Stopped)
 }
 
-/// Returns the clock of the current term. A new clock continues from the logged time at the end of the log.
+/// Returns the clock that timestamps entries in the current term. A new clock continues from the last timestamp in the
+/// Raft log.
 async fn current_clock<'c>(
     raft: &Raft,
     store: &Store,
@@ -265,7 +269,7 @@ impl ForLeader for Forwarded {
 }
 
 impl Replica {
-    /// Sets whether this node, as leader, refuses events, queue commands and lease votes because its cloud must not
+    /// Sets whether this node, as leader, refuses events, queue commands and votes on roles because its cloud must not
     /// sign.
     pub fn refuse_events(&self, refuse: bool) {
         self.inner.limits.no_events.store(refuse, Ordering::Relaxed);
@@ -300,8 +304,8 @@ impl Replica {
         let (answer, answered) = oneshot::channel();
         let pending = Pending { body: compress(body), answer };
         self.inner.proposals.send(pending).await.map_err(|_| ProposeError::Stopped)?;
-        // On a timeout, dropping `answered` keeps the proposer from submitting the command later. It may be submitting
-        // it at this very moment, so the outcome is unknown.
+        // On a timeout, dropping `answered` keeps the proposer task from submitting the command later. That task may be
+        // submitting the command at this very moment, so the outcome is unknown.
         let sent = tokio::time::timeout_at(deadline, answered).await.map_err(|_| ProposeError::OutcomeUnknown)?;
         let Sent(outcome) = sent.map_err(|_| ProposeError::Stopped)??;
         let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| ProposeError::OutcomeUnknown)?;
@@ -328,7 +332,7 @@ impl Replica {
         }
         let forwarded = Borrowed { request_id, command };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        // Attempts that certainly changed nothing are retried for as long as an election may take.
+        // Proposals that certainly changed nothing are retried for as long as an election may take.
         let retry_until = (Instant::now() + 2 * self.inner.election_max).min(deadline);
         let mut leadership = self.leadership();
         // The leader that the previous attempt's error named.

@@ -1,5 +1,5 @@
-//! Decides when the storage engine frees the space of deleted rows: after much has changed, once the load has dropped. A node whose
-//! state does not change has no timer for this.
+//! Decides when the storage engine frees the space of deleted rows: after much has changed, once the load has dropped.
+//! A node whose state does not change has no timer for this task.
 
 use super::apply::Store;
 use super::flush::blocking;
@@ -11,16 +11,16 @@ use tercet_core::alerts::Severity;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// A node is quiet if it flushes less than `QUIET_BYTES` in this time.
+/// A node is quiet enough to reclaim disk space if it flushes less than `QUIET_BYTES` in this time.
 const QUIET: Duration = Duration::from_secs(30);
 const QUIET_BYTES: usize = 1 << 20;
-/// A node that is never quiet reclaims after this time.
+/// A node whose write load never drops reclaims the disk space of deleted rows after this time anyway.
 const MAX_DELAY: Duration = Duration::from_secs(60 * 60);
-/// The least time between two runs.
+/// Minimum time between two runs that reclaim the disk space of deleted rows.
 const PAUSE: Duration = Duration::from_secs(2 * 60);
 
 pub async fn run(store: Arc<Store>, alerts: LocalAlerts) {
-    // Aborting this task does not stop its blocking thread.
+    // Aborting this task does not stop its blocking thread, so this token tells the storage engine to stop reclaiming.
     let stopped = CancellationToken::new();
     let _stop = stopped.clone().drop_guard();
     let mut flushed = store.flush.flushed.subscribe();

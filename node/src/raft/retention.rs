@@ -1,8 +1,9 @@
 //! Raft log retention. openraft's own purging is disabled: it counts entries, although one entry may hold thousands of
-//! events, and it does not know which members are about to need them.
+//! events, and it does not know which members are about to need which entries.
 //!
-//! The log is purged by size and by age, because entries hold payloads, and wholly after an erasure (`scrub.rs`). A group of one purges only up to its checkpoint
-//! (`checkpoint.rs`). A node whose log is empty has no timer for this.
+//! The log is purged by size and by age, because entries hold payloads, and wholly after an erasure (`scrub.rs`). A
+//! one-node group purges only up to its checkpoint file (`checkpoint.rs`). A node whose log is empty has no timer for
+//! purging.
 
 use super::Shared;
 use super::apply::Store;
@@ -22,32 +23,33 @@ use std::time::Duration;
 use tercet_core::alerts::Severity;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The least time between two checks.
+/// Minimum time between two checks of whether the Raft log should be purged.
 const CHECK: Duration = Duration::from_secs(1);
-/// Entries of this age are purged if the log takes a quarter of the state's size or more. While the log is shorter, replaying it is
-/// much cheaper than a snapshot.
+/// Raft entries of this age are purged if the log takes a quarter of the state's size or more. While the log is
+/// shorter, replaying the log is much cheaper than a snapshot.
 const MIN_AGE: Duration = Duration::from_secs(5 * 60);
-/// Entries of this age are purged in any case.
+/// Raft entries of this age are purged however small the log is.
 const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
-/// Ages are recorded with this precision.
+/// The ages of Raft entries are recorded with this precision.
 const AGE_STEP: Duration = Duration::from_secs(30);
-/// A group of one writes a checkpoint at this length of the log even if its state is larger, because each file of the log is open.
+/// A one-node Raft group writes a checkpoint file at this log size even if its state is larger, because each log file
+/// holds a file descriptor.
 const MAX_ALONE_BYTES: u64 = 2 << 30;
-/// The pause after a failed checkpoint.
+/// The pause before retrying after a checkpoint file could not be written.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// Limits for the part of the Raft log that is kept behind a snapshot, so that a returning member rarely needs a
 /// snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Entries between two snapshots.
+    /// Number of log entries between two Raft snapshots.
     pub snapshot_entries: u64,
     pub kept_entries: u64,
-    /// A log with more bytes than this is purged, however few entries it has.
+    /// A Raft log with more bytes than this is purged, however few entries it has.
     pub max_bytes: u64,
-    /// A purge by size keeps this many of the newest bytes.
+    /// When the Raft log is purged for exceeding `max_bytes`, this many of its newest bytes are kept.
     pub kept_bytes: u64,
-    /// No entries are kept for a member that has been silent for this long, because it may never return.
+    /// No Raft entries are kept for a member that has been silent for this long, because that member may never return.
     pub member_idle: Duration,
 }
 
@@ -68,7 +70,7 @@ pub async fn run(shared: Arc<Shared>) {
     loop {
         let is_alone = is_sole_voter(&shared);
         let switched = async {
-            // The store, which holds the sender, outlives this task.
+            // The wait cannot fail, because the store, which holds the channel's sender, outlives this task.
             let _ = regrouped.wait_for(|()| is_sole_voter(&shared) != is_alone).await;
         };
         tokio::select! {
@@ -79,8 +81,8 @@ pub async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Whether this node is the only voter, and so needs a checkpoint. Learners do not count, because they may lack the
-/// state.
+/// Whether this node is the only Raft voter, and so needs a checkpoint file as a second copy of its state. Learners do
+/// not count, because they may lack the state.
 fn is_sole_voter(shared: &Shared) -> bool {
     let voters = Group::of(&shared.store.read().membership).voters;
     if voters.is_empty() { shared.is_alone() } else { voters.len() == 1 && voters.contains(&shared.known.node) }
@@ -91,17 +93,18 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
     let (mut applied, mut scrubs) = (store.applied.subscribe(), store.scrub.purge_upto.subscribe());
     let mut alone = match (is_alone, &store.sessions.spool_dir) {
         (true, Some(dir)) => Some(Alone::open(store, dir).await),
-        // Without a directory, a group of one has no place for a checkpoint and keeps its log.
+        // Without a directory, a one-node group has no place for a checkpoint file, so it never purges its Raft log.
         (true, None) => return std::future::pending().await,
         (false, _) => {
-            // A node that lists only itself is replaying its log, and may need its checkpoint.
+            // If this node is its cloud's only member, it is still replaying older memberships from its Raft log, and
+            // may need its checkpoint file.
             if !shared.is_alone() {
                 drop_checkpoint(shared);
             }
             None
         }
     };
-    // The index up to which the log should be purged, because the entries are old or in the checkpoint.
+    // The index up to which the Raft log should be purged, because the entries are old or in the checkpoint file.
     let mut expired = 0;
     loop {
         sleep(CHECK).await;
@@ -120,7 +123,8 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
                 expired
             }
             None => {
-                // Raft builds no snapshots by itself if this node was alone at its start.
+                // Raft builds no snapshots by itself if this node was the only member when it started, so trigger one
+                // here.
                 if last.saturating_sub(index(&raft.metrics().borrow_watched().snapshot))
                     > shared.retention.snapshot_entries
                 {
@@ -136,7 +140,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
             }
             store.scrub.checkpointed.send_replace(erased);
         }
-        // The error is ignored, because `watch_raft` reports a fatal Raft error.
+        // A failed purge is ignored, because `watch_raft` reports a fatal Raft error.
         let is_purging = purge(raft, upto).await.unwrap_or(false);
         let is_held_back = alone.as_ref().map_or(upto < expired || is_long(shared, raft), |alone| alone.is_due);
         if !is_purging && !is_held_back {
@@ -150,7 +154,8 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
     }
 }
 
-/// Removes a checkpoint from the time when this node was alone, because it may hold erased payloads. Returns whether none is left.
+/// Removes a checkpoint file left from when this node was the only voter, because the file may hold erased payloads.
+/// Returns whether no checkpoint is left.
 fn drop_checkpoint(shared: &Shared) -> bool {
     let removed = shared.store.sessions.spool_dir.as_deref().map_or(Ok(()), checkpoint::remove);
     let failure = removed.as_ref().err().map(|error| format!("an old checkpoint cannot be removed: {error}"));
@@ -171,11 +176,11 @@ fn report(shared: &Shared, closed: io::Result<()>) {
     shared.alerts.set("node.raft-log", "cleanup-fails", Severity::Medium, failure);
 }
 
-/// Records when the entries in the log were applied. Entries from before the node started count as applied at its
-/// start.
+/// Records when the entries in the Raft log were applied. Entries from before the node started count as applied at
+/// startup.
 #[derive(Default)]
 struct Ages {
-    /// Oldest first: the start of an [`AGE_STEP`], and the last index applied in it.
+    /// Time buckets of length [`AGE_STEP`], oldest first: each bucket's start, and the last Raft index applied in it.
     steps: VecDeque<(Instant, u64)>,
     checked: Option<Instant>,
 }
@@ -200,7 +205,7 @@ impl Ages {
         self.next_check().is_some_and(|at| at <= Instant::now())
     }
 
-    /// The last entry to purge because of its age, if any.
+    /// Returns the index of the last Raft entry that is old enough to purge, if a purge by age is due.
     fn check(&mut self, store: &Store, is_worthwhile: bool) -> Option<u64> {
         let (oldest, _) = *self.steps.front().filter(|_| self.is_due())?;
         self.checked = Some(Instant::now());
@@ -210,21 +215,22 @@ impl Ages {
     }
 }
 
-/// The checkpoints of a group of one.
+/// Tracks the checkpoint file of a one-node Raft group, which may purge its log only up to that checkpoint.
 struct Alone<'a> {
     dir: &'a Path,
-    /// The last entry in the checkpoint; 0 if there is none.
+    /// The index of the last Raft entry that the checkpoint file includes; 0 if there is no checkpoint.
     index: u64,
-    /// The size of the state when the checkpoint was written.
+    /// The size of the applied state when the checkpoint file was written.
     state_bytes: u64,
-    /// A checkpoint is needed, and has not been written yet.
+    /// Whether a new checkpoint file is needed, and has not been written yet.
     is_due: bool,
 }
 
 impl<'a> Alone<'a> {
     async fn open(store: &Store, dir: &'a Path) -> Self {
         let verified = checkpoint::verify(dir).await.inspect_err(|error| {
-            // A node that was restored from a backup starts without one.
+            // A missing checkpoint file causes no warning, because a node that was restored from a backup starts
+            // without one.
             if purged(store) > 0 && error.kind() != std::io::ErrorKind::NotFound {
                 tracing::warn!(%error, "the checkpoint cannot be read; writing a new one");
             }
@@ -233,12 +239,13 @@ impl<'a> Alone<'a> {
         Self { dir, index, state_bytes: bytes, is_due: index < purged(store) }
     }
 
-    /// Whether much of the checkpoint may be rows that were deleted since. It is measured only when ages are checked.
+    /// Whether the state has shrunk by a quarter since the checkpoint file was written, so that the file may hold many
+    /// deleted rows. The size is measured only when a check of the entries' ages is due.
     fn has_shrunk(&self, store: &Store, ages: &Ages) -> bool {
         ages.is_due() && store.engine.size_bytes() < self.state_bytes / 4 * 3
     }
 
-    /// Writes a checkpoint if one is due, and returns how far the log may be purged.
+    /// Writes a checkpoint file if one is due, and returns the index up to which the Raft log may be purged.
     async fn update(&mut self, shared: &Shared, is_aged: bool) -> u64 {
         let (store, max_bytes) = (&shared.store, shared.retention.max_bytes);
         let is_long = || {
@@ -268,7 +275,8 @@ impl<'a> Alone<'a> {
     }
 }
 
-/// Whether the log exceeds its limits, or may do so without another entry: a snapshot is still being built.
+/// Whether the Raft log exceeds its retention limits, or may exceed them without a new entry once a pending snapshot is
+/// built.
 fn is_long(shared: &Shared, raft: &Raft) -> bool {
     let (store, retention) = (&shared.store, shared.retention);
     let snapshot = index(&raft.metrics().borrow_watched().snapshot);
@@ -278,8 +286,8 @@ fn is_long(shared: &Shared, raft: &Raft) -> bool {
         || store.log.before_newest(retention.max_bytes).is_some()
 }
 
-/// Returns the index up to which a group of several nodes may purge. Entries are kept for a live member that lacks them
-/// or is reading a snapshot, unless they are larger than the whole state.
+/// Returns the index up to which a group of several nodes may purge its Raft log. Entries are kept for a live member
+/// that lacks them or is reading a snapshot, unless those entries are larger than the whole state.
 fn surplus(shared: &Shared, raft: &Raft, expired: u64) -> u64 {
     let (store, Retention { kept_entries, max_bytes, kept_bytes, member_idle, .. }) = (&shared.store, shared.retention);
     let (snapshot, followed) = {
@@ -303,7 +311,7 @@ fn surplus(shared: &Shared, raft: &Raft, expired: u64) -> u64 {
     }
 }
 
-/// Asks Raft to purge up to an entry. Returns false if it has already done so.
+/// Asks Raft to purge its log up to index `upto`. Returns false if the log is already purged that far.
 async fn purge(raft: &Raft, upto: u64) -> Result<bool, Fatal<TypeConfig>> {
     let (snapshot, purged) = {
         let metrics = raft.metrics();

@@ -2,8 +2,8 @@
 //! acknowledged. Raft relies on acknowledgements, so the member must not vote until it has caught up, just like one
 //! that lost its disk (`boot.rs`).
 //!
-//! The leader remembers what each member acknowledged, and a member asks at startup. If nobody answers then, the leader
-//! notices the gap during replication and tells the member.
+//! The leader remembers what each member acknowledged, and a starting member asks for that position. If nobody answers
+//! then, the leader notices the gap during replication and tells the member.
 
 use super::Shared;
 use super::group::Group;
@@ -24,7 +24,8 @@ use tercet_core::ids::NodeId;
 /// Timeout for calls to other members about acknowledged entries.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A log mark that makes the node ask all other members before it votes. No real log reaches this position.
+/// A marker, saved with the Raft log, that makes the node ask all other members for their log positions before it
+/// votes. No real log reaches this position.
 pub const ASKS: Position = Position { term: 0, node: 0, index: u64::MAX };
 
 /// The log position that each member acknowledged to this node, in the last term that this node led.
@@ -78,7 +79,7 @@ pub async fn is_reverted(shared: &Shared) -> bool {
     answers.into_iter().any(|answer| matches!(answer, Ok(MemberAnswer::Acknowledged { next: known }) if known > next))
 }
 
-/// Answers how much of the log `member` has acknowledged to this node. The answer is 0 unless this node leads.
+/// Answers how much of the Raft log `member` has acknowledged to this node. The answer is 0 unless this node leads.
 pub fn acknowledged(shared: &Shared, member: &NodeId) -> MemberAnswer {
     let leadership = shared.leadership.borrow().clone();
     let id = shared.raft.get().and_then(|raft| Group::latest(raft).ids.get(member).copied());
@@ -116,8 +117,8 @@ pub async fn check_refusal(
     Ok(())
 }
 
-/// Handles the leader's report that this node has lost acknowledged entries. The node marks its log and stops, so that
-/// it catches up without voting after a restart.
+/// Handles the leader's report that this node has lost acknowledged entries. The node saves the `ASKS` mark in its Raft
+/// log and stops, so that after a restart it catches up before it votes.
 pub async fn rejoin(shared: &Shared) -> io::Result<MemberAnswer> {
     if shared.store.log.state().mark.is_some() {
         return Ok(MemberAnswer::Rejoining);

@@ -1,7 +1,7 @@
-//! The tokio runtime for openraft, with ticks aligned so that each costs one wakeup. tokio keeps timers longer than 64
-//! ms in 64 ms slots, and wakes both at the start of the slot and at the deadline. On an idle node, which does nothing
-//! but wake up, those extra wakeups were a third of the total. The number of ticks is unchanged; each is up to 64 ms
-//! late.
+//! The tokio runtime for openraft, with openraft's timer ticks aligned so that each costs one wakeup. tokio keeps
+//! timers longer than 64 ms in 64 ms slots, and wakes both at the start of the slot and at the deadline. On an idle
+//! node, which does nothing but wake up, those extra wakeups were a third of the total. The number of ticks is
+//! unchanged; each is up to 64 ms late.
 
 use openraft::Instant as _;
 use openraft::OptionalSend;
@@ -11,18 +11,19 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A slot of tokio's timer wheel.
+/// The length of one slot of tokio's timer wheel.
 const SLOT: Duration = Duration::from_millis(64);
 
-/// When this process's timer wheel started.
+/// When tokio's timer wheel in this process started.
 static WHEEL: OnceLock<Instant> = OnceLock::new();
 
-/// Call this right before the process builds its runtime. Without it, as in simulations, ticks are not aligned.
+/// Records when tokio's timer wheel starts; call it right before the process builds its runtime. Without this call, as
+/// in simulations, openraft's ticks are not aligned with the wheel's slots.
 pub fn about_to_start() {
     let _ = WHEEL.set(Instant::now());
 }
 
-/// Returns the time from `due` to the start of the next slot.
+/// Returns the time from `due` to the start of the next slot of tokio's timer wheel.
 fn until_slot(due: Duration) -> Duration {
     let over = (due.as_nanos() % SLOT.as_nanos()) as u64;
     if over == 0 { Duration::ZERO } else { SLOT - Duration::from_nanos(over) }
@@ -56,7 +57,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep(duration)
     }
 
-    /// Aligns sleeps that are longer than a slot. In openraft, only ticks are that long.
+    /// Delays a sleep that is longer than a slot of tokio's timer wheel until the next slot starts, which saves a
+    /// wakeup. In openraft, only ticks are that long.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         let left = deadline.saturating_duration_since(Self::Instant::now());
         match WHEEL.get().filter(|_| left > SLOT) {

@@ -1,8 +1,9 @@
-//! Removes erased payloads from this node's files. Deleting a row leaves its bytes in the storage engine, in the Raft log, in the
-//! checkpoint and in any damaged state that was set aside. So after an erasure each node rewrites its store, purges its whole log,
-//! and replaces its checkpoint. One run covers all erasures up to a serial (`tercet_core::erasure`), which is then recorded in a file.
+//! Scrubbing removes erased payloads from this node's files. Deleting a row leaves its bytes in the storage engine, in
+//! the Raft log, in the checkpoint and in any damaged state that was set aside. So after an erasure each node rewrites
+//! its store, purges its whole log, and replaces its checkpoint. One run covers all erasures up to a sequence number,
+//! the erasure serial (`tercet_core::erasure`), which is then recorded in a file.
 //!
-//! It unlinks files and does not overwrite them: what a file system or a disk keeps of freed blocks is out of its reach.
+//! Scrubbing unlinks files and does not overwrite them, so a file system or a disk may keep the data in freed blocks.
 
 use super::apply::Store;
 use super::flush::blocking;
@@ -21,31 +22,34 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// The file beside the Raft log that holds the serial of the last scrubbed erasure, as text.
+/// The file beside the Raft log that holds, as text, the sequence number of the last erasure whose payloads are gone
+/// from this node's files.
 const SCRUBBED: &str = "scrubbed";
-/// The least time between two checks for erasures.
+/// Minimum time between two checks for newly erased payloads.
 const CHECK: Duration = Duration::from_millis(500);
-/// After a rewrite of the store, the next one waits this many times as long as it took.
+/// After the storage engine's files are rewritten to remove erased payloads, the next rewrite waits this many times as
+/// long as that one took.
 const REST: u32 = 4;
-/// The pause after a failure doubles from [`CHECK`] up to this.
+/// The pause after a failure to remove erased payloads doubles from [`CHECK`] up to this limit.
 const MAX_RETRY: Duration = Duration::from_secs(60);
-/// Failures raise an alert after this time, which is longer than a change of leader takes.
+/// Failures to remove erased payloads raise an alert after this time, which is longer than a change of leader takes.
 const ALERT_AFTER: Duration = Duration::from_secs(30);
 
 /// This node's progress in removing erased payloads from its files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scrubbed {
     pub serial: u64,
-    /// The current step of a running scrub, or the reason why the last one failed.
+    /// The current step in removing erased payloads, or the reason why the last attempt failed.
     pub activity: Option<String>,
 }
 
 #[derive(Default)]
 pub(super) struct Control {
     scrubbed: watch::Sender<Scrubbed>,
-    /// Asks `retention.rs` to purge the log up to here, and to drop any checkpoint that was begun before.
+    /// Asks `retention.rs` to purge the Raft log up to this index after an erasure, and to drop any checkpoint file
+    /// begun earlier.
     pub purge_upto: watch::Sender<u64>,
-    /// The last value of `purge_upto` for which no older checkpoint is left.
+    /// The last value of `purge_upto` for which `retention.rs` has replaced or removed the older checkpoint file.
     pub checkpointed: watch::Sender<u64>,
 }
 
@@ -60,7 +64,8 @@ impl Replica {
         self.inner.shared.store.scrub.scrubbed.borrow().clone()
     }
 
-    /// Scrubs after each erasure, until the replica stops. An idle node has no timer for this.
+    /// Removes erased payloads from this node's files after each erasure, until the replica stops. On an idle node,
+    /// this task sets no timer.
     pub(crate) async fn keep_scrubbing(&self) {
         let store = &self.inner.shared.store;
         let (dir, control) = (store.sessions.spool_dir.as_deref(), &store.scrub);
@@ -95,7 +100,9 @@ impl Replica {
         }
     }
 
-    /// Returns how long the store took to rewrite. The log comes first, because that step needs a leader and may have to be repeated.
+    /// Removes the payloads of all erasures up to number `serial` from this node's files, and returns how long
+    /// rewriting the storage engine took. The Raft log is purged first, because that step needs a leader and may have
+    /// to be repeated.
     async fn scrub(&self, store: &Arc<Store>, serial: u64) -> Result<Duration> {
         store.flush.flush_now(store).await;
         let dir = store.sessions.spool_dir.as_deref();
@@ -105,7 +112,8 @@ impl Replica {
             self.purge_log(store).await?;
         }
         store.scrub.report("rewriting the store");
-        // Aborting this task does not stop its blocking thread.
+        // Aborting this task does not stop its blocking thread, so this token tells the storage engine to stop
+        // rewriting.
         let (begun, stopped) = (Instant::now(), CancellationToken::new());
         let _stop = stopped.clone().drop_guard();
         let rewritten = blocking(store, move |store| store.engine.scrub(&|| stopped.is_cancelled())).await;
@@ -125,7 +133,7 @@ impl Replica {
         let (log, control) = (&store.log, &store.scrub);
         let closed =
             off_worker(log.blocks(), || log.close_file()).context("cannot start a new file of the Raft log")?;
-        // A file is removed only by a purge that moves beyond its entries, so the log needs one more.
+        // A Raft log file is removed only by a purge that goes beyond its last entry, so append an empty command.
         let nothing = Command::Erasure(erasure::Command::Erase { events: Vec::new() });
         let upto = self.propose_anywhere(None, nothing).await.context("cannot purge the Raft log")?.index;
         self.applied().wait_for(|applied| *applied >= upto).await?;
@@ -140,14 +148,15 @@ impl Replica {
     }
 }
 
-/// Reads the last scrubbed serial. Returns 0 if the file is missing or damaged, which only causes another scrub.
+/// Reads the sequence number of the last erasure that was removed from this node's files. Returns 0 if the record is
+/// missing or damaged, which only repeats the removal.
 fn recorded(dir: &Path) -> u64 {
     let text = fs::read_to_string(dir.join(SCRUBBED)).unwrap_or_default();
     text.strip_suffix('\n').and_then(|serial| serial.parse().ok()).unwrap_or(0)
 }
 
 fn record(dir: &Path, serial: u64) -> io::Result<()> {
-    // The removal of old files must be durable first.
+    // The deletion of the files with erased payloads must be durable before the erasure is recorded as done.
     File::open(dir)?.sync_all()?;
     let mut file = File::create(dir.join(SCRUBBED))?;
     writeln!(file, "{serial}")?;

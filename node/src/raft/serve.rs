@@ -17,10 +17,10 @@ use tercet_core::ids::NodeId;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The result of fetching and installing a snapshot.
+/// The result of fetching and installing a Raft snapshot.
 type Fetched = Result<SnapshotResponse<TypeConfig>, String>;
 
-/// A snapshot that the leader offered and this node fetches.
+/// A Raft snapshot that the leader offered and this node fetches.
 pub struct Incoming {
     session: u64,
     from: NodeId,
@@ -74,12 +74,13 @@ pub(super) fn raft(replica: &Replica) -> Result<&Raft, String> {
     replica.inner.shared.raft.get().ok_or_else(|| "this node has not joined its Raft group yet; retry".to_owned())
 }
 
-/// Handles an append request. The first poll passes the entries to Raft, so they keep the connection's order.
+/// Handles an append request. The future passes the entries to Raft when it is first polled, so requests reach Raft in
+/// the order in which they arrived.
 async fn append(replica: &Replica, from: &NodeId, request: Bytes) -> Result<Bytes, String> {
     let request: AppendEntriesRequest<TypeConfig> = decode(&request)?;
     group::check_sole_voter(replica, from)?;
     let heard = || replica.inner.shared.heard_leader.send_replace(Some(Instant::now()));
-    // Record the leader's contact now, because the answer may wait for the disk.
+    // Record now that the leader was heard from, because the answer to its append request may wait for the disk.
     if replica.leadership().borrow().leader.as_ref() == Some(from) {
         heard();
     }
@@ -129,7 +130,8 @@ async fn transfer(replica: &Replica, from: NodeId, request: Bytes) -> Result<Byt
     encode(answer)
 }
 
-/// Starts fetching an offered snapshot. If the offer is a repeat, it returns the state of the running fetch.
+/// Starts fetching a Raft snapshot that the leader offers. For a repeated offer, returns the status of the running
+/// fetch.
 fn take_offer(
     shared: &Arc<Shared>,
     raft: &Raft,

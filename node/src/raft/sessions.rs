@@ -1,11 +1,12 @@
-//! The sending side of a snapshot: reads the applied state while it keeps changing.
+//! The sending side of a Raft snapshot transfer: reads the applied state while it keeps changing. One transfer is a
+//! session, and its data is sent in numbered chunks called pieces. Backups and checkpoint files are read the same way.
 //!
-//! Rows are read once in key order, one chunk at a time. Keys that a flush changes behind the reader are recorded and
-//! read again until none are left; the reader then has the engine's exact contents between two flushes. This is
-//! pre-copy, as in Clark et al., Live Migration of Virtual Machines, NSDI 2005. A key that is gone when it is read again
-//! is sent as a tombstone (an empty value), which older programs also read as absent.
+//! Rows are read once in key order, one chunk at a time. Keys that a flush changes behind the read cursor are recorded
+//! and read again until none are left; the receiver then has the storage engine's exact contents between two flushes.
+//! This is pre-copy, as in Clark et al., Live Migration of Virtual Machines, NSDI 2005. A key that is gone when it is
+//! read again is sent as a tombstone (an empty value), which older versions also read as absent.
 //!
-//! Reading runs concurrently with flushes; only the last step, which must be atomic, blocks them.
+//! Reading runs concurrently with flushes; only the last step, which must be atomic, blocks flushes.
 
 use super::apply::Store;
 use super::log_store::off_worker;
@@ -27,75 +28,77 @@ use tercet_core::records::{Broken, Row};
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
-/// Number of pieces requested concurrently. A busy machine takes longer to transfer a piece than to read it.
+/// Number of chunks of a Raft snapshot that are requested concurrently. A busy machine takes longer to transfer a chunk
+/// than to read it.
 pub const PIECES_AHEAD: usize = 4;
-/// Rows read from the engine at once.
+/// Number of rows that a snapshot transfer reads from the storage engine at once.
 const READ_ROWS: usize = 256;
-/// Maximum concurrent snapshot sessions.
+/// Maximum concurrent snapshot transfers from this node, including reads for backups and checkpoint files.
 const MAX_SESSIONS: usize = 4;
-/// A session is closed after its reader has been silent for this long. A disk that writes back gigabytes may stall for
-/// seconds.
+/// A snapshot transfer is closed after its receiver has been silent for this long. A disk that writes back gigabytes
+/// may stall for seconds.
 pub const READER_IDLE: Duration = Duration::from_secs(30);
-/// Interval between checks for idle readers.
+/// Interval between checks for idle snapshot transfers.
 const SWEEP: Duration = Duration::from_secs(1);
-/// Maximum time that a nearly finished reader blocks flushes. Applying continues meanwhile, up to the limit of
-/// unflushed bytes.
+/// Maximum time that a nearly finished snapshot transfer blocks flushes. Raft entries are still applied meanwhile, up
+/// to the limit of unflushed bytes.
 const HOLD_FLUSH: Duration = Duration::from_secs(5);
-/// Maximum time for a member to install a fetched snapshot.
+/// Maximum time for a member to install a fetched Raft snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum bytes of changed keys that one reader must read again: thirty million keys of 33 bytes. They are spooled to
-/// a file.
+/// Maximum total size of the keys that one snapshot transfer must read again because their rows changed: thirty million
+/// keys of 33 bytes. The keys are queued in a temporary file.
 const MAX_NOTED_BYTES: usize = 1 << 30;
 
-/// Packed keys and values. The last piece also carries the snapshot's metadata.
+/// One chunk of a Raft snapshot: encoded keys and values. The last chunk also carries the snapshot's metadata.
 type Piece = (Bytes, Option<SnapshotMeta>);
 
-/// A lock that blocks flushes, and the time when it was taken.
+/// A lock that blocks flushes to the storage engine, and the time when it was taken.
 type FlushLock = (OwnedMutexGuard<()>, Instant);
 
-/// The stage of a snapshot session.
+/// The progress of a Raft snapshot transfer.
 enum Stage {
     Reading,
-    /// The member has read all pieces, and is installing the snapshot.
+    /// The receiving member has fetched the whole Raft snapshot, and is installing it.
     Read,
-    /// The member has installed the snapshot, and log replication is about to resume.
+    /// The receiving member has installed the Raft snapshot, and log replication is about to resume.
     Installed,
 }
 
 struct Session {
     reader: Arc<Mutex<Reader>>,
-    /// For an offered snapshot, the index after which log replication resumes. The session outlives its last piece, so
-    /// that those entries are not purged.
+    /// For a Raft snapshot that the leader offered, the index after which log replication resumes. The transfer stays
+    /// open after its last chunk, so that the entries after this index are not purged.
     log_after: Option<u64>,
-    /// The number of the next piece.
+    /// The number of the next snapshot chunk to read.
     next: u64,
-    /// The latest pieces, kept because a reader asks again if an answer is late or lost.
+    /// The latest snapshot chunks, kept because the receiver asks again if an answer is late or lost.
     recent: VecDeque<Piece>,
     stage: Stage,
     last_used: Instant,
-    /// Held while the next piece is read.
+    /// A lock that is held while the next snapshot chunk is read, so that chunks are read one at a time.
     turn: Arc<tokio::sync::Mutex<()>>,
-    /// Blocks flushes while the last pieces are read.
+    /// Blocks flushes to the storage engine while the snapshot's last chunks are read.
     flush_lock: Option<FlushLock>,
 }
 
-/// How long an offered snapshot was not used, and whether it is still being read.
+/// How long the transfer of an offered Raft snapshot has been idle, and whether the receiver is still fetching it.
 pub struct Idle {
     pub since: Duration,
     pub reading: bool,
 }
 
-/// The open snapshot sessions, and the part of the log that their readers will need.
+/// The open snapshot transfers from this node, and the part of the Raft log that their receivers will need.
 pub struct Sessions {
     open: Mutex<HashMap<u64, Session>>,
-    /// Notified when a session is opened.
+    /// Notified when a snapshot transfer begins.
     opened: Notify,
     pub spool_dir: Option<PathBuf>,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Sessions {
-    /// Changed keys are spooled to `spool_dir`, or to memory if it is `None`.
+    /// Each snapshot transfer queues the keys that it must read again in files under `spool_dir`, or in memory if that
+    /// is `None`.
     pub fn new(spool_dir: Option<PathBuf>, entropy: Arc<dyn Entropy>) -> Self {
         Self { open: Mutex::default(), opened: Notify::new(), spool_dir, entropy }
     }
@@ -104,8 +107,9 @@ impl Sessions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a session. Its id is random, so that a reader cannot continue a session from before this node restarted.
-    /// For an offered snapshot, `log_after` is the lowest index that the snapshot can have.
+    /// Begins a snapshot transfer, and returns its id. The id is random, so that a receiver cannot continue a transfer
+    /// from before this node restarted. If the leader offers the snapshot, `log_after` is the lowest Raft index that
+    /// the snapshot can have.
     pub fn open(&self, log_after: Option<u64>) -> io::Result<u64> {
         let mut id = [0; 8];
         self.entropy.fill(&mut id);
@@ -139,19 +143,19 @@ impl Sessions {
         self.lock().clear();
     }
 
-    /// Returns the lowest index after which a reader will need the log.
+    /// Returns the lowest index after which the receiver of a snapshot will need the Raft log.
     pub fn log_after(&self) -> Option<u64> {
         self.lock().values().filter_map(|session| session.log_after).min()
     }
 
-    /// Returns how long a session has been idle, or `None` if it is closed.
+    /// Returns how long a snapshot transfer has been idle, or `None` if the transfer is closed.
     pub fn idle(&self, id: u64) -> Option<Idle> {
         let open = self.lock();
         let session = open.get(&id)?;
         Some(Idle { since: session.last_used.elapsed(), reading: matches!(session.stage, Stage::Reading) })
     }
 
-    /// Records that the member has installed the snapshot and continues with the log.
+    /// Records that the receiving member has installed the Raft snapshot, and continues with log replication.
     pub fn installed(&self, id: u64) {
         if let Some(session) = self.lock().get_mut(&id) {
             session.stage = Stage::Installed;
@@ -159,7 +163,7 @@ impl Sessions {
         }
     }
 
-    /// Closes idle sessions, and releases flush locks that were held too long.
+    /// Closes idle snapshot transfers, and unblocks flushes that a transfer has blocked for too long.
     pub fn sweep(&self) {
         self.lock().retain(|_, session| {
             session.flush_lock = session.flush_lock.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
@@ -171,13 +175,14 @@ impl Sessions {
         });
     }
 
-    /// Records the keys that a flush has changed. Call it after the write, so that readers that saw the old values read
-    /// them again.
+    /// Records the keys that a flush has changed. Call this after the write, so that snapshot transfers that saw the
+    /// old values read those keys again.
     pub fn note(&self, rows: &[RowRef<'_>]) {
         let reading = |(id, session): (&u64, &Session)| {
             matches!(session.stage, Stage::Reading).then(|| (*id, session.reader.clone()))
         };
-        // A reader may be busy with a piece, so the session map is unlocked before waiting for it.
+        // A transfer's cursor may be locked while it reads a chunk, so the map of transfers is unlocked before waiting
+        // for any cursor.
         let readers: Vec<_> = self.lock().iter().filter_map(reading).collect();
         for (id, reader) in readers {
             if let Err(error) = reader.lock().unwrap_or_else(PoisonError::into_inner).note(rows) {
@@ -187,7 +192,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps a session open while the member is still installing its snapshot.
+    /// Keeps a snapshot transfer open while the receiving member is still installing the snapshot.
     pub fn still_installing(&self, id: u64) {
         if let Some(session) = self.lock().get_mut(&id).filter(|session| matches!(session.stage, Stage::Read)) {
             session.last_used = Instant::now();
@@ -217,7 +222,7 @@ impl Sessions {
                 }
                 session.flush_lock.take()
             };
-            // An error loses the rows that were just read, so the session cannot continue.
+            // An error loses the rows that were just read, so the snapshot transfer cannot continue.
             let (read, flush_lock) = next_piece(store, &reader, flush_lock).await.inspect_err(|_| self.close(id))?;
             let mut open = self.lock();
             let session = open.get_mut(&id).ok_or_else(closed)?;
@@ -235,7 +240,7 @@ impl Sessions {
     }
 }
 
-/// Closes idle sessions. It has no timer while there are none.
+/// Closes idle snapshot transfers periodically. This task sets no timer while no transfer is open.
 pub async fn sweep(store: Arc<Store>) {
     loop {
         store.sessions.opened.notified().await;
@@ -246,8 +251,8 @@ pub async fn sweep(store: Arc<Store>) {
     }
 }
 
-/// Returns an upcoming piece, or a recent one again. The read runs in its own task, so that cancelling the caller loses
-/// no rows.
+/// Returns chunk number `piece` of a snapshot transfer: an upcoming chunk, or a recent one again. The read runs in its
+/// own task, so that cancelling the caller loses no rows.
 pub async fn read(store: &Arc<Store>, id: u64, piece: u64) -> io::Result<Piece> {
     let store = store.clone();
     let reading = tokio::spawn(async move { store.sessions.read(&store, id, piece).await });
@@ -262,31 +267,32 @@ async fn next_piece(
     let blocks = store.engine.blocks();
     let read = || off_worker(blocks, || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&*store.engine));
     let (mut rows, mut end) = read()?;
-    // The last rows must be consistent with one log position. Under load every flush changes more keys, so flushes are
-    // blocked until the remaining keys are read.
+    // The last rows of a snapshot transfer must be consistent with one Raft log position. Under load every flush
+    // changes more keys, so flushes are blocked until the remaining keys are read.
     if end && flush_lock.is_none() {
         flush_lock = Some((store.flush.exclude().await, Instant::now()));
-        // The engine is inconsistent if this node has meanwhile failed to install another node's snapshot.
+        // The storage engine is inconsistent if this node has meanwhile failed to install another node's Raft snapshot.
         store.read().check().map_err(io::Error::other)?;
         let (more, nothing_left) = read()?;
         rows.extend(more);
         end = nothing_left;
     }
-    // A key appears twice if it changed between two reads. The later value wins.
+    // A key appears twice in this snapshot chunk if its row changed between two reads. The later value wins.
     let rows: BTreeMap<Vec<u8>, Vec<u8>> = rows.into_iter().collect();
     let strings = rows.iter().flat_map(|(key, value)| [key.as_slice(), value.as_slice()]);
     let piece = (off_worker(blocks, || pack(strings)), end.then(|| store.stored().meta()));
     Ok((piece, flush_lock.filter(|(_, since)| !end && since.elapsed() < HOLD_FLUSH)))
 }
 
-/// A cursor over the rows of an engine that keeps changing.
+/// A snapshot transfer's cursor over the rows of a storage engine that keeps changing.
 pub struct Reader {
-    /// The first key that was not read yet; `None` once the first pass is complete.
+    /// The first key that was not read yet; `None` once the first pass over the storage engine's rows is complete.
     from: Option<Vec<u8>>,
-    /// Keys that changed after they were read, in one chunk per flush. A key may appear more than once.
+    /// Keys whose rows changed after the snapshot transfer read them, in one batch per flush. A key may appear more
+    /// than once.
     changed: Spool,
     noted_bytes: usize,
-    /// The changed keys of the flush that is being read again.
+    /// The batch of changed keys that the snapshot transfer is now reading again.
     again: vec::IntoIter<Vec<u8>>,
 }
 
@@ -309,7 +315,8 @@ impl Reader {
         self.changed.push(pack(keys.into_iter()))
     }
 
-    /// Returns the next piece's rows, and whether they are the last. A piece holds at least one row, whatever its size.
+    /// Returns the rows of the next snapshot chunk, and whether they are the last. A chunk holds at least one row,
+    /// however large that row is.
     pub fn read(&mut self, engine: &dyn Engine) -> io::Result<(Vec<Row>, bool)> {
         let (mut rows, mut bytes, piece_bytes) = (Vec::new(), 0, engine.piece_bytes());
         let failed = |broken: Broken| io::Error::other(broken);

@@ -1,10 +1,12 @@
-//! Snapshots. A snapshot is not a file: it is the engine's contents after a flush, read while the node keeps running
-//! (`sessions.rs`). The receiver fetches it in chunks, spools them, and replaces its state only once it has them all.
+//! Raft snapshots. A snapshot is not a file: it is the storage engine's contents after a flush, read while the node
+//! keeps running (`sessions.rs`). The receiver fetches it in chunks, queues them in temporary files, and replaces its
+//! state only once it has them all.
 //!
-//! The result is newer than the snapshot that was offered, because it includes changes made during the transfer. The
-//! log is retained from the offer onwards, since Raft resumes from there.
+//! The installed state is newer than the snapshot that was offered, because it includes changes made during the
+//! transfer. The log is retained from the offer onwards, since Raft resumes from there.
 //!
-//! A crash during installation leaves the state marked incomplete. It is discarded at the next start and fetched again.
+//! A crash during installation leaves the state marked incomplete. That state is discarded at the next start and
+//! fetched again.
 
 use super::apply::Store;
 use super::flush;
@@ -34,13 +36,13 @@ use tercet_core::mutant;
 use tercet_core::records::Broken;
 use tokio::time::Instant;
 
-/// Interval at which the leader polls a member that is fetching a snapshot.
+/// Interval at which the leader polls a member that is fetching a Raft snapshot.
 const POLL: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A snapshot as openraft passes it around.
+/// The contents of a Raft snapshot, in the form that openraft passes around.
 pub enum SnapshotData {
-    /// This node's own state, which is read only when a member fetches it.
+    /// This node's own state, which is read only when a member fetches the snapshot.
     Own(Arc<Store>),
     /// Another member's state, fetched completely.
     Fetched(Spool),
@@ -48,44 +50,45 @@ pub enum SnapshotData {
 
 pub type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
 
-/// Requests of `Method::RaftSnapshot`.
+/// Requests between members over the peer RPC `Method::RaftSnapshot`: snapshot transfers, and queries for recovery and
+/// membership changes.
 #[derive(Serialize, Deserialize)]
 pub enum MemberRequest {
-    /// The leader offers a snapshot; repeated until the member has it.
+    /// The leader offers a Raft snapshot, and repeats the offer until the member has installed the snapshot.
     Offer { vote: Vote, session: u64 },
-    /// A member that lost its state asks for a snapshot.
+    /// A member that lost its state asks for a Raft snapshot.
     Open,
-    /// Fetches one piece. Pieces are numbered from 0.
+    /// Fetches one chunk of a Raft snapshot. Chunks are numbered from 0.
     Fetch { session: u64, piece: u64 },
-    /// A member with an empty log asks for the others' votes and log positions before it takes part.
+    /// A member with an empty Raft log asks for the others' votes and log positions before it takes part in elections.
     Status,
-    /// A starting member asks how much of the log it has acknowledged, to detect lost entries.
+    /// A starting member asks how much of the Raft log it has acknowledged, to detect lost entries.
     Acknowledged,
-    /// The leader tells a member that it has lost acknowledged entries.
+    /// The leader tells a member that the member has lost Raft entries that it acknowledged.
     Rejoin,
-    /// A member with an empty log asks whether the leader knows it as a learner.
+    /// A member with an empty Raft log asks whether the leader knows it as a learner.
     Learner,
-    /// A member with an empty log asks for the member lists, because its own may be old.
+    /// A member with an empty Raft log asks for another member's lists of nodes, because its own lists may be outdated.
     Lists,
-    /// The leader asks whether a member has applied this entry and takes part in votes.
+    /// The leader asks whether a member has applied the Raft entry at `index`, and votes in elections.
     CaughtUp { index: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum MemberAnswer {
-    /// The offered snapshot is being fetched or installed.
+    /// The offered Raft snapshot is being fetched or installed.
     Working,
-    /// The offered snapshot is installed.
+    /// The offered Raft snapshot is installed.
     Installed(SnapshotResponse<TypeConfig>),
     Opened {
         session: u64,
-        /// The snapshot will include at least this entry.
+        /// The Raft snapshot will include at least the entries up to this one.
         applied: Option<LogId>,
     },
-    /// Keys and values, packed.
+    /// One chunk of a Raft snapshot: keys and values, encoded by `pack`.
     Rows {
         rows: Bytes,
-        /// The snapshot's metadata, sent with the last piece.
+        /// The Raft snapshot's log position and membership, sent only with the last chunk.
         end: Option<SnapshotMeta>,
     },
     Status {
@@ -96,13 +99,13 @@ pub enum MemberAnswer {
         /// The index after the last entry that the member has acknowledged to this node; 0 unless this node leads.
         next: u64,
     },
-    /// The member knows that it has lost entries, and does not vote until it has caught up.
+    /// The member knows that it has lost Raft entries, and does not vote until it has caught up.
     Rejoining,
     Lists(Vec<MemberList>),
     CaughtUp(bool),
 }
 
-/// The snapshot that the engine holds, if there is one.
+/// Returns the storage engine's state as a Raft snapshot, or `None` if no entry has been flushed yet.
 pub fn current(store: &Arc<Store>) -> Option<Snapshot> {
     Some(own(store)).filter(|snapshot| snapshot.meta.last_log_id.is_some())
 }
@@ -111,7 +114,7 @@ fn own(store: &Arc<Store>) -> Snapshot {
     Snapshot { meta: store.stored().meta(), snapshot: SnapshotData::Own(store.clone()) }
 }
 
-/// Begins a snapshot for a member that asks for one.
+/// Begins a Raft snapshot transfer for a member that lost its state and asks for one.
 pub fn open(store: &Arc<Store>) -> io::Result<MemberAnswer> {
     let Some(snapshot) = current(store) else {
         return Err(io::Error::other("this node has no applied state either"));
@@ -120,7 +123,7 @@ pub fn open(store: &Arc<Store>) -> io::Result<MemberAnswer> {
     Ok(MemberAnswer::Opened { session, applied: snapshot.meta.last_log_id })
 }
 
-/// Building a snapshot is a flush.
+/// Builds Raft snapshots for openraft. A snapshot is the storage engine's contents, so building one only flushes.
 pub struct Builder {
     store: Arc<Store>,
 }
@@ -145,8 +148,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Offers this node's state to a member, which then continues with the log after `log_after`. The member fetches the
-/// snapshot itself; this function polls until it is installed, or until the member stops making progress.
+/// Offers this node's state as a Raft snapshot to a member, which then continues with the log after `log_after`. The
+/// member fetches the snapshot itself; this function polls until the snapshot is installed, or until the member stops
+/// making progress.
 pub async fn offer(
     peers: &PeerClient,
     sessions: &Sessions,
@@ -166,8 +170,8 @@ pub async fn offer(
                 return Ok(response);
             }
             Ok(MemberAnswer::Working) => sessions.still_installing(session),
-            // Give up only if the member reported a failure. After a network error, its partial transfer may still
-            // finish.
+            // Abandon the snapshot offer only if the member reported a failure. After a network error, the member's
+            // partial transfer may still finish.
             Err(error) if matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData) => {
                 return Err(error);
             }
@@ -200,7 +204,7 @@ impl Drop for CloseOnDrop<'_> {
     }
 }
 
-/// Fetches all rows of a session into a spool, without changing the applied state.
+/// Fetches all rows of a Raft snapshot from another member into temporary storage, without changing the applied state.
 pub async fn fetch(peers: &PeerClient, store: &Store, from: &NodeId, session: u64) -> io::Result<Snapshot> {
     let mut spool = Spool::create(store.sessions.spool_dir.as_deref(), &format!("rows-{session}"))?;
     let requests = (0..).map(|piece| MemberRequest::Fetch { session, piece });
@@ -225,13 +229,14 @@ pub async fn fetch(peers: &PeerClient, store: &Store, from: &NodeId, session: u6
     unreachable!("pieces are counted in 64 bits")
 }
 
-/// Fetches one piece, and retries while the sender may only be stalled. The sender keeps recent pieces, and restarting
-/// a long transfer is expensive.
+/// Fetches one chunk of a Raft snapshot, and retries while the sender may only be stalled. The sender keeps recent
+/// chunks, and restarting a long transfer is expensive.
 async fn fetch_piece(peers: &PeerClient, from: &NodeId, request: MemberRequest) -> io::Result<MemberAnswer> {
     let begun = Instant::now();
     loop {
         match call(peers, from, Method::RaftSnapshot, &request, READER_IDLE).await {
-            // `Other` means that the sender refused: the session is closed, or its engine has failed.
+            // `ErrorKind::Other` means that the sender refused: the snapshot transfer is closed, or the sender's
+            // storage engine has failed.
             Err(error) if error.kind() == io::ErrorKind::Other || begun.elapsed() > READER_IDLE => return Err(error),
             Err(_) => tokio::time::sleep(POLL).await,
             Ok(answer) => return Ok(answer),
@@ -239,7 +244,7 @@ async fn fetch_piece(peers: &PeerClient, from: &NodeId, request: MemberRequest) 
     }
 }
 
-/// Replaces the applied state with a snapshot.
+/// Replaces the applied state with a Raft snapshot.
 pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: SnapshotData) -> Result<(), Broken> {
     // At a restart, openraft installs a node's own snapshot only if it is newer than the state. That cannot happen
     // here, because the snapshot is the state.
@@ -253,14 +258,14 @@ pub async fn install(store: &Arc<Store>, meta: &SnapshotMeta, mut snapshot: Snap
     let stored = Stored { installed: meta.last_log_id, ..Stored::of(meta) };
     flush::blocking(store, move |store| {
         replace(&*store.engine, &stored, &mut |take| copy(&mut snapshot, take))?;
-        // Close any session that was opened during the installation.
+        // Close any outgoing snapshot transfer that began while this snapshot was being installed.
         store.sessions.close_all();
         store.reload(stored)
     })
     .await
 }
 
-/// Replaces everything that an engine holds. A crash leaves it marked incomplete.
+/// Replaces all rows of a storage engine. A crash midway leaves the stored state marked incomplete.
 pub fn replace(engine: &dyn Engine, stored: &Stored, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
     engine.write(&refs(&[Stored { complete: false, ..Stored::default() }.row()]))?;
     clear(engine)?;
@@ -269,13 +274,13 @@ pub fn replace(engine: &dyn Engine, stored: &Stored, rows: &mut GiveRows<'_>) ->
     engine.write(&refs(&[stored.row()]))
 }
 
-/// Drops all applied state. An empty engine is left alone, because one that was never cleared installs a snapshot
-/// several times as fast.
+/// Drops all applied state. An empty storage engine is left alone, because an engine that was never cleared installs a
+/// snapshot several times as fast.
 pub fn clear(engine: &dyn Engine) -> Result<(), Broken> {
     if engine.keys(&[], &[NODE_PREFIX], 1)?.is_empty() { Ok(()) } else { engine.clear() }
 }
 
-/// Passes every row to `take`, one piece at a time. If a key appears twice, the later value wins.
+/// Passes every row of a Raft snapshot to `take`, one chunk at a time. If a key appears twice, the later value wins.
 fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Broken> {
     match snapshot {
         SnapshotData::Fetched(spool) => {
@@ -298,7 +303,7 @@ fn copy(snapshot: &mut SnapshotData, take: &mut TakeRows<'_>) -> Result<(), Brok
     Ok(())
 }
 
-/// Unpacks a piece, and passes its rows to `take`.
+/// Decodes one chunk of a Raft snapshot, and passes its rows to `take`.
 pub fn with_rows<T>(piece: &[u8], take: impl FnOnce(&[RowRef<'_>]) -> T) -> io::Result<T> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     let plain = decompress(piece).map_err(|error| damaged(error.to_string()))?;

@@ -10,8 +10,8 @@ use tercet_core::codec;
 const PREFIX: &str = "spool-";
 /// Size of a chunk's header: its length and checksum.
 const HEAD_BYTES: usize = 8 + 4;
-/// A new file is started at this size, and each file is removed once it has been read. Installing a snapshot therefore
-/// needs little more disk space than the snapshot itself.
+/// The queue starts a new temporary file at this size, and each file is removed once it has been read. Installing a
+/// Raft snapshot therefore needs little more disk space than the snapshot itself.
 const FILE_BYTES: u64 = 64 << 20;
 
 /// A FIFO queue of chunks, in memory or in files.
@@ -21,9 +21,9 @@ pub enum Spool {
 }
 
 pub struct SpoolFiles {
-    /// The common prefix of the files' paths.
+    /// The common prefix of the paths of the queue's files.
     path: PathBuf,
-    /// The files, oldest first. There is always at least one, and new chunks go to the last.
+    /// The queue's files, oldest first. There is always at least one, and new chunks go to the last.
     parts: VecDeque<Part>,
     made: u64,
     end: File,
@@ -33,13 +33,13 @@ pub struct SpoolFiles {
 struct Part {
     path: PathBuf,
     bytes: u64,
-    /// The number of unread pieces in this file.
+    /// The number of unread chunks in this file.
     pieces: u64,
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // A file left behind is removed at the next start.
+        // A failed removal is ignored, because the next start removes leftover temporary files.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -86,7 +86,8 @@ impl SpoolFiles {
 }
 
 impl Spool {
-    /// Creates an empty spool in `dir`, or in memory if `dir` is `None`. `name` must be unique in the directory.
+    /// Creates an empty queue of chunks in `dir`, or in memory if `dir` is `None`. `name` must be unique in the
+    /// directory.
     pub fn create(dir: Option<&Path>, name: &str) -> io::Result<Self> {
         match dir {
             Some(dir) => SpoolFiles::create(dir.join(format!("{PREFIX}{name}"))).map(Self::Files),
@@ -114,7 +115,7 @@ impl Spool {
     }
 }
 
-/// Writes a chunk behind its length and checksum.
+/// Writes a chunk's length and checksum, and then the chunk.
 pub fn write(file: &mut impl Write, piece: &[u8]) -> io::Result<()> {
     file.write_all(&(piece.len() as u64).to_le_bytes())?;
     file.write_all(&crc32fast::hash(piece).to_le_bytes())?;
@@ -138,7 +139,7 @@ pub fn read(reader: &mut impl Read) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// The files of all spools in a directory.
+/// Lists the temporary files (`spool-*`) in a directory.
 pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -148,7 +149,7 @@ pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Removes the spool files that a crash left behind.
+/// Removes the temporary files (`spool-*`) that a crash left behind.
 pub fn remove_leftovers(dir: &Path) -> io::Result<()> {
     files(dir)?.into_iter().try_for_each(fs::remove_file)
 }

@@ -1,4 +1,4 @@
-//! openraft's type parameters for Tercet, and their conversion to and from the log's positions and bytes.
+//! openraft's type parameters for Tercet, and their conversion to and from the Raft log's positions and bytes.
 
 use super::packed::decompress;
 use crate::storage::wal::{Position, Record, SavedVote};
@@ -29,7 +29,7 @@ pub type Entry = alias::EntryOf<TypeConfig>;
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
-/// A command in the Raft log. Its proposer encodes it once, and it is replicated as bytes.
+/// A command in the Raft log. The proposing node encodes the command once, and it is then replicated as bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     pub at: u64,
@@ -61,7 +61,7 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// The reply to an applied entry; `None` for Raft's own entries.
+/// The state machine's reply to an applied entry; `None` for Raft's own blank and membership entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied(pub Option<Result<Reply, Rejection>>);
 
@@ -87,7 +87,7 @@ pub fn vote(saved: SavedVote) -> Vote {
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
-/// Size of a proposal's header: one byte for the payload's kind, and eight for its time.
+/// Size of a command's header in the Raft log: one byte for the kind of entry, and eight for the timestamp.
 const PROPOSAL_HEADER_BYTES: usize = 9;
 
 pub fn to_record(entry: &Entry) -> Record {
