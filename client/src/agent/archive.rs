@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 const BLOCK: u64 = 512;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
-/// Lists the archives in `folder` that may hold the image, newest first. An archive that cannot be parsed, such as a
-/// compressed one, is always listed.
+/// Lists the `docker save` archives in `folder` that may hold the image, newest first. An archive that cannot be
+/// parsed, such as a compressed one, is always listed.
 pub fn candidates(folder: &Path, image: &str) -> std::io::Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(folder)?.flatten().map(|file| file.path());
     let mut files: Vec<_> = files.filter(|path| path.is_file() && holds(path, image) != Some(false)).collect();
@@ -17,9 +17,10 @@ pub fn candidates(folder: &Path, image: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Whether the archive holds the image; `None` if it cannot be parsed. `image` has a tag or a digest, or is an id.
+/// Whether a `docker save` archive holds the image; `None` if the archive cannot be parsed. `image` is a name with an
+/// image tag or a digest, or an image id.
 fn holds(archive: &Path, image: &str) -> Option<bool> {
-    // The files of an archive are named by their hashes.
+    // An image archive names its files by their hashes, so a digest or an image id can be found among the file names.
     let hash = image.rsplit_once("sha256:").map(|(_, hash)| hash).or((!image.contains(':')).then_some(image));
     let (mut file, mut header, mut at, mut has_tag) = (File::open(archive).ok()?, [0; BLOCK as usize], 0, None);
     loop {
@@ -43,7 +44,7 @@ fn holds(archive: &Path, image: &str) -> Option<bool> {
     }
 }
 
-/// Strips the prefixes that engines add to a short image name.
+/// Strips the prefixes that container engines add to a short image name.
 fn short(image: &str) -> &str {
     ["docker.io/", "localhost/", "library/"]
         .iter()

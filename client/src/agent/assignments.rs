@@ -1,5 +1,6 @@
-//! Reads a device's assignments from all clouds, and keeps those on which a quorum agrees (`tercet_core::services::agreement`).
-//! The accepted heights are stored before the device acts on them, so that a restart does not allow a rollback.
+//! Reads a device's assignments (the services that it should run) from all clouds, and keeps those on which a quorum
+//! agrees (`tercet_core::services::agreement`). The register height of each accepted assignment is stored before the
+//! device acts, so that after a restart the device still rejects older assignments.
 
 use super::container::revision_of_spec;
 use super::host::Host;
@@ -23,26 +24,28 @@ use tercet_core::services::Assignment;
 use tercet_core::services::agreement::{Heights, Offer};
 use tokio::time::{Instant, timeout};
 
-/// How long a cloud may take to answer.
+/// How long a cloud may take to answer a request for this device's assignments or for the trust bundle.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long without agreement among the clouds, the device logs and reports the stall.
+/// After this long without agreement among the clouds on its assignments, the device logs and reports the problem.
 const STALL_AFTER: Duration = Duration::from_secs(60);
 /// The minimum interval between two reads of the clouds' epochs.
 const EPOCHS_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of services named in one log message.
 const MAX_NAMED: usize = 3;
-/// The file of accepted heights in the device's folder. The leading dot keeps it apart from services' folders.
+/// The file in the device's folder that stores the register heights of the accepted assignments, to prevent a rollback.
+/// The leading dot keeps the name apart from services' folders.
 const FILE: &str = ".heights";
 
 pub struct Assignments {
     host: Arc<Host>,
-    /// The latest agreed order for each service.
+    /// For each service, the latest instruction on which the clouds agreed: run a revision, or stop.
     orders: BTreeMap<String, Order>,
     memory: Memory,
-    /// `memory` as it is on disk.
+    /// The accepted register heights and epochs (`memory`) as last written to disk.
     stored: Memory,
     trust: TrustBundle,
-    /// When to read the clouds' epochs next. They matter only when the heights change or an assignment is disputed.
+    /// When to read the clouds' epochs next. The epochs matter only when the accepted register heights change or an
+    /// assignment is disputed.
     epochs_due: Option<Instant>,
     stalled_since: Option<Instant>,
 }
@@ -50,7 +53,8 @@ pub struct Assignments {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Memory {
     fed: FedId,
-    /// Each cloud's epoch when the device began to remember heights. Empty until a quorum has shown its openings.
+    /// Each cloud's epoch when the device began to record the register heights of its assignments. Empty until a quorum
+    /// of clouds has sent its trust bundle.
     epochs: BTreeMap<CloudId, u32>,
     heights: Heights,
 }
@@ -62,7 +66,7 @@ impl Assignments {
         Self { host, orders: BTreeMap::new(), stored: memory.clone(), memory, trust, epochs_due, stalled_since: None }
     }
 
-    /// The services that should run.
+    /// The services that should run on this device.
     pub fn wanted(&self) -> impl Iterator<Item = &String> {
         self.orders.iter().filter(|(_, order)| matches!(order, Order::Run(_))).map(|(service, _)| service)
     }
@@ -71,8 +75,8 @@ impl Assignments {
         self.orders.get(service).cloned().unwrap_or(Order::Keep)
     }
 
-    /// Asks all clouds once and updates the orders. `held` are the services that have a replica on this device. The
-    /// error is a message for the log.
+    /// Reads this device's assignments from all clouds once, and updates which services should run or stop. `held`
+    /// lists the services that have a replica on this device. The error is a message to log.
     pub async fn read(&mut self, mut held: BTreeSet<String>) -> Result<(), String> {
         self.orders.retain(|service, order| *order != Order::Stop || held.contains(service));
         held.extend(self.memory.heights.assigned().chain(self.orders.keys()).cloned());
@@ -118,7 +122,8 @@ impl Assignments {
         stored
     }
 
-    /// Clouds apply a change at different times, so only a lasting lack of agreement is an error.
+    /// Records that the clouds do not agree on this device's assignments. Clouds apply a change at different times, so
+    /// only a lasting disagreement is an error.
     fn stall(&mut self, why: &str) -> Result<(), String> {
         if self.stalled_since.get_or_insert_with(Instant::now).elapsed() < STALL_AFTER {
             return Ok(());
@@ -128,8 +133,8 @@ impl Assignments {
         Err(format!("{text}; containers keep running as they are; see `tercet status`"))
     }
 
-    /// Writes the accepted heights to disk if they changed. A failure is only reported, because a full disk must not
-    /// keep the device from stopping or updating its services.
+    /// Writes the register heights of the accepted assignments to disk if they changed. A failure is only reported,
+    /// because a full disk must not keep the device from stopping or updating its services.
     fn store(&mut self) -> Result<(), String> {
         if self.memory != self.stored {
             let (path, text) = (self.host.shared.state_dir.join(FILE), serde_json::json!(self.memory).to_string());
@@ -151,7 +156,8 @@ impl Assignments {
         let mut answered = Vec::new();
         for (cloud, served) in shown.await.into_iter().flatten() {
             // `merge` accepts only openings signed by their cloud's root key (PROTOCOL.md, "Epoch openings"), so one
-            // cloud cannot fake a renewal of all clouds and make the device forget its heights.
+            // cloud cannot fake a renewal of all clouds and make the device forget the register heights that protect it
+            // from a rollback.
             self.trust.merge(served.openings);
             answered.push(cloud);
         }
@@ -165,7 +171,8 @@ impl Assignments {
 }
 
 impl Memory {
-    /// Loads the stored heights, or starts with none if the file is unreadable or belongs to another cluster.
+    /// Loads the stored register heights of the accepted assignments, or starts with none if the file is unreadable or
+    /// belongs to another cluster.
     fn read(path: &Path, fed: FedId) -> Self {
         let read = std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
         if let Some(error) = read.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
@@ -178,7 +185,8 @@ impl Memory {
         read.ok().filter(|memory| memory.fed == fed).unwrap_or(fresh)
     }
 
-    /// Forgets the heights if every cloud has a later epoch, as after a restore from a backup. Returns whether it did.
+    /// Forgets the accepted register heights if every cloud has a later epoch, as after a restore from a backup.
+    /// Returns whether they were forgotten.
     fn follow_epochs(&mut self, now: BTreeMap<CloudId, u32>) -> bool {
         let is_renewed = !self.epochs.is_empty() && self.epochs.iter().all(|(cloud, then)| now.get(cloud) > Some(then));
         if is_renewed {
@@ -197,8 +205,8 @@ fn epochs(trust: &TrustBundle) -> BTreeMap<CloudId, u32> {
     trust.genesis.clouds().map(|cloud| (cloud.clone(), latest(cloud).unwrap_or(0))).collect()
 }
 
-/// Reads this device's assignments from one cloud. If they lack a service that is held here, the cloud is also asked
-/// for the register height at which that service was removed.
+/// Reads this device's assignments from one cloud. If the answer lacks a service that has a replica here, the cloud is
+/// also asked for the register height at which that service was removed.
 async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Offer, Error> {
     let (client, route) = (&host.shared.client, Route::Only(cloud.clone()));
     let call = Call::get(&["v1", "devices", host.device.as_str()]);
@@ -213,7 +221,7 @@ async fn ask(host: &Host, cloud: &CloudId, held: &BTreeSet<String>) -> Result<Of
         client.send(&route, &call.clone().query("removed", missing.join(","))).await?.json()
     };
     let mut details = timeout(TIMEOUT, read).await.map_err(|_| Error::NoQuorum("no answer".into()))??;
-    // A node before rules 6 sends no assignments.
+    // A node from before register rules 6 sends no assignments, so derive them from the services that it lists.
     if details.assignments.is_empty() {
         let assignment = |(name, spec)| Some((String::clone(name), Assignment::new(revision_of_spec(spec)?, None)));
         details.assignments = details.view.services.iter().filter_map(assignment).collect();

@@ -1,5 +1,5 @@
-//! Makes a replica a candidate for its service's role while it is healthy. As with a warm standby, the container sees the grant in its
-//! folder while it leads.
+//! Makes a replica a candidate for its service's role while the replica is healthy. As with a warm standby, the
+//! container sees the grant in its folder while the replica leads.
 
 use super::config::{Config, RoleConfig};
 use super::host::Host;
@@ -18,7 +18,8 @@ pub struct Candidacy {
 }
 
 impl Candidacy {
-    /// Starts the candidacy, which waits until the replica is marked healthy. The role's folder is inside `folder`.
+    /// Starts a task that campaigns for the role while the replica is marked healthy. The role's folder is inside
+    /// `folder`.
     pub fn start(host: Arc<Host>, tenant: TenantId, role: LeaseId, folder: PathBuf) -> Self {
         let (fails, failing) = watch::channel(true);
         Self { fails, task: tokio::spawn(stand(host, tenant, role, folder, failing)) }
@@ -28,7 +29,7 @@ impl Candidacy {
         self.fails.send_if_modified(|fails| std::mem::replace(fails, !is_healthy) == is_healthy);
     }
 
-    /// Returns once the role has been released.
+    /// Stops campaigning for the role, and returns once the role has been released.
     pub async fn resign(self) {
         drop(self.fails);
         let _ = self.task.await;
@@ -43,7 +44,8 @@ async fn stand(
     mut failing: watch::Receiver<bool>,
 ) -> Option<()> {
     let shared = &host.shared;
-    // The device's own agent is a witness, and may not lead.
+    // Campaign under a separate holder name, because the device's own agent is a witness: it reports, but may not hold
+    // a role.
     let id = holder(&host.device)?;
     let config =
         Config { id, report_every: shared.report_every, state_dir, engine: None, listen: None, roles: Vec::new() };

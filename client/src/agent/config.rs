@@ -11,7 +11,7 @@ use tercet_core::agents::MAX_STANDING;
 use tercet_core::ids::{HolderId, LeaseId};
 use tercet_core::text;
 
-/// The shortest time between two reports.
+/// The shortest time between two of an agent's heartbeat reports to the clouds.
 pub const MOST_OFTEN: Duration = Duration::from_millis(100);
 /// The maximum length of an image name.
 const MAX_IMAGE_BYTES: usize = 255;
@@ -21,15 +21,15 @@ const MAX_IMAGE_BYTES: usize = 255;
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub id: HolderId,
-    /// The interval between reports when nothing changes.
+    /// The interval between the agent's heartbeat reports to the clouds when nothing changes.
     #[serde(default = "five_seconds", deserialize_with = "duration::deserialize")]
     pub report_every: Duration,
     /// The folder in which grants are written for containers and hooks.
     #[serde(default = "default_state_dir")]
     pub state_dir: PathBuf,
-    /// The container engine's socket; without one only hooks run.
+    /// The container engine's socket; without one the agent runs only hooks, and no containers.
     pub engine: Option<PathBuf>,
-    /// The loopback address of the agent's HTTP API, which serves leader-only requests.
+    /// The loopback address of the agent's HTTP API, which serves the requests that only a role's holder accepts.
     pub listen: Option<SocketAddr>,
     #[serde(rename = "role")]
     pub roles: Vec<RoleConfig>,
@@ -40,14 +40,16 @@ pub struct Config {
 #[serde(deny_unknown_fields)]
 pub struct RoleConfig {
     pub name: LeaseId,
-    /// The hook that runs after the election, before the agent announces that it leads. A failure releases the role.
+    /// The command that runs after the election, before the agent announces that it leads. A failure releases the role.
     #[serde(default)]
     pub on_promote: Vec<String>,
-    /// The hook that runs when the role ends. It is retried until it succeeds, so it may run more than once. No other
-    /// agent leads before it succeeds, unless the lease expires or a container drains after a handover.
+    /// The command that runs when this agent stops holding the role. It is retried until it succeeds, so it may run
+    /// more than once. No other agent leads before the command succeeds, unless the lease expires or a container drains
+    /// after a handover.
     #[serde(default)]
     pub on_demote: Vec<String>,
-    /// The hook that a standby runs repeatedly. Exit code 0 means that this agent could take over now.
+    /// The readiness command that the agent runs repeatedly while it does not hold the role. Exit code 0 means that
+    /// this agent could take over now.
     #[serde(default)]
     pub ready: Vec<String>,
     /// A file with the service's replication position: an integer or a PostgreSQL LSN. A higher position ranks first in
@@ -59,14 +61,14 @@ pub struct RoleConfig {
     pub container: Option<ContainerConfig>,
 }
 
-/// Whether a container runs while its agent stands by.
+/// Whether a role's container also runs while its agent does not hold the role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Standby {
     /// The container starts when the role is won, and stops when the role is lost.
     #[default]
     Cold,
-    /// The container always runs. Its grant file exists only while the agent leads.
+    /// The container always runs. The file with the role's grant exists only while the agent leads.
     Warm,
 }
 
@@ -74,14 +76,14 @@ pub enum Standby {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerConfig {
-    /// The container's name on this engine.
+    /// The container's name on the container engine.
     pub name: String,
     pub image: String,
     #[serde(default)]
     pub command: Vec<String>,
     #[serde(default)]
     pub env: Vec<String>,
-    /// `host`, `none`, `bridge` or a network's name.
+    /// The container's network: `host`, `none`, `bridge` or a network's name.
     #[serde(default = "bridge")]
     pub network: String,
     #[serde(default)]
@@ -105,7 +107,7 @@ fn bridge() -> String {
 }
 
 impl Config {
-    /// Reads and checks the file. Relative paths are relative to its folder.
+    /// Reads and validates `agent.toml`. Relative paths in the file are relative to the file's folder.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };
         let bytes = read_bounded(path)?;
@@ -156,8 +158,8 @@ impl Config {
     }
 }
 
-/// Checks that an image name has the form `[registry/]path[:tag][@digest]`, with no character that a shell or an engine
-/// could interpret.
+/// Checks that an image name has the form `[registry/]path[:tag][@digest]`, with no character that a shell or a
+/// container engine could interpret.
 pub fn check_image(image: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | ':' | '@');
     let well_formed = !image.is_empty()

@@ -1,5 +1,6 @@
-//! Translates a revision of a service into the engine's settings, and reads them back from a container. Each container carries its
-//! revision in a label, so a restarted agent can look after it without the clouds. No label holds a secret's value.
+//! Translates a revision of a service into the container engine's settings, and reads them back from a container. Each
+//! container carries its revision in a label, so a restarted agent can manage the container without the clouds. No
+//! label holds a secret's value.
 
 use super::config::{ContainerConfig, Standby};
 use super::engine::{Belongs, Container, STOP_GRACE, create_body};
@@ -17,9 +18,9 @@ use tercet_core::ids::LeaseId;
 use tercet_core::services::{FileAccess, HealthCheck, Port, Protocol, Revision, ServiceDefinition, ServiceSpec};
 
 const REVISION: &str = "tercet.revision";
-/// The label with the device's declared address at the time the container was created.
+/// The container label with the device's declared address at the time the container was created.
 const ADDRESS: &str = "tercet.address";
-/// The label with the address that the container's ports are published on; empty for all addresses.
+/// The container label with the address that the container's ports are published on; empty for all addresses.
 const PUBLISHED_ON: &str = "tercet.published-on";
 const CPU_PERIOD_MICROS: u64 = 100_000;
 /// The smallest CPU quota that the kernel accepts.
@@ -47,7 +48,8 @@ impl Template {
         })
     }
 
-    /// Writes the files that the container mounts, and returns the request that creates it. `address` is the device's.
+    /// Writes the files that the container mounts, and returns the request that creates the container. `address` is the
+    /// device's declared address.
     pub fn prepare(&self, revision: &Revision, address: Option<&str>, secrets: &Resolved) -> Result<Value, String> {
         let definition = &revision.definition;
         let (config, folder) = (self.config(definition), self.grant_folder(definition));
@@ -70,7 +72,7 @@ impl Template {
         labels.extend(own.map(|(name, value)| (name.to_owned(), value)));
 
         let mut body = create_body(&config, &labels, &folder);
-        // A secret replaces a public variable of the same name.
+        // A secret replaces a plain environment variable of the same name.
         let variable = |entry: &str| entry.split('=').next().map(str::to_owned);
         let is_public = |entry: &&String| secrets.env.iter().all(|secret| variable(secret) != variable(entry));
         body["Env"] = json!(config.env.iter().filter(is_public).chain(&secrets.env).collect::<Vec<_>>());
@@ -100,14 +102,14 @@ impl Template {
         Ok(body)
     }
 
-    /// Whether an older agent, which wrote no revision label, created the container from this revision.
+    /// Whether an older version of the agent, which wrote no revision label, created the container from this revision.
     pub fn is_earlier_form(&self, container: &Container, revision: &Revision) -> bool {
         let definition = &revision.definition;
         revision_of_spec(&definition.spec()).is_some_and(|earlier| earlier.id() == revision.id())
             && container.is_made_from(&self.config(definition), &self.grant_folder(definition))
     }
 
-    /// Removes the secret files of all revisions except one.
+    /// Removes the secret files of all of the service's revisions other than `except`.
     pub fn remove_secret_files(&self, except: Option<&Revision>) {
         let kept = except.map(|revision| self.secret_folder(revision));
         for folder in fs::read_dir(self.secret_folders()).into_iter().flatten().flatten().map(|entry| entry.path()) {
@@ -117,7 +119,8 @@ impl Template {
                 crate::tell!("cannot remove the secret files in {}: {error}", folder.display());
             }
         }
-        // Removing the parent folder fails, as intended, while it still holds the kept revision.
+        // Removing the parent folder fails, as intended, while that folder still holds the secret files of the kept
+        // revision.
         let _ = fs::remove_dir(self.secret_folders());
     }
 
@@ -185,7 +188,7 @@ impl Template {
 }
 
 impl Container {
-    /// The revision in the container's label; `None` for a container of an older agent.
+    /// The service revision in the container's label; `None` if an older version of the agent created the container.
     pub fn revision(&self) -> Option<Revision> {
         serde_json::from_str(self.label(REVISION)?).ok()
     }
@@ -195,7 +198,8 @@ impl Container {
         self.label(ADDRESS).unwrap_or_default() == address.unwrap_or_default()
     }
 
-    /// The time between SIGTERM and SIGKILL, rounded up to the engine's whole seconds.
+    /// The time between SIGTERM and SIGKILL when the container is stopped, rounded up to whole seconds for the
+    /// container engine.
     pub fn stop_grace(&self) -> Duration {
         let declared = self.revision().and_then(|revision| revision.definition.stop_grace_ms);
         declared.map_or(STOP_GRACE, |ms| Duration::from_secs(ms.div_ceil(1_000)))
@@ -226,12 +230,14 @@ fn published<'a>(definition: &'a ServiceDefinition, check: &HealthCheck) -> Opti
     definition.ports.iter().find(|port| port.protocol == Protocol::Tcp && port.container == check.port())
 }
 
-/// Builds a revision from a service's spec, for older nodes that send no revisions. Its version is 0 (unknown).
+/// Builds a revision from a service's spec, for nodes of older versions, which send no revisions. The revision's
+/// version is 0 (unknown).
 pub fn revision_of_spec(spec: &ServiceSpec) -> Option<Revision> {
     Some(Revision::new(0, serde_json::from_value(json!(spec)).ok()?, BTreeMap::new()))
 }
 
-/// Parses the address if it belongs to this machine. A public address behind a cloud's NAT does not.
+/// Parses an IP address, and returns it only if it is on one of this machine's interfaces. A public address behind a
+/// provider's NAT is not.
 fn local(address: &str) -> Option<IpAddr> {
     address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified() && UdpSocket::bind((*ip, 0)).is_ok())
 }

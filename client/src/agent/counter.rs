@@ -16,7 +16,8 @@ use tercet_core::services::DeviceId;
 use tercet_core::services::measured::{MAX_LATE_MINUTES, MAX_MINUTES, MINUTE_MS, Minute, SLOT_MS};
 use tercet_core::time::WallMillis;
 
-/// The probe counts by minute and service. Each entry carries the sequence number of its latest change.
+/// The counts of health probe results, by minute and service. Each entry carries the sequence number of its latest
+/// change.
 #[derive(Default)]
 pub struct Counter {
     minutes: BTreeMap<(u64, String), (u64, Minute)>,
@@ -24,12 +25,12 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Returns the service's counts for the minute that contains `time`, and marks them as changed.
+    /// Returns the service's probe counts for the minute that contains `time`, and marks them as changed.
     pub fn at(&mut self, time: WallMillis, service: &str) -> &mut Minute {
         let minute = time.0 / MINUTE_MS;
         self.minutes = self.minutes.split_off(&(minute.saturating_sub(MAX_LATE_MINUTES), String::new()));
-        // Drop future minutes, which are left over when the clock is set back. The clouds would keep rejecting them,
-        // and with them the rest of each request.
+        // Drop the probe counts of future minutes, which are left over when the clock is set back. The clouds would
+        // keep rejecting them, and with them the rest of each request.
         self.minutes.split_off(&(minute + 2, String::new()));
         let new = || (0, Minute { service: service.into(), minute, ..Minute::default() });
         let (changed, counted) = self.minutes.entry((minute, service.into())).or_insert_with(new);
@@ -38,8 +39,8 @@ impl Counter {
         counted
     }
 
-    /// Returns the next batch of minutes that changed after the given sequence number, and the last sequence number in
-    /// that batch.
+    /// Returns the next batch of per-minute probe counts that changed after sequence number `sent`, and the last
+    /// sequence number in that batch.
     fn after(&self, sent: u64) -> (Vec<Minute>, u64) {
         let mut unsent: Vec<_> = self.minutes.values().filter(|(changed, _)| *changed > sent).collect();
         unsent.sort_unstable_by_key(|(changed, _)| *changed);

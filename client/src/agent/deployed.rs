@@ -1,6 +1,6 @@
 //! Makes the image of a `POST /deploy` survive failovers and restarts. The leader records the image at the clouds, and
-//! each agent of the role reads it from there: every few seconds, and again before it starts to lead. Each agent also
-//! keeps it in a file, for a restart while the clouds are unreachable.
+//! each agent of the role reads the image name from there: every few seconds, and again before the agent starts to
+//! lead. Each agent also keeps the name in a file, for a restart while the clouds are unreachable.
 //!
 //! An agent accepts a deployment only if a quorum of clouds returns it, or if it is signed with a key that a quorum
 //! names.
@@ -23,9 +23,10 @@ use tercet_core::leases::Grant;
 use tokio::time::timeout;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a cloud may take to answer.
+/// How long a cloud may take to answer a request that reads or records a role's deployed image.
 const CALL: Duration = Duration::from_secs(2);
-/// A majority of the three clouds. Any two majorities overlap, so every next leader finds a recorded deployment.
+/// A majority of the three clouds. Any two majorities overlap, so every later holder of the role finds the deployed
+/// image that a majority recorded.
 const MAJORITY: usize = 2;
 
 pub struct Deployed {
@@ -39,7 +40,8 @@ pub struct Deployed {
 #[derive(Default)]
 struct Known {
     latest: Option<Deployment>,
-    /// The deployment in use. It lags behind the latest one while this engine lacks the newer image.
+    /// The deployment (`POST /deploy`) in use. It lags behind the latest one while the container engine lacks the newer
+    /// image.
     applied: Option<Deployment>,
     /// The last warning logged, kept to avoid repeating it.
     warning: String,
@@ -59,7 +61,7 @@ impl Deployed {
         applied.map_or_else(|| self.configured.clone(), |applied| applied.image)
     }
 
-    /// Polls all clouds forever, and sends the latest deployment to those that lack it.
+    /// Polls all clouds forever, and sends the role's latest deployed image to the clouds that lack it.
     pub async fn follow(self: Arc<Self>) {
         loop {
             let answers = self.read(&self.clouds(), CALL).await;
@@ -72,20 +74,22 @@ impl Deployed {
         }
     }
 
-    /// Reads the deployment from the clouds that have just granted the role. Quorums overlap, so at least one of them
-    /// has the latest recorded deployment.
+    /// Reads the role's deployed image from the clouds that have just granted the role. Quorums overlap, so at least
+    /// one of those clouds has the latest recorded deployment.
     pub async fn catch_up(&self, grant: &Grant, limit: Duration) {
         let voters: Vec<&CloudId> = grant.votes.iter().map(|vote| &vote.vote.cloud).collect();
-        // Each read gets half of the time, because it may need a second request for the signer's key.
+        // Reading the deployed image gets half of the time limit, because checking its signature may need a second
+        // request, for the signing agent's key.
         let limit = (limit / 2).min(CALL);
         let answers = self.read(&voters, limit).await;
         if answers.iter().any(|(_, answer)| answer.deployment.as_ref().is_some_and(|it| self.is_newer(it))) {
-            // A cloud returned a newer deployment without a valid signature, so a second cloud must confirm it.
+            // A cloud returned a newer deployed image without a valid signature, so a second cloud must confirm it.
             self.read(&self.clouds(), limit).await;
         }
     }
 
-    /// Applies the leader's own deployment. Returns whether enough clouds have recorded it that every next leader finds it.
+    /// Adopts an image that this leader has deployed, and sends it to the clouds. Returns whether enough clouds
+    /// recorded the image that every later leader finds it.
     pub async fn record(&self, grant: &Grant, image: String) -> bool {
         let sequence = lock(&self.known).latest.as_ref().map_or(0, |latest| latest.sequence).saturating_add(1);
         let deployment = Deployment::new(grant.claim.token, sequence, image, self.configured.clone());
@@ -96,8 +100,8 @@ impl Deployed {
         recorded.count() >= grant.votes.len().min(MAJORITY)
     }
 
-    /// Reads the deployment from these clouds and returns their answers. Applies the latest authentic deployment,
-    /// unless the engine lacks its image.
+    /// Reads the role's deployed image from these clouds and returns their answers. Applies the latest authentic
+    /// deployment, unless the container engine lacks its image.
     async fn read(&self, clouds: &[&CloudId], limit: Duration) -> Vec<(CloudId, DeploymentAnswer)> {
         let call = self.call(Method::GET);
         let answers = join_all(clouds.iter().map(|cloud| self.ask(cloud, &call, limit))).await;
@@ -117,7 +121,8 @@ impl Deployed {
         if let (Some(pending), Some(engine)) = (pending, &self.shared.engine) {
             let is_for_this_agent = pending.replaces == self.configured;
             match engine.has_image(&pending.image).await {
-                // Keep the older image: a leader with an old image is better than no leader.
+                // The container engine lacks the deployed image, so keep the older one: a leader with an old image is
+                // better than no leader.
                 Err(why) if is_for_this_agent => {
                     self.warn(format!(
                         "a leader deployed {}, but this agent keeps {}: {why}",
@@ -131,8 +136,9 @@ impl Deployed {
         answers
     }
 
-    /// Returns the deployment in one cloud's answer if it is new, and a quorum returned it or an agent that is no
-    /// witness signed it (PROTOCOL.md, "Agents' reports"). Otherwise one Byzantine cloud could choose the image.
+    /// Returns the deployed image in one cloud's answer if it is new and authentic: a quorum of clouds returned it, or
+    /// an agent that may hold roles (no witness) signed it (PROTOCOL.md, "Agents' reports"). Without this check, one
+    /// Byzantine cloud could choose the image.
     async fn authentic(&self, answer: &DeploymentAnswer, all: &[(CloudId, DeploymentAnswer)]) -> Option<Deployment> {
         let Shared { client, fed, tenant, .. } = &*self.shared;
         let deployment = answer.deployment.clone().filter(|it| self.is_newer(it) && check_image(&it.image).is_ok())?;
@@ -179,7 +185,7 @@ impl Deployed {
 
     async fn send(&self, cloud: &CloudId, deployment: &Deployment) -> Result<DeploymentAnswer, Error> {
         let shared = &self.shared;
-        // The key may have been rotated since the agent started.
+        // The agent's key may have been rotated since the agent started.
         let mut secret = shared.secret.clone();
         secret.reload();
         let mac = deployment.mac(&shared.fed, &shared.tenant, &self.role, &secret.key.secret);
@@ -200,7 +206,8 @@ impl Deployed {
     }
 }
 
-/// The name of the role's deployment file in the agent's folder. The dot keeps it apart from roles' folders.
+/// The name of the file in the agent's folder that stores the role's deployed image. The dot keeps the name apart from
+/// roles' folders.
 fn file(role: &LeaseId) -> String {
     format!("{role}.deployed")
 }

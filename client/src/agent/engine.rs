@@ -1,5 +1,6 @@
-//! Manages an agent's containers. Labels cannot change after a container is created, so they record only its purpose. Current ownership
-//! is in the agent's report, with a fencing token, and for agents that share an engine in the mounted folder (`grant.rs`).
+//! Manages an agent's containers on a container engine (Docker or Podman). Labels cannot change after a container is
+//! created, so they record only its purpose. The current owner is in the agent's report, with a fencing token. Agents
+//! that share an engine also record the owner in the container's mounted folder (`grant.rs`).
 
 use super::config::ContainerConfig;
 use super::grant;
@@ -21,11 +22,13 @@ pub(super) const SERVICE: &str = "tercet.service";
 const AGENT: &str = "tercet.agent";
 /// The label with a hash of the container's settings, except its image.
 const MADE_FROM: &str = "tercet.made-from";
-/// The label with the image name as configured. Engines may report an expanded name: `docker.io/library/nginx:1`.
+/// The container label with the image name as configured. Container engines may report an expanded name:
+/// `docker.io/library/nginx:1`.
 const IMAGE: &str = "tercet.image";
-/// The label with the folder that a role's container mounts. Another agent can adopt only a container that has it.
+/// The label with the folder that a role's container mounts. Another agent can adopt only a container that has this
+/// label.
 const FOLDER: &str = "tercet.folder";
-/// The default time between SIGTERM and SIGKILL.
+/// The default time between SIGTERM and SIGKILL when a container is stopped.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(10);
 const MAX_STOP_GRACE: Duration = Duration::from_secs(3_600);
 
@@ -46,7 +49,7 @@ pub struct Belongs {
 
 pub(super) type Labels = HashMap<String, String>;
 
-/// A container as the engine describes it.
+/// A container as the container engine describes it.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Container {
@@ -89,7 +92,7 @@ pub(super) struct State {
     pub exit_code: Option<i64>,
     #[serde(rename = "OOMKilled", default)]
     pub oom_killed: bool,
-    /// The engine's name for the state, such as `created`, `running` or `exited`.
+    /// The container engine's name for the container's state, such as `created`, `running` or `exited`.
     #[serde(default)]
     pub status: String,
     /// The result of the image's HEALTHCHECK.
@@ -100,7 +103,8 @@ pub(super) struct State {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ImageHealth {
-    /// `starting`, `healthy` or `unhealthy`. Podman leaves it empty for an image without a check.
+    /// The status of the image's HEALTHCHECK: `starting`, `healthy` or `unhealthy`. Podman leaves it empty for an image
+    /// without a check.
     #[serde(default)]
     pub status: String,
 }
@@ -112,7 +116,7 @@ struct Spec {
     labels: Option<Labels>,
 }
 
-/// One entry of the engine's list of containers.
+/// One entry of the container engine's list of containers.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listed {
@@ -121,7 +125,7 @@ struct Listed {
     labels: Labels,
 }
 
-/// The engine's answer to a call that creates or inspects one container or image.
+/// The container engine's answer to a call that creates or inspects one container or image.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Named {
@@ -130,7 +134,7 @@ pub(super) struct Named {
 }
 
 impl Belongs {
-    /// The labels of a new container. `folder` is mounted at `/run/tercet`.
+    /// The labels of a new container. The container mounts `folder` at `/run/tercet`.
     pub(super) fn labels(&self, config: &ContainerConfig, folder: &Path) -> Labels {
         let own =
             [(AGENT, self.agent.to_string()), (IMAGE, config.image.clone()), (MADE_FROM, made_from(config, folder))];
@@ -141,8 +145,8 @@ impl Belongs {
         [(TENANT, self.tenant.to_string()), (if self.is_service { SERVICE } else { ROLE }, self.role.to_string())]
     }
 
-    /// Whether this agent owns the container with these labels: it adopted the container last, or created it and no
-    /// other agent has adopted it.
+    /// Whether this agent owns the container with these labels: this agent was the last to take the container over as
+    /// leader, or created it and no other agent has taken it over.
     fn is_owner(&self, labels: &Labels) -> bool {
         let adopter = shared_folder(labels).and_then(grant::owner);
         adopter.as_ref().or(labels.get(AGENT)).is_some_and(|owner| owner == self.agent.as_str())
@@ -156,7 +160,8 @@ impl Container {
 
     /// Whether the container was created from this configuration, with `folder` mounted at `/run/tercet`.
     pub fn is_made_from(&self, config: &ContainerConfig, folder: &Path) -> bool {
-        // Older agents wrote no image label.
+        // Older versions of the agent wrote no image label, so fall back to the image name that the container engine
+        // reports.
         self.label(IMAGE).unwrap_or(&self.config.image) == config.image
             && self.label(MADE_FROM) == Some(made_from(config, folder).as_str())
     }
@@ -189,7 +194,7 @@ impl Engine {
         Ok(Self { socket: Socket::connect(socket).await? })
     }
 
-    /// Checks that the container could be started now: its name is available and the engine has its image.
+    /// Checks that the container could be started now: its name is available and the container engine has its image.
     pub async fn could_run(&self, belongs: &Belongs, config: &ContainerConfig) -> Result<(), String> {
         self.find(belongs, &config.name).await?;
         self.has_image(&config.image).await
@@ -201,8 +206,9 @@ impl Engine {
         self.image_id(image).await?.map(drop).ok_or_else(missing)
     }
 
-    /// Finds the container with this name. Fails if it exists but this agent may not manage it. An agent may manage a
-    /// container that it owns for this role or service, or that it could adopt from another agent of the same role.
+    /// Finds the container with this name. Fails if the container exists but this agent may not manage it. An agent may
+    /// manage a container that it owns for this role or service, or that it could adopt from another agent of the same
+    /// role.
     pub(super) async fn find(&self, belongs: &Belongs, name: &str) -> Result<Option<Container>, String> {
         let found = self.inspect::<Container>(name).await.map_err(|error| error.to_string())?;
         let Some(found) = found.filter(|found| is_named(found.name.as_deref(), name)) else { return Ok(None) };
@@ -213,7 +219,8 @@ impl Engine {
         Err("a container with this name belongs to another role or agent; remove it, or choose another name".into())
     }
 
-    /// Inspects a container; `None` if there is none. The engine matches `id` against ids, names and id prefixes.
+    /// Inspects a container; `None` if there is none. The container engine matches `id` against ids, names and id
+    /// prefixes.
     pub(super) async fn inspect<T: serde::de::DeserializeOwned>(&self, id: &str) -> Result<Option<T>, Error> {
         match self.socket.call(Call::new(Method::GET, &["containers", id, "json"])).await {
             Ok(found) => read(found).map(Some),
@@ -233,13 +240,14 @@ impl Engine {
         Ok(self.find(belongs, name).await?.is_some_and(|found| found.state.running && found.is_owned_by(belongs)))
     }
 
-    /// The folder that the role's container mounts, if there is a container and it can pass between agents.
+    /// The folder that the role's container mounts, if there is a container and another agent could take it over.
     pub(super) async fn mounted(&self, belongs: &Belongs, name: &str) -> Result<Option<PathBuf>, String> {
         Ok(self.find(belongs, name).await?.and_then(|found| found.shared_folder().map(Path::to_owned)))
     }
 
     /// Ensures that a role's container runs, and returns its id. An existing container is kept if it matches `config`,
-    /// and replaced otherwise. A container that another agent of the role owns is left alone. `folder` is the role's.
+    /// and replaced otherwise. A container that another agent of the role owns is left alone. `folder` is the role's
+    /// state folder.
     pub async fn ensure(&self, belongs: &Belongs, config: &ContainerConfig, folder: &Path) -> Result<String, String> {
         let found = self.find(belongs, &config.name).await?;
         if let Some(found) = &found {
@@ -253,7 +261,7 @@ impl Engine {
                 return Ok(found.id.clone());
             }
         }
-        // Check the image first, so that a missing image does not cost the old container.
+        // Check for the new image first, so that the old container is not removed when the image is missing.
         self.has_image(&config.image).await?;
         let mounted = grant::for_containers(folder);
         std::fs::create_dir_all(&mounted).map_err(|error| format!("cannot write to {}: {error}", mounted.display()))?;
@@ -283,7 +291,7 @@ impl Engine {
     pub async fn stop(&self, name: &str, within: Duration) -> Result<(), Error> {
         let within = Duration::from_secs(within.min(MAX_STOP_GRACE).as_secs());
         let stop = Call::new(Method::POST, &["containers", name, "stop"]).query("t", within.as_secs()).within(within);
-        // 304 means that the container is already stopped, and 404 that it is gone.
+        // HTTP status 304 means that the container is already stopped, and 404 that it is gone.
         done_or(&[304, 404], self.socket.call(stop).await)
     }
 
@@ -293,8 +301,8 @@ impl Engine {
         done_or(&[404], self.socket.call(remove).await)
     }
 
-    /// Streams a container's log in the engine's frames, with timestamps. `tail` limits the number of lines, and
-    /// `since_ns` (Unix time) skips earlier lines.
+    /// Streams a container's log in the container engine's framed format, with timestamps. `tail` limits the number of
+    /// lines, and `since_ns` (Unix time) skips earlier lines.
     pub(super) async fn logs(&self, id: &str, tail: Option<usize>, since_ns: Option<u64>) -> Result<Response, Error> {
         let mut call =
             Call::new(Method::GET, &["containers", id, "logs"]).query("tail", tail.map_or(-1, |tail| tail as i64));
@@ -310,7 +318,8 @@ impl Engine {
         let filters = json!({ "label": [SERVICE.to_owned(), format!("{AGENT}={agent}")] });
         let list = Call::new(Method::GET, &["containers", "json"]).query("all", true).query("filters", filters);
         let listed: Vec<Listed> = read(self.socket.call(list).await?)?;
-        // The container of a release command names no service.
+        // Skip the containers of release commands (a service's one-off job for each version), whose service label is
+        // empty.
         let name = |labels: &Labels| {
             Some(format!("{}/{}", labels.get(TENANT)?, labels.get(SERVICE).filter(|it| !it.is_empty())?))
         };
@@ -343,7 +352,8 @@ impl Engine {
     }
 }
 
-/// The settings that the containers of roles and of services have in common. `folder` is mounted at `/run/tercet`.
+/// The settings that the containers of roles and of services have in common. The container mounts `folder` at
+/// `/run/tercet`.
 pub(super) fn create_body(config: &ContainerConfig, labels: &Labels, folder: &Path) -> Value {
     let ContainerConfig { name: _, image, command, env, network, standby: _ } = config;
     let mut body = json!({
@@ -358,18 +368,18 @@ pub(super) fn create_body(config: &ContainerConfig, labels: &Labels, folder: &Pa
 }
 
 /// The mounted folder that a role's container names in its label. The label is ignored on a service's container, which
-/// could only have inherited it from its image.
+/// could only have inherited the label from its image.
 fn shared_folder(labels: &Labels) -> Option<&Path> {
     labels.get(FOLDER).filter(|_| !labels.contains_key(SERVICE)).map(Path::new)
 }
 
-/// Whether an inspected container really has this name. Asked for a name such as `db`, an engine also finds a container
-/// whose id begins with it.
+/// Whether an inspected container really has this name. Asked for a name such as `db`, a container engine also finds a
+/// container whose id begins with `db`.
 fn is_named(found: Option<&str>, name: &str) -> bool {
     found.is_none_or(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
 }
 
-/// Treats the given HTTP statuses as success: they mean that the engine had nothing to do.
+/// Treats the given HTTP statuses as success: they mean that the container engine had nothing to do.
 fn done_or(nothing: &[u16], answer: Result<Value, Error>) -> Result<(), Error> {
     match answer {
         Err(error) if !error.is_status(nothing) => Err(error),

@@ -1,4 +1,5 @@
-//! Fetches the secrets and the image of one revision in the background, and retries until it has them.
+//! Fetches the secrets and the image of one revision of a service in the background, and retries until both have
+//! arrived.
 
 use super::host::Host;
 use super::secrets::Resolved;
@@ -12,17 +13,18 @@ use tokio::task::JoinHandle;
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// The result of the latest attempt; `None` during the first one.
+/// The result of the latest attempt to fetch a revision's secrets and image; `None` during the first attempt.
 pub type Outcome = Option<Result<Arc<Resolved>, String>>;
 
-/// A background fetch of one revision's secrets and image. Dropping it cancels the fetch.
+/// A background fetch of one service revision's secrets and image. Dropping this value cancels the fetch.
 pub struct Fetch {
     outcome: watch::Receiver<Outcome>,
     task: JoinHandle<()>,
 }
 
 impl Fetch {
-    /// Notifies `wake` after each attempt. `former` is the id of the image that this revision has already run with.
+    /// Starts fetching a revision's secrets and image, and notifies `wake` after each attempt. `former` is the id of
+    /// the image that this revision has already run with.
     pub fn start(
         host: Arc<Host>,
         tenant: TenantId,

@@ -1,7 +1,8 @@
-//! Writes the files `grant` and `token` for containers and hooks. They exist only while the agent holds the role.
+//! Writes the files `grant` and `token` for containers and hooks. The files exist only while the agent holds the role.
 //!
-//! Hooks see the role's folder, and a container mounts a folder inside it. When agents share an engine, a new leader adopts the
-//! container of the former one: it writes its name into the mounted folder, and from then on it alone writes there and stops the container.
+//! Hooks see the role's folder, and a container mounts a folder inside it. When agents share an engine, a new leader
+//! adopts the container of the former one: the new leader writes its name into the mounted folder, and from then on it
+//! alone writes there and stops the container.
 
 use nix::unistd::{AccessFlags, access};
 use std::path::{Path, PathBuf};
@@ -9,9 +10,11 @@ use tercet_core::ids::HolderId;
 use tercet_core::leases::Grant;
 
 const NAMES: [&str; 2] = ["grant", "token"];
-/// The file in a mounted folder that names its owner: the agent that last led with it.
+/// The file in a container's mounted folder that names the folder's owner: the agent that last held the role with that
+/// container.
 const OWNER: &str = ".owner";
-/// The file in a role's folder with the path of another agent's mounted folder that this agent has adopted.
+/// The file in a role's folder that holds the path of the folder mounted by a container that this agent took over from
+/// another agent.
 const ADOPTED: &str = "adopted";
 
 pub fn write(folder: &Path, grant: &Grant) -> std::io::Result<()> {
@@ -26,7 +29,7 @@ pub fn write(folder: &Path, grant: &Grant) -> std::io::Result<()> {
 pub fn forget(folder: &Path, agent: &HolderId) {
     for folder in owned(folder, agent) {
         for name in NAMES {
-            // The file may not exist, so errors are ignored.
+            // The `grant` or `token` file may not exist, so errors are ignored.
             let _ = std::fs::remove_file(folder.join(name));
         }
     }
@@ -37,7 +40,8 @@ pub fn for_containers(folder: &Path) -> PathBuf {
     folder.join("container")
 }
 
-/// Makes the leader the owner of its own mounted folder, and of the one that an existing container mounts.
+/// Makes `leader` the owner of the folders through which containers see the grant: the one for its own containers, and
+/// `mounted`, which an existing container mounts.
 pub fn claim(folder: &Path, mounted: Option<&Path>, leader: &HolderId) -> std::io::Result<()> {
     let own = for_containers(folder);
     std::fs::create_dir_all(&own)?;
@@ -46,12 +50,13 @@ pub fn claim(folder: &Path, mounted: Option<&Path>, leader: &HolderId) -> std::i
     if adopted(folder).is_some_and(|earlier| earlier != mounted) {
         forget(folder, leader);
     }
-    // Record the adoption before taking ownership, so that the watchdog can find and remove any grant written there.
+    // Record the path of the other agent's folder before taking it over, so that the watchdog process can find and
+    // remove any grant written there.
     replace(folder, ADOPTED, &mounted.to_string_lossy())?;
     replace(mounted, OWNER, leader.as_str())
 }
 
-/// The name of the agent that owns a mounted folder: the one that last led with it.
+/// The name of the agent that owns a container's mounted folder: the agent that last held the role with that container.
 pub fn owner(mounted: &Path) -> Option<String> {
     std::fs::read_to_string(mounted.join(OWNER)).ok()
 }
@@ -60,7 +65,8 @@ pub fn is_writable(mounted: &Path) -> bool {
     access(mounted, AccessFlags::W_OK).is_ok()
 }
 
-/// The role's folder, and the mounted folders that belong to this agent.
+/// The folders in which this agent keeps the grant files: the role's folder, and the container-mounted folders that the
+/// agent owns.
 fn owned(folder: &Path, agent: &HolderId) -> Vec<PathBuf> {
     let mounted = [for_containers(folder)].into_iter().chain(adopted(folder));
     let mounted = mounted.filter(|mounted| owner(mounted).as_deref() == Some(agent.as_str()));

@@ -1,5 +1,6 @@
-//! Decides from a container's probes and exits whether the replica is healthy, and when to restart it. It does no I/O.
-//! Any failed check takes a replica out of DNS, but only an exit or a failed liveness check restarts it.
+//! Decides from a container's probes and exits whether the replica is healthy, and when to restart it. This module does
+//! no I/O. Any failed check takes a replica out of DNS, but only an exit or a failed liveness check restarts the
+//! container.
 
 use super::probe::Failure;
 use std::time::Duration;
@@ -8,17 +9,19 @@ use tokio::time::Instant;
 
 /// A healthy replica becomes unhealthy after this many failed probes in a row.
 const TRIES: u32 = 3;
-/// The default for `start_grace`. It doubles with each restart in a row, so that a slow service still comes up.
+/// The default for `start_grace`, the time that a new container gets to pass its first probe. The time doubles with
+/// each restart in a row, so that a slow service still comes up.
 pub const START_GRACE: Duration = Duration::from_secs(60);
 const MAX_START_GRACE: Duration = Duration::from_secs(960);
-/// How long an unhealthy container that still runs may take to recover, on top of the backoff.
+/// How long an unhealthy container that still runs may take to recover before it is restarted, on top of the restart
+/// backoff.
 const RECOVERY: Duration = Duration::from_secs(5);
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// The backoff starts over once a replica has been healthy for this long.
+/// The delay before a restart (the backoff) is reset once a replica has been healthy for this long.
 const STABLE: Duration = Duration::from_secs(60);
 
-/// The health of one revision on this device.
+/// The health of one service's replica, at one revision, on this device.
 #[derive(Default)]
 pub struct Health {
     status: ReplicaStatus,
@@ -27,10 +30,11 @@ pub struct Health {
     /// When the container first passed its probe after its latest start.
     passed: Option<Instant>,
     failed_probes: u32,
-    /// The number of start attempts since the replica was last stable. It sets the backoff.
+    /// The number of start attempts since the replica last stayed healthy for `STABLE`. Each attempt doubles the delay
+    /// before a restart.
     attempts: u32,
     retry_at: Option<Instant>,
-    /// The reason for the latest restart.
+    /// The reason for the container's latest restart.
     last_failure: Option<String>,
 }
 
@@ -97,7 +101,8 @@ impl Health {
         }
     }
 
-    /// Records that the container is not running, and schedules its restart. Without an exit code, it was removed.
+    /// Records that the container is not running, and schedules its restart. Without an exit code, the container was
+    /// removed.
     pub fn exited(&mut self, code: Option<i64>, oom_killed: bool) {
         if !self.is_running() && self.retry_at.is_some() {
             return;

@@ -8,17 +8,20 @@ use tokio::time::{Instant, sleep};
 
 /// How long a hook may run, unless the role's lease ends sooner.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the supervisor process of a running hook gets a new deadline.
+/// How often the agent sends a new deadline to the process that supervises a running hook, which kills the hook at that
+/// deadline.
 const EXTEND_INTERVAL: Duration = Duration::from_millis(100);
 /// The environment variable that gives a hook the folder with the files `grant` and `token`.
 const STATE: &str = "TERCET_STATE";
 
-/// Runs a readiness hook. An empty hook succeeds. The error says how the hook failed.
+/// Runs the `ready` hook, which tells whether the agent could take over its role. An empty hook succeeds. The error
+/// says how the hook failed.
 pub async fn check(hook: &[String], folder: &Path) -> Result<(), String> {
     Hooks::default().run(hook, &[], folder, || TIMEOUT).await
 }
 
-/// Runs the promotion and demotion hooks of one role. One hook runs at a time, and none outlives this process.
+/// Runs the `on_promote` and `on_demote` commands (hooks) of one role. One hook runs at a time, and none outlives this
+/// process.
 #[derive(Default)]
 pub struct Hooks {
     running: Mutex<Option<Kept>>,
@@ -26,7 +29,7 @@ pub struct Hooks {
 
 impl Hooks {
     /// Runs a hook with these environment variables. An empty hook succeeds. `left` is polled for the time that the
-    /// hook may still run, and the hook is killed when that reaches zero.
+    /// hook may still run, and the hook is killed when that time reaches zero.
     pub async fn run(
         &self,
         hook: &[String],

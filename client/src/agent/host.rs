@@ -61,7 +61,7 @@ impl Host {
         Ok(own)
     }
 
-    /// Reports the status of a replica, or that the device no longer has it.
+    /// Reports the status of a replica, or that the device no longer has the replica.
     pub fn publish(&self, service: &str, replica: Option<ReplicaStatus>) {
         self.status.send_if_modified(|status| {
             if status.replicas.get(service) == replica.as_ref() {
@@ -76,8 +76,8 @@ impl Host {
         });
     }
 
-    /// Copies the replicas' states into the heartbeat, which is all that older nodes read: whether each replica is
-    /// healthy, and if it has failed, why.
+    /// Copies the replicas' states into the agent's heartbeat report, because nodes of older versions read only that
+    /// report. It says whether each replica is healthy, and why a failed one failed.
     fn update_heartbeat(&self, replicas: &BTreeMap<String, ReplicaStatus>) {
         let (mut standing, mut unready) = (BTreeMap::new(), BTreeMap::new());
         let services: Vec<&str> =
@@ -94,14 +94,16 @@ impl Host {
 }
 
 impl Containers {
-    /// The name of a service's container: `TENANT.NAME`, plus `.DEVICE` on a shared engine. No part can contain a dot.
+    /// The name of a service's container: `TENANT.NAME`, plus `.DEVICE` if several devices share the container engine.
+    /// No part can contain a dot.
     pub(super) fn name(&self, device: &DeviceId, service: &str) -> String {
         let name = service.replace('/', ".");
         if self.shares_engine { format!("{name}.{device}") } else { name }
     }
 
-    /// Whether a container that carries this agent's label belongs to this device. The label names neither the agent's tenant nor
-    /// the device, so on a shared engine only the container's name tells.
+    /// Whether a container that carries this agent's label belongs to this device. The label names neither the agent's
+    /// tenant nor the device, so if several devices share the container engine, only the container's name identifies
+    /// the device.
     pub(super) async fn owns(
         &self,
         engine: &Engine,
@@ -112,7 +114,8 @@ impl Containers {
         if !self.shares_engine {
             return Ok(true);
         }
-        // A container created before the engine was declared shared has no device in its name.
+        // A container created before the container engine was declared as shared between devices has no device in its
+        // name.
         for name in [self.name(device, service), service.replace('/', ".")] {
             if engine.id_of(&name).await?.as_deref() == Some(id) {
                 return Ok(true);

@@ -1,7 +1,7 @@
-//! Brings images onto a device's engine: from a registry, or from a folder of archives.
+//! Brings images onto a device's container engine: from a registry, or from a folder of archives.
 //!
-//! An engine lets anyone run an image that it has. So the agent records which tenants have pulled an image that needed credentials, and
-//! any other tenant must pull it again, with credentials of its own.
+//! An engine lets anyone run an image that it has. So the agent records which tenants have pulled an image that needed
+//! credentials, and any other tenant must pull that image again, with credentials of its own.
 
 use super::archive;
 use super::engine::{Engine, Named};
@@ -19,19 +19,20 @@ use tokio::sync::Mutex;
 
 /// The timeout for pulling or loading one image.
 const FETCH: Duration = Duration::from_secs(1_800);
-/// The number of digits that engines show of an image's id.
+/// The number of hexadecimal digits that container engines show of an image's id.
 const SHORT_ID: usize = 12;
 
 pub struct Images {
     /// A folder of image archives. If it is set, images are loaded from there and never pulled.
     archives: Option<PathBuf>,
-    /// The folder with one file for each pull with credentials whose result is not recorded yet. The file holds the
-    /// image's name.
+    /// The folder with one file for each unfinished pull of a private image (one that needs registry credentials). Each
+    /// file holds the image's name.
     pulls: PathBuf,
     /// The folder that records private images. Each image that was pulled with credentials has a subfolder named by its
-    /// id, with a file for each tenant that may run it.
+    /// id, with a file for each tenant that may run the image.
     private: PathBuf,
-    /// Serializes archive loads. Each load restores the tags that it moved, so two must not overlap.
+    /// Serializes the loading of image archives. A load may repoint image tags and then restores them, so two loads
+    /// must not overlap.
     loading: Mutex<()>,
 }
 
@@ -41,7 +42,8 @@ impl Images {
         Self { archives, pulls, private, loading: Mutex::default() }
     }
 
-    /// Makes sure that the engine has the image and that the tenant may run it. `auth` is the header with the registry's credentials.
+    /// Makes sure that the container engine has the image and that the tenant may run it. `auth` is the header with the
+    /// registry's credentials.
     pub async fn fetch(
         &self,
         engine: &Engine,
@@ -68,8 +70,8 @@ impl Images {
     }
 
     async fn is_allowed(&self, engine: &Engine, tenant: &TenantId, id: &str) -> Result<bool, String> {
-        // Read the pending pulls before the records. A pull writes its record before it removes its pending file, so
-        // this order cannot miss a private image.
+        // Read the files of unfinished image pulls before the records of private images. A pull writes its record
+        // before it removes its file, so this order cannot miss a private image.
         let mut is_private = false;
         for pull in files(&self.pulls)? {
             if let Ok(image) = fs::read_to_string(pull) {
@@ -94,7 +96,8 @@ impl Images {
                 true
             }
             Ok(_) => false,
-            // Keep the pending file of an earlier, interrupted pull if the image exists: that pull may have fetched it.
+            // After a failed pull, keep the marker file of an earlier, interrupted pull if the image exists: that pull
+            // may have fetched the image with credentials.
             Err(_) => !was_pending || engine.image_id(image).await == Ok(None),
         };
         if is_recorded {
@@ -103,7 +106,8 @@ impl Images {
         pulled.map(drop)
     }
 
-    /// Removes the records of images that the engine no longer has.
+    /// Removes the records of which tenants may run a private image, for images that the container engine no longer
+    /// has.
     async fn prune(&self, engine: &Engine) -> Result<(), String> {
         for record in files(&self.private)? {
             let id = format!("sha256:{}", record.file_name().unwrap_or_default().to_string_lossy());
@@ -120,7 +124,7 @@ impl Images {
 }
 
 impl Engine {
-    /// Looks up an image's id; `None` if the engine does not have the image.
+    /// Looks up an image's id; `None` if the container engine does not have the image.
     pub(super) async fn image_id(&self, image: &str) -> Result<Option<String>, String> {
         let image = reference(image);
         let path: Vec<&str> = ["images"].into_iter().chain(image.split('/')).chain(["json"]).collect();
@@ -133,14 +137,15 @@ impl Engine {
 
     /// Pulls an image and returns its id.
     pub(super) async fn pull(&self, image: &str, auth: Option<&str>) -> Result<String, String> {
-        // Without a tag, the engine would pull every tag of the image.
+        // Without an image tag, the container engine would pull every tag of the image.
         let pull = Call::new(Method::POST, &["images", "create"]).query("fromImage", with_tag(image));
         let pulled = self.socket.progress(pull.registry_auth(auth).within(FETCH)).await;
         pulled.map_err(|why| format!("cannot pull {image}: {why}"))?;
         self.image_id(image).await?.ok_or_else(|| format!("the pull of {image} did not complete; see the engine's log"))
     }
 
-    /// Loads the newest archive of a folder that has the image. Every tag that the engine had keeps its image.
+    /// Loads the image from the newest archive in `folder` that has it. Image tags that the container engine already
+    /// had still point to the same images afterwards.
     pub(super) async fn load(&self, image: &str, folder: &Path) -> Result<(), String> {
         let (within, wanted) = (folder.to_owned(), with_tag(image));
         let archives = tokio::task::spawn_blocking(move || archive::candidates(&within, &wanted)).await;
@@ -164,7 +169,7 @@ impl Engine {
         Err(why + &failure)
     }
 
-    /// Lists the engine's tags, each with the id of its image.
+    /// Lists the container engine's image tags, each with the id of its image.
     async fn tags(&self) -> Result<BTreeMap<String, String>, String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -192,13 +197,13 @@ impl Engine {
     }
 }
 
-/// The image name to send to an engine. A short hexadecimal name such as `db` gets a tag, because the engine would
-/// otherwise treat it as the prefix of an image id.
+/// The image name to send to a container engine. A short hexadecimal name such as `db` gets the image tag `latest`,
+/// because the engine would otherwise treat the name as the prefix of an image id.
 pub fn reference(image: &str) -> String {
     if is_hex(image) { with_tag(image) } else { image.to_owned() }
 }
 
-/// Adds `:latest` to a name that has neither a tag nor a digest, and is no id.
+/// Adds `:latest` to an image name that has neither an image tag nor a digest, and is not an image id.
 fn with_tag(image: &str) -> String {
     let is_id = is_hex(image) && image.len() >= SHORT_ID;
     let has_tag = image.rsplit('/').next().is_some_and(|last| last.contains(':'));

@@ -1,4 +1,5 @@
-//! An agent's HMAC secret, which every cloud knows, and its signing key, which none does. The key is in a `.key` file next to the secret's.
+//! An agent's HMAC secret, which every cloud knows, and its signing key, which no cloud knows. The signing key is in a
+//! `.key` file next to the secret's file.
 //!
 //! The first agent with a given name uses `agents/NAME.json`, and `agents/NAME.tenant` records its tenant. An agent with the same name in
 //! another tenant uses `agents/TENANT/NAME.json`, so two tenants never share a secret. Earlier versions did not record the tenant: such a
@@ -19,7 +20,7 @@ use tercet_core::ids::{CloudId, FedId, HolderId, TenantId};
 use tercet_core::signature::SigningKey;
 use tercet_core::text;
 
-/// The key file that `tercet agent create` writes next to the context.
+/// The file with an agent's HMAC secret, which `tercet agent create` writes next to `context.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentKey {
@@ -28,12 +29,14 @@ pub struct AgentKey {
 }
 
 impl AgentKey {
-    /// The key file of the first agent with this name, in any tenant. Prefer [`find`](Self::find).
+    /// The path `agents/NAME.json`, which is the key file of the first agent created with this name in any tenant.
+    /// Prefer [`find`](Self::find).
     pub fn path(context: &Context, agent: &HolderId) -> PathBuf {
         context.folder().join("agents").join(format!("{agent}.json"))
     }
 
-    /// The file of the signing key that belongs to a key file. It is separate because earlier versions reject unknown fields.
+    /// The path of the signing key that belongs to an agent's key file. The signing key has its own file because
+    /// earlier versions reject unknown fields in the key file.
     pub fn signing_path(key_file: &Path) -> PathBuf {
         key_file.with_extension("key")
     }
@@ -52,7 +55,8 @@ impl AgentKey {
         if found.exists() && owner(&found).is_none() { path_in(context, tenant, agent) } else { found }
     }
 
-    /// Reads or creates the key at [`path_for_new`](Self::path_for_new). Also returns the file if it was created.
+    /// Reads or creates an agent's key at [`path_for_new`](Self::path_for_new). Also returns the path if the file was
+    /// created.
     pub fn for_new(context: &Context, tenant: &TenantId, agent: &HolderId) -> Result<(Self, Option<PathBuf>), Error> {
         let path = Self::path_for_new(context, tenant, agent);
         let (key, is_new) = Self::read_or_make(&path, agent)?;
@@ -64,8 +68,8 @@ impl AgentKey {
         Ok((key, is_new.then_some(path)))
     }
 
-    /// Copies a key file of an earlier version to [`path_for_new`](Self::path_for_new) if a cloud already knows this agent by it, so
-    /// that declaring or registering the agent again keeps its secret.
+    /// Copies an agent's key file that an earlier version of Tercet wrote to [`path_for_new`](Self::path_for_new) if a
+    /// cloud already knows this agent by that key, so that declaring or registering the agent again keeps its secret.
     pub async fn recognise(
         client: &Client,
         context: &Context,
@@ -82,13 +86,14 @@ impl AgentKey {
         if answers.iter().any(|answer| matches!(answer, Ok(true))) {
             return key.write(&new);
         }
-        // A cloud that does not answer may be the only one that knows the agent, but it must not block a new one.
+        // Fail only if no cloud gave a clear "no" to this key. An unreachable cloud may be the only one that knows the
+        // agent, but it must not block the creation of a new agent.
         let is_no =
             |answer: &Result<bool, Error>| answer.as_ref().err().is_none_or(|it| it.code() == Some("unknown_agent"));
         if answers.iter().any(is_no) { Ok(()) } else { answers.into_iter().try_for_each(|answer| answer.map(drop)) }
     }
 
-    /// Reads the key file, or creates it. Also returns whether it is new.
+    /// Reads an agent's key file, or creates one with a random secret. Also returns whether the file is new.
     pub fn read_or_make(path: &Path, agent: &HolderId) -> Result<(Self, bool), Error> {
         if path.exists() {
             return Ok((Self::read(path)?, false));
@@ -112,7 +117,8 @@ impl AgentKey {
     }
 }
 
-/// The extension of the file that records a key's tenant. It is a separate file because earlier versions reject unknown fields in a key.
+/// The extension of the file that records the tenant of an agent's key file. The tenant has its own file because
+/// earlier versions reject unknown fields in the key file.
 const OWNER: &str = "tenant";
 
 fn owner(key: &Path) -> Option<String> {
@@ -123,11 +129,11 @@ fn path_in(context: &Context, tenant: &TenantId, agent: &HolderId) -> PathBuf {
     context.folder().join("agents").join(tenant.as_str()).join(format!("{agent}.json"))
 }
 
-/// The secret of a running agent, and the file to read it from again.
+/// The HMAC secret and signing key of a running agent, and the file from which they are reloaded after a rotation.
 #[derive(Clone)]
 pub(super) struct Secret {
     pub key: AgentKey,
-    /// `None` for an agent that has only its HMAC secret.
+    /// The agent's signing key; `None` for an agent that has only its HMAC secret.
     pub signing: Option<SigningKey>,
     file: Option<PathBuf>,
 }
@@ -135,12 +141,13 @@ pub(super) struct Secret {
 impl Secret {
     pub fn new(key: AgentKey, file: Option<PathBuf>) -> Result<Self, ContextError> {
         let path = file.as_deref().map(AgentKey::signing_path);
-        // The secret's own file may end in `.key`, and must not be read as the signing key.
+        // The file of the agent's HMAC secret may end in `.key`, and must not be read as the signing key.
         let path = path.filter(|path| path.exists() && Some(path) != file.as_ref());
         Ok(Self { key, signing: path.as_deref().map(read_signing_key).transpose()?, file })
     }
 
-    /// Reads the files again after a cloud refused a request. Returns whether they hold another secret or key for this agent.
+    /// Reads the agent's key files again after a cloud refused a request. Returns whether they hold a different HMAC
+    /// secret or signing key for this agent.
     pub fn reload(&mut self) -> bool {
         let keys = |it: &Self| (it.key.clone(), it.signing.as_ref().map(SigningKey::public));
         let read = self.file.clone().and_then(|file| Self::new(AgentKey::read(&file).ok()?, Some(file)).ok());

@@ -1,5 +1,6 @@
-//! Answers readers' requests for container logs. It reads the engine only when somebody asks, and once before a container is removed,
-//! so that the output of a failed version outlives its container. No line leaves the device before it is redacted.
+//! Answers users' requests for container logs. The agent reads a log from the container engine only on request, and
+//! once before a container is removed, so that the output of a failed version outlives its container. No line leaves
+//! the device before secret values are redacted from it.
 
 mod frames;
 
@@ -22,32 +23,36 @@ use tokio::time::timeout;
 
 /// How long reading one container's log may take.
 const READ: Duration = Duration::from_secs(3);
-/// The most lines that are kept of a removed container.
+/// The maximum number of log lines that are saved from a removed container.
 const KEPT_LINES: usize = 200;
-/// The most removed containers whose lines are kept, for one service and for all. The oldest one is forgotten first.
+/// The maximum number of removed containers whose log lines are saved, per service and in total. The oldest container's
+/// lines are dropped first.
 const MAX_KEPT_PER_SERVICE: usize = 8;
 const MAX_KEPT: usize = 64;
-/// The maximum number of one cloud's requests that are served at once. A later poll picks up the rest.
+/// The maximum number of one cloud's requests for container logs that are served at once. A later poll picks up the
+/// rest.
 const MAX_SERVING: usize = 32;
-/// How many request ids are remembered for each cloud, because one request may appear in several polls.
+/// How many ids of requests for container logs are remembered for each cloud, because one request may appear in several
+/// of the device's polls of that cloud.
 const MAX_SEEN: usize = 1_024;
 const MAX_ID_BYTES: usize = 256;
-/// The maximum number of lines searched for a request with `before`. Docker's own `until` is of no use, because Docker
-/// applies it after `tail`.
+/// The maximum number of container log lines searched for a request with a `before` time. Docker's own `until` is of no
+/// use, because Docker applies `until` after `tail`.
 const MAX_SEARCHED_LINES: usize = 100_000;
 /// The maximum expected time between the first and the last fragment of one log line.
 const PIECES_NS: u64 = 60 * NANOS_PER_SECOND;
-/// The file in the device's folder that stores the last lines of removed containers.
+/// The file in the device's folder that stores the last log lines of removed containers.
 const FILE: &str = ".logs";
 
-/// The logs of one device.
+/// The container logs of one device.
 pub(super) struct Logs {
     secrets: Arc<Secrets>,
-    /// The current container of each service, and of each release command.
+    /// The current container of each service, and of each release command (a service's one-off job for each version).
     live: Mutex<BTreeMap<String, Live>>,
     kept: Mutex<VecDeque<Kept>>,
     file: PathBuf,
-    /// The log requests by cloud. Each cloud has its own limits, so that one cannot delay readers at the others.
+    /// The requests for container logs, by the cloud that relayed them. Each cloud has its own limits, so that one
+    /// cloud cannot delay the requests of the others.
     requests: Mutex<BTreeMap<CloudId, Requests>>,
 }
 
@@ -76,8 +81,8 @@ impl Logs {
         Self { secrets, live: Mutex::default(), kept: Mutex::new(kept), file, requests: Mutex::default() }
     }
 
-    /// Records the container of a service. An adopted container's secrets are fetched now, because the clouds will refuse them once
-    /// the container is to be replaced, and its lines could then not be redacted.
+    /// Records which container holds a service's log. The container's secret values are fetched now, for redacting its
+    /// log: once the container is due to be replaced, the clouds refuse those values.
     pub fn attach(&self, service: &str, container: &str, revision: &Revision) {
         let (secrets, service, revision) = (self.secrets.clone(), service.to_owned(), revision.clone());
         let live = Live { container: container.to_owned(), revision: revision.clone() };
@@ -89,7 +94,7 @@ impl Logs {
         }
     }
 
-    /// Keeps the last lines of a container that is about to be removed.
+    /// Saves the last log lines of a container that is about to be removed.
     pub async fn keep(&self, container: &str) {
         let found =
             lock(&self.live).iter().find(|(_, it)| it.container == container).map(|it| (it.0.clone(), it.1.clone()));
@@ -118,7 +123,7 @@ impl Logs {
         lock(&self.live).remove(&key);
     }
 
-    /// Answers a cloud's requests in the background.
+    /// Answers a cloud's requests for container logs in the background.
     pub fn serve(self: &Arc<Self>, cloud: &CloudId, requests: &[LogRequest]) {
         let mut all = lock(&self.requests);
         let new = || Requests { seen: VecDeque::new(), serving: Arc::new(Semaphore::new(MAX_SERVING)) };
@@ -161,7 +166,7 @@ impl Logs {
         let kept = lock(&self.kept);
         for (read, container) in reads {
             match read {
-                // The container was removed during the read, and its saved lines are added below.
+                // The container was removed while its log was read, and its saved lines are added below.
                 _ if kept.iter().any(|kept| kept.container == container) => {}
                 Ok(lines) => page.lines.extend(lines),
                 Err(why) => page.error = Some(format!("cannot read the container's log: {why}")),
@@ -173,8 +178,8 @@ impl Logs {
         page
     }
 
-    /// Reads and redacts a container's log. It reads one line more than `tail`, so that the caller can detect
-    /// truncation, and may include lines from before `after`.
+    /// Reads and redacts a container's log. Reads one line more than `tail`, so that the caller can detect truncation,
+    /// and may include lines from before `after`.
     async fn read(&self, key: &str, live: &Live, tail: usize, after: Option<LogTime>) -> Result<Vec<LogLine>, String> {
         let redactor = self.secrets.redactor(key, &live.revision);
         let read = async {
@@ -194,10 +199,10 @@ impl Logs {
             let Some(start) = lines.first().map(|first| first.time).filter(|first| first.0 == second(*first)) else {
                 return Ok(lines);
             };
-            // A timestamp in whole seconds means Podman before 5.8, so read again from earlier and without `tail`. The
-            // decoder must see each second from its start to number its lines. And with `tail`, Podman 4.3 drops the
-            // first fragment of a line that was written in pieces, so the rest of a secret's value would not be
-            // recognised.
+            // A timestamp in whole seconds means Podman before 5.8, so read the container's log again, from an earlier
+            // time and without `tail`. The decoder must see each second from its start to number its lines. And with
+            // `tail`, Podman 4.3 drops the first fragment of a line that was written in parts, so the rest of a
+            // secret's value would not be redacted.
             let mut lines = decode(None, Some(start.0.saturating_sub(PIECES_NS))).await?;
             lines.drain(..lines.len().saturating_sub(tail + 1));
             Ok(lines)

@@ -1,10 +1,11 @@
 //! The agent runs next to a service and, optionally, a container engine. It reports the service's readiness, takes part in leader
 //! election for its roles, and starts and stops containers and hooks as leadership changes.
 //!
-//! For each role it stands by until elected (`role.rs`), starts the container and hooks (`engine.rs`, `hooks.rs`), and stops them
-//! before the lease expires (`tenure.rs`). `watchdog.rs` does that if the agent is killed. On a device it runs the services placed
-//! there (`assignments.rs`, `placed.rs`, `replica.rs`): it fetches images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and
-//! counts (`counter.rs`) their probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
+//! For each role the agent stands by until elected (`role.rs`), starts the container and hooks (`engine.rs`,
+//! `hooks.rs`), and stops them before the lease expires (`tenure.rs`). `watchdog.rs` stops them if the agent is killed.
+//! On a device the agent runs the services placed there (`assignments.rs`, `placed.rs`, `replica.rs`): it fetches
+//! images (`fetch.rs`), creates containers (`container.rs`), and judges (`health.rs`) and counts (`counter.rs`) their
+//! probes. `reporter.rs` sends heartbeats and statuses, and `serve.rs` serves leader-only requests.
 
 mod archive;
 mod assignments;
@@ -65,7 +66,8 @@ const CALL: Duration = Duration::from_secs(5);
 const LOCK: &str = ".lock";
 /// The maximum number of queued `POST /deploy` requests for one role.
 const MAX_DEPLOYMENTS: usize = 4;
-/// The entry of a device's report that says why it gets no agreed assignments. No service has this key, which lacks a hyphen.
+/// The key under which a device's heartbeat report says why the clouds do not agree on its assignments. A service's key
+/// always has a hyphen, so this key cannot collide with one.
 const STALL: &str = "assignments";
 
 /// The state that all tasks of an agent share.
@@ -93,12 +95,12 @@ struct Shared {
 /// A `POST /deploy` request to run another image in a role's container.
 struct Deployment {
     image: String,
-    /// Receives the id of the new container, and whether the clouds have recorded the deployment.
+    /// Receives the id of the new container, and whether the clouds have recorded the new image.
     done: oneshot::Sender<Result<(String, bool), String>>,
 }
 
 impl Shared {
-    /// Connects to the engine, if the configuration names one.
+    /// Creates the agent's shared state, and connects to the container engine if the configuration names one.
     async fn new(
         client: Arc<Client>,
         trust: TrustBundle,
@@ -136,7 +138,7 @@ impl Shared {
         lock(&self.standing)
     }
 
-    /// Updates the reported state of a role, and triggers a report if it changed.
+    /// Updates this agent's state in one role, and triggers a report to the clouds if the state changed.
     fn update_standing(&self, role: &LeaseId, change: impl FnOnce(&mut Standing)) {
         let mut standing = self.standing();
         let Some(known) = standing.get_mut(role) else { return };
@@ -147,8 +149,8 @@ impl Shared {
         }
     }
 
-    /// Sets why this agent is not ready to lead a role, or with `None` that it is ready. Returns whether the reason
-    /// changed, in which case a report is triggered.
+    /// Sets why this agent is not ready to lead a role, or with `None` that the agent is ready. Returns whether the
+    /// reason changed, in which case a report to the clouds is triggered.
     fn set_unready(&self, role: &LeaseId, unready: Option<String>) -> bool {
         self.update_standing(role, |standing| standing.ready = unready.is_none());
         let mut reasons = lock(&self.unready);
@@ -163,7 +165,8 @@ impl Shared {
         true
     }
 
-    /// Replaces all reported states and reasons, and triggers a report if they changed.
+    /// Replaces every entry of the agent's heartbeat report, including the reasons for not being ready. Triggers a
+    /// report to the clouds if anything changed.
     fn replace_standings(&self, standing: BTreeMap<LeaseId, Standing>, unready: BTreeMap<LeaseId, String>) {
         // Take the locks in the same order as `report`, to avoid a deadlock.
         let (mut stood, mut reasons) = (self.standing(), lock(&self.unready));
@@ -176,8 +179,8 @@ impl Shared {
         }
     }
 
-    /// Sets or clears the reason why this device gets no agreed assignments. Returns whether the reason changed, in
-    /// which case a report is triggered.
+    /// Sets or clears the reason why the clouds do not agree on which services this device runs. Returns whether the
+    /// reason changed, in which case a report to the clouds is triggered.
     fn report_stall(&self, why: Option<String>) -> bool {
         let has_changed = std::mem::replace(&mut *lock(&self.stall), why.clone()) != why;
         if has_changed {
@@ -186,7 +189,8 @@ impl Shared {
         has_changed
     }
 
-    /// Builds the entries of a report: the state of each role, with the reason where this agent is not ready.
+    /// Builds the entries of the agent's heartbeat report: the state of each role, with a reason for each role in which
+    /// this agent is not ready.
     fn report(&self) -> Vec<Standing> {
         let (mut standing, unready) = (self.standing().clone(), lock(&self.unready));
         if let (Some(why), Ok(lease)) = (lock(&self.stall).as_deref(), LeaseId::new(STALL)) {
@@ -216,8 +220,8 @@ pub async fn run(
     run_with(client, trust, tenant, Secret::new(key, None)?, config, token, stop).await
 }
 
-/// Like [`run`], but reads the key from a file, and again whenever a cloud refuses it. The agent's signing key is used
-/// only with this function, which finds it next to that file.
+/// Like [`run`], but reads the agent's HMAC secret from `key_file`, and again whenever a cloud refuses the secret. Only
+/// this function uses the agent's signing key, which is stored next to that file.
 pub async fn run_with_key_file(
     client: Arc<Client>,
     trust: TrustBundle,

@@ -22,13 +22,14 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The interval at which a device reconciles its containers with its assignments.
+/// The interval at which a device reconciles its containers with the services that the clouds assign to it.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the engine may take to list the containers.
+/// How long the container engine may take to list the containers.
 const LIST: Duration = Duration::from_secs(5);
-/// After this many consecutive failures to list containers, the device reports that its engine is down.
+/// After this many consecutive failures to list containers, the device reports that its container engine is down.
 const ENGINE_TRIES: u32 = 3;
-/// How long the first report waits for the state of the containers that already run.
+/// How long a starting agent delays its first report to the clouds, to learn the state of the containers that already
+/// run.
 const ADOPTION: Duration = Duration::from_secs(3);
 
 /// The configuration of a device's agent.
@@ -46,16 +47,18 @@ pub struct Placed {
 /// A device's options for images and container names.
 #[derive(Debug, Clone, Default)]
 pub struct Containers {
-    /// A folder with archives of `docker save`. An image that the engine lacks is loaded from there, and never pulled.
+    /// A folder with archives of `docker save`. An image that the container engine lacks is loaded from there, and
+    /// never pulled.
     pub images: Option<PathBuf>,
-    /// Whether other devices use the same engine. If so, container names end with the device's name.
+    /// Whether other devices use the same container engine. If so, container names end with the device's name.
     pub shares_engine: bool,
 }
 
 /// The device's replicas, each with its own task.
 struct Replicas {
     host: Arc<Host>,
-    /// Each service's order channel and task. A task ends when its sender is dropped or it has removed its container.
+    /// Each service's task, and the channel that tells the task to run, keep or stop its container. A task ends when
+    /// the channel's sender is dropped, or once the task has removed its container.
     tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
     assignments: Assignments,
     engine_failures: u32,
@@ -78,8 +81,8 @@ impl Placed {
         self.run_with_key_file(None, containers, client, trust, stop).await
     }
 
-    /// Like `run_with`, but reads the key again from `key_file` whenever a cloud refuses it. A device with a signing
-    /// key needs `key_file`, because the signing key is read from the file next to it.
+    /// Like `run_with`, but reads the agent's HMAC secret again from `key_file` whenever a cloud refuses the secret. A
+    /// device with a signing key needs `key_file`, because the signing key is read from the file next to that one.
     pub async fn run_with_key_file(
         self,
         key_file: Option<PathBuf>,
@@ -121,8 +124,8 @@ impl Placed {
     }
 }
 
-/// Runs the device's reporter. It first waits until each replica has been observed, so that a restart of the agent does
-/// not report a serving replica as down.
+/// Sends the device's heartbeats and status to the clouds. First waits until each replica has been observed, so that a
+/// restart of the agent does not report a serving replica as down.
 async fn report(host: Arc<Host>) {
     let mut status = host.status.subscribe();
     let is_observed = |status: &DeviceStatus| status.replicas.values().all(|it| *it != ReplicaStatus::default());
@@ -131,8 +134,8 @@ async fn report(host: Arc<Host>) {
 }
 
 impl Replicas {
-    /// Reads the assignments, and sends an order to the task of each service that is assigned here or has a container
-    /// here.
+    /// Reads this device's assignments from the clouds. Then tells the task of each service that is assigned here, or
+    /// has a container here, to run, keep or stop its container.
     async fn reconcile(&mut self) -> Result<(), String> {
         let read = self.assignments.read(self.tasks.keys().cloned().collect()).await;
         self.give_orders(BTreeSet::new());
@@ -141,7 +144,8 @@ impl Replicas {
         read.and(listed.map(drop))
     }
 
-    /// Lists the services that have a container here but no task yet, and reports whether the engine answers.
+    /// Lists the services that have a container here but no task to manage it yet, and reports whether the container
+    /// engine answers.
     async fn list_containers(&mut self) -> Result<BTreeSet<String>, String> {
         let listed = timeout(LIST, self.host.engine().services(&self.host.shared.id)).await;
         let listed = listed.map_err(|_| "timed out".to_owned()).and_then(|it| it.map_err(|error| error.to_string()));

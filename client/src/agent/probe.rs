@@ -1,4 +1,5 @@
-//! HTTP, HTTPS and TCP health probes of a container. A port that is published is probed there, as visitors reach it.
+//! HTTP, HTTPS and TCP health probes of a container. A published port is probed at the device's address, where clients
+//! reach it.
 
 use crate::error::Error;
 use crate::http;
@@ -15,22 +16,24 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The probe timeout. It is longer than the Bronze tier's latency limit, and shorter than one slot of uptime.
+/// The probe timeout. It is longer than the Bronze tier's latency limit, and shorter than one of the time slots in
+/// which uptime is measured.
 const LIMIT: Duration = Duration::from_secs(4);
-/// How long the engine's proxy may take to find that nothing listens behind it, and a container to accept a connection.
+/// The timeout for checking that a container listens behind the container engine's port proxy: either the container
+/// accepts a direct connection, or the proxy closes the connection.
 const BEHIND_PROXY: Duration = Duration::from_millis(300);
-/// A certificate's expiry is reported during the last sixth of its life, but for at most this long. ACME clients renew
-/// when a third is left.
+/// A service's TLS certificate is reported as expiring during the last sixth of its lifetime, but for at most this many
+/// seconds. ACME clients renew when a third is left.
 const MAX_WARNING_S: u64 = 14 * 86_400;
 
 pub struct Prober(reqwest::Client);
 
-/// Why a check failed.
+/// Why a container's health check failed.
 #[derive(Debug, PartialEq)]
 pub struct Failure {
     pub why: String,
-    /// Whether a restart could help. An HTTP error status comes from a live process, and often means that its database
-    /// is down.
+    /// Whether restarting the container could help. An HTTP error status comes from a live process, and often means
+    /// that its database is down.
     pub is_fatal: bool,
 }
 
@@ -49,7 +52,8 @@ impl Failure {
 pub struct Target {
     pub check: HealthCheck,
     pub at: SocketAddr,
-    /// The same port on the container's own address, if it has one.
+    /// The probed port at the container's own IP address, which bypasses the container engine's port proxy; `None` if
+    /// the container has no address.
     pub direct: Option<SocketAddr>,
 }
 
@@ -59,8 +63,8 @@ impl Prober {
         Ok(Self(builder().build().map_err(|error| Error::Invalid(error.to_string()))?))
     }
 
-    /// Runs one check. On success, returns the expiry time of the target's certificate if that is near. `host` is the
-    /// host name that an HTTP or HTTPS check asks for.
+    /// Runs one health check. On success, returns the expiry time of the target's TLS certificate if that time is near.
+    /// `host` is the host name that an HTTP or HTTPS check asks for.
     pub async fn check(
         &self,
         Target { check, at, direct }: &Target,
@@ -69,7 +73,8 @@ impl Prober {
         let request = match (check, host) {
             (HealthCheck::Http(probe), _) => self.0.get(format!("http://{at}{}", probe.path)),
             (HealthCheck::Https(probe), Some(host)) if host.parse::<std::net::IpAddr>().is_err() => {
-                // The URL's host is also the server name of TLS.
+                // Put the host name in the URL, because TLS takes its server name (SNI) from there, and resolve the
+                // name to the probed address.
                 let client =
                     builder().resolve(host, *at).build().map_err(|error| Failure::not_ready(error.to_string()))?;
                 client.get(format!("https://{host}:{}{}", at.port(), probe.path))
@@ -98,13 +103,13 @@ impl Prober {
 fn builder() -> reqwest::ClientBuilder {
     // Redirects are not followed, so that a container cannot send the agent to another address.
     let client = reqwest::Client::builder().tls_certs_only([]).no_proxy().redirect(Policy::none()).timeout(LIMIT);
-    // A probe sends nothing secret, and a service's certificate does not name the address that is probed. Each probe opens its own
-    // connection, because an open one can outlive the listener.
+    // TLS certificates are not verified: a probe sends nothing secret, and a service's certificate does not name the
+    // address that is probed. Each probe opens its own connection, because an open connection can outlive the listener.
     client.tls_danger_accept_invalid_certs(true).tls_info(true).http1_only().pool_max_idle_per_host(0)
 }
 
-/// Returns a certificate's expiry time if it is near. webpki checks the time first, so its errors for the earliest and
-/// the latest possible time reveal both ends of the validity period.
+/// Returns a TLS certificate's expiry time if that time is near. webpki checks the time first, so its errors for the
+/// earliest and the latest possible time reveal both ends of the validity period.
 fn expires_soon(certificate: &[u8], now: WallMillis) -> Option<WallMillis> {
     let certificate = CertificateDer::from(certificate);
     let parsed = webpki::EndEntityCert::try_from(&certificate).ok()?;
@@ -120,8 +125,8 @@ fn expires_soon(certificate: &[u8], now: WallMillis) -> Option<WallMillis> {
     (now.0 / 1_000 + warning >= end).then(|| WallMillis(end * 1_000))
 }
 
-/// Runs a TCP check. The engine's proxy accepts a connection even if nothing listens in the container, so the container
-/// has to accept one too.
+/// Runs a TCP health check. The container engine's port proxy accepts a connection even if nothing listens in the
+/// container, so the container has to accept one too.
 async fn connect(at: SocketAddr, direct: Option<SocketAddr>) -> Result<(), String> {
     let connected = timeout(LIMIT, TcpStream::connect(at)).await.map_err(|_| "timed out")?;
     let mut stream = connected.map_err(|error| error.to_string())?;
@@ -135,13 +140,15 @@ async fn connect(at: SocketAddr, direct: Option<SocketAddr>) -> Result<(), Strin
     let listens = match inside {
         Some(Ok(_)) => true,
         Some(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => false,
-        // The containers of a rootless engine cannot be reached directly, so watch the proxied connection instead.
+        // The containers of a rootless container engine cannot be reached directly, so check instead that the engine's
+        // port proxy keeps the connection open.
         _ => stays_open(&mut stream).await,
     };
     if listens { Ok(()) } else { Err("nothing listens on that port in the container".into()) }
 }
 
-/// Whether the peer sends data or keeps the connection open. A proxy without a backend closes it.
+/// Whether the other end of a TCP connection sends data or keeps the connection open. The container engine's port proxy
+/// closes the connection if nothing listens in the container.
 async fn stays_open(stream: &mut TcpStream) -> bool {
     !matches!(timeout(BEHIND_PROXY, stream.read(&mut [0])).await, Ok(Ok(0) | Err(_)))
 }

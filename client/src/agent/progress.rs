@@ -1,5 +1,5 @@
-//! Reads the replication position of the agent's service from its `epoch_file`. Candidates are ranked by it, so a value without a total
-//! order is rejected instead of guessed.
+//! Reads the replication position of the agent's service from its `epoch_file`. Candidates are ranked by that position,
+//! so a value without a total order is rejected instead of guessed.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,13 +7,13 @@ use std::path::Path;
 use tercet_core::quote::shown;
 use tercet_core::text;
 
-/// The maximum number of bytes read from the file.
+/// The maximum number of bytes read from an agent's `epoch_file`.
 const MAX_BYTES: u64 = 4 << 10;
-/// The largest position that a report can carry, because JSON numbers are doubles.
+/// The largest replication position that an agent's report can carry, because JSON numbers are doubles.
 const MAX: u64 = (1 << 53) - 1;
 
-/// Reads the position from the file: an integer, or a PostgreSQL LSN converted to one. An error describes the file's
-/// content and how to correct it.
+/// Reads the service's replication position from its `epoch_file`: an integer, or a PostgreSQL LSN converted to one. An
+/// error describes the file's content and how to correct it.
 pub fn read(file: &Path) -> Result<u64, String> {
     let mut bytes = Vec::new();
     let read = File::open(file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));

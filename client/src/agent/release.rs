@@ -1,5 +1,6 @@
-//! Runs a service's release command in a container of its own, at most once for each version. The device writes a record before it
-//! starts the container, so after a crash it reports the same container's result, or that the result is unknown, and never starts another.
+//! Runs a service's release command (a one-off job, such as a database migration) in a container of its own, at most
+//! once for each version. The device writes a record before it starts the container, so after a crash it reports the
+//! same container's result, or that the result is unknown, and never starts another.
 
 use super::container::Template;
 use super::engine::{Container, SERVICE};
@@ -19,7 +20,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const EVERY: Duration = Duration::from_millis(500);
-/// The subfolder of the device's folder that holds one release record for each service.
+/// The subfolder of the device's folder that holds a record of each service's latest release command (its one-off job
+/// for each version).
 const FOLDER: &str = ".releases";
 const UNKNOWN: &str = "its outcome is unknown, because its container was lost";
 
@@ -36,12 +38,13 @@ struct Record {
     key: String,
     version: u64,
     revision: RevisionId,
-    /// The command's result; `None` until its container has ended.
+    /// The release command's result; `None` until the command's container has ended.
     outcome: Option<Result<(), String>>,
 }
 
 impl Release {
-    /// Returns `None` unless `key` names a release command.
+    /// Creates the runner of a service's release command. Returns `None` unless the assignment's `key` names a release
+    /// command.
     pub fn new(host: Arc<Host>, key: String) -> Option<Self> {
         let mut template = Template::of(&host, released_service(&key)?)?;
         // No service or device has an underscore in its name, so this container name cannot collide with a replica's.
@@ -49,15 +52,15 @@ impl Release {
         Some(Self { host, key, template })
     }
 
-    /// The commands that were running when the agent stopped.
+    /// Lists the release commands that were running when the agent stopped.
     pub fn unfinished(state_dir: &Path) -> BTreeSet<String> {
         let files = std::fs::read_dir(state_dir.join(FOLDER)).into_iter().flatten().flatten();
         let records = files.filter_map(|file| Record::read(&file.path()).ok()?);
         records.filter(|record| record.outcome.is_none()).map(|record| record.key).collect()
     }
 
-    /// Follows orders until it has carried out `Stop` or the sender is dropped. A dropped sender leaves the container
-    /// running.
+    /// Runs or stops the release command as the `orders` channel says, until `Stop` is carried out or the sender is
+    /// dropped. A dropped sender leaves the command's container running.
     pub async fn run(self, mut orders: watch::Receiver<Order>) {
         let mut last_logged = None;
         while orders.has_changed().is_ok() {
@@ -115,8 +118,8 @@ impl Release {
             (self.host.engine(), |why| self.host.secrets.redact(&self.key, &format!("it could not start: {why}")));
         let created = async {
             let mut body = body?;
-            // Blank the service label, or the agent would take this container for the service's replica. An empty value
-            // also overrides a label inherited from the image.
+            // Blank the service label, or the agent would take the release command's container for the service's
+            // replica. An empty value also overrides a label inherited from the image.
             body["Labels"][SERVICE] = "".into();
             engine.create(&self.template.name, body).await.map_err(|error| error.to_string())
         };
@@ -158,7 +161,7 @@ impl Release {
         Ok(Some(outcome))
     }
 
-    /// Removes the command's container, and records an unfinished run as stopped.
+    /// Removes the release command's container, and records an unfinished run as stopped.
     async fn stop(&self) -> Result<(), String> {
         self.remove().await?;
         match Record::read(&self.path())?.filter(|record| record.outcome.is_none()) {
@@ -198,8 +201,8 @@ impl Release {
             .write(&self.path())
     }
 
-    /// The path of the service's record. It includes the cluster's id, because a device's folder can outlive a cluster,
-    /// and the next cluster counts versions from 1 again.
+    /// The path of the file that records the service's latest release command. The name includes the cluster's id,
+    /// because a device's folder can outlive a cluster, and the next cluster counts versions from 1 again.
     fn path(&self) -> PathBuf {
         self.template.state_dir.join(FOLDER).join(format!(
             "{}.{:.16}",
@@ -210,7 +213,8 @@ impl Release {
 }
 
 impl Record {
-    /// Reads a record; `None` if there is no file. An unreadable record is an error, because the command may have run.
+    /// Reads the record of a release command; `None` if there is no file. An unreadable record is an error, because the
+    /// command may have run.
     fn read(path: &Path) -> Result<Option<Self>, String> {
         match std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -1,13 +1,14 @@
-//! The images of the containers that a replica has replaced. A revert uses the image that worked, even if its tag has since been
-//! removed or given to another build.
+//! The images of the containers that a replica has replaced. A rollback of the service uses the image that worked, even
+//! if its image tag has since been removed or given to another build.
 
 use std::collections::VecDeque;
 use tercet_core::services::{Revision, RevisionId};
 
-/// How many replaced revisions are remembered. A revert may go back past several abandoned versions.
+/// How many replaced revisions of a service have their image remembered. A rollback may go back past several abandoned
+/// versions.
 const MAX_REMEMBERED: usize = 16;
 
-/// Each revision with its version and its image's id, oldest first.
+/// Each replaced revision of a service, with its version and its image's id, oldest first.
 #[derive(Default)]
 pub struct Replaced(VecDeque<(RevisionId, u64, String)>);
 
@@ -20,10 +21,10 @@ impl Replaced {
         self.0.push_back((revision.id(), revision.version, image_id));
     }
 
-    /// The id of the image that this revision last ran with. Returns `None` for a later version with the same fields,
-    /// because applying a service again asks for the tag's current image.
+    /// The id of the image that this revision last ran with. Returns `None` for a later version with the same
+    /// definition, because applying a service again asks for the image that the image tag names now.
     pub fn image_of(&self, revision: &Revision) -> Option<&str> {
-        // An older node sends version 0 (unknown), which never matches.
+        // A node of an older version sends every revision with version 0 (unknown), which never matches.
         let is_it = |id: RevisionId, version: u64| id == revision.id() && (1..=version).contains(&revision.version);
         self.0.iter().find(|(id, version, _)| is_it(*id, *version)).map(|(.., image)| image.as_str())
     }

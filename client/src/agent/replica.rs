@@ -1,7 +1,8 @@
-//! One replica of a service on a device. It keeps the assigned revision's container running and probes it every second.
-//! It restarts a container that has exited, and one that fails its liveness check when it is this replica's turn. A
-//! container is replaced only once its successor's image and secrets have been fetched. Each replica has its own task,
-//! so a slow image or container delays no other.
+//! One replica of a service on a device. The replica's task keeps the assigned revision's container running and probes
+//! it every second. The task restarts a container that has exited. A container that fails its liveness check is
+//! restarted only in this replica's time slot, so that replicas do not all restart at once. A container is replaced
+//! only once its successor's image and secrets have been fetched. Each replica has its own task, so a slow image or
+//! container delays no other.
 
 use super::EngineError;
 use super::candidacy::Candidacy;
@@ -27,17 +28,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
 const WHILE_STARTING: Duration = Duration::from_millis(250);
-/// How long the engine may take to describe a container.
+/// How long the container engine may take to describe a container.
 const INSPECT: Duration = Duration::from_secs(5);
-/// A container without any check counts as healthy once it has run for this long.
+/// A container without any health check counts as healthy once it has run for this long.
 const UNCHECKED: Duration = Duration::from_secs(1);
-/// How long an exiting agent waits for a replacement that is under way.
+/// How long an exiting agent waits for a container replacement that is under way.
 const FINISH: Duration = Duration::from_secs(15);
 
 #[derive(Clone, PartialEq)]
 pub enum Order {
     Run(Arc<Wanted>),
-    /// No quorum has agreed on this service yet, so keep the existing container running.
+    /// No quorum has agreed yet on whether this device runs the service, so keep the existing container running.
     Keep,
     Stop,
 }
@@ -49,21 +50,22 @@ pub struct Replica {
     template: Template,
     /// The replica's container, as last inspected.
     container: Option<Container>,
-    /// The container's revision, or without a container the one to start. `None` for an unknown container of an older agent.
+    /// The service revision of the container or, without a container, the revision to start. `None` if an older version
+    /// of the agent created the container and its revision is unknown.
     revision: Option<Revision>,
     health: Health,
     /// When this agent last started the container.
     started: Option<Instant>,
-    /// Whether this revision has ever passed a probe. Probes count towards the SLA only from then on.
+    /// Whether the replica's current revision has ever passed a probe. Probes count towards the SLA only from then on.
     has_answered: bool,
     /// The expiry time of the TLS certificate that the latest probe saw, if that time is near.
     certificate_expires: Option<WallMillis>,
-    /// This replica's time slot for restarts, as two clouds last gave it. It is never cleared, because one cloud could
-    /// withhold it by posing as an older node.
+    /// The time slot in which this replica may restart a running container, as two clouds last gave it. The slot is
+    /// never cleared, because one cloud could withhold it by posing as a node of an older version.
     turn: Option<RestartTurn>,
     fetches: BTreeMap<RevisionId, Fetch>,
     replaced: Replaced,
-    /// Why the files of the next container cannot be written.
+    /// The error, if the folders and secret files that the replica's next container mounts cannot be written.
     write_error: Option<String>,
     wake: Arc<Notify>,
     candidacy: Option<Candidacy>,
@@ -92,8 +94,8 @@ impl Replica {
         })
     }
 
-    /// Follows orders until it has carried out `Stop` or the sender is dropped. A dropped sender releases the replica's
-    /// role, but leaves its container running.
+    /// Runs, keeps or stops the replica as the `orders` channel says, until `Stop` is carried out or the sender is
+    /// dropped. A dropped sender releases the replica's role, but leaves its container running.
     pub async fn run(mut self, orders: watch::Receiver<Order>) {
         let mut closing = orders.clone();
         let overdue = async {
@@ -153,8 +155,8 @@ impl Replica {
         self.publish(wanted);
     }
 
-    /// Whether it is this replica's turn to have its running container restarted. Always false for a container of
-    /// unknown revision: its probe is unknown too, so only an exit restarts it.
+    /// Whether the running container may be restarted now: replicas restart in separate time slots. Always false for a
+    /// container of unknown revision: its probe is unknown too, so only an exit restarts that container.
     fn may_kill(&self) -> bool {
         let Some((revision, container)) = self.revision.as_ref().zip(self.container.as_ref()) else { return false };
         let start = revision.definition.start_grace_ms.map_or(START_GRACE, Duration::from_millis);
@@ -162,7 +164,7 @@ impl Replica {
         self.turn.is_none_or(|turn| turn.is_at(clock::now(), restart_ms))
     }
 
-    /// Adopts the existing container, if any, and determines which revision this replica runs.
+    /// Takes over the service's existing container, if any, and determines which revision this replica runs.
     async fn adopt(&mut self, wanted: Option<&Wanted>) -> Result<(), String> {
         let run = wanted.map(|wanted| &wanted.assignment.run);
         let is_new = self.container.is_none();
@@ -177,7 +179,7 @@ impl Replica {
             }
         };
         // Take the assigned version number if the revision is otherwise the same: a new version may change nothing in
-        // the container. An older node sends version 0 (unknown).
+        // the container. A node of an older version sends version 0 (unknown).
         let is_newer = |run: &&Revision| run.version > 0 && revision.as_ref().is_some_and(|it| it.id() == run.id());
         let revision = run.filter(is_newer).cloned().or(revision);
         if self.become_revision(revision) || is_new {
@@ -186,7 +188,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Sets the replica's revision and returns whether its id changed. A change resets the replica's health.
+    /// Sets the replica's revision and returns whether the revision's id changed. A new id resets the replica's health.
     fn become_revision(&mut self, revision: Option<Revision>) -> bool {
         let has_changed = revision.as_ref().map(Revision::id) != self.revision.as_ref().map(Revision::id);
         if has_changed {
@@ -202,8 +204,8 @@ impl Replica {
         let at = clock::now();
         let Some(container) = &self.container else { return self.count(at, None) };
         let definition = self.revision.as_ref().map(|revision| revision.definition.clone()).or_else(|| {
-            // An older agent created this container. Probe it by the assigned definition, without published ports,
-            // which older agents did not support.
+            // An older version of the agent created this container. Probe it by the assigned definition, without
+            // published ports, which those versions did not support.
             let mut guessed = wanted?.assignment.run.definition.clone();
             guessed.ports.clear();
             Some(guessed)
@@ -228,7 +230,7 @@ impl Replica {
             Some("unhealthy") => Err(Failure::not_ready("the image's HEALTHCHECK fails")),
             _ => probed,
         };
-        // While the engine is unreachable, a container is judged by its probe alone.
+        // While the container engine is unreachable, a container's health depends on its probe alone.
         let outcome = match (probed, inspected) {
             (Ok(Some(took)), _) => Ok(took),
             (Err(failure), _) => Err(failure),
@@ -245,8 +247,9 @@ impl Replica {
         }
     }
 
-    /// Runs the container's checks. Returns the latency of its first readiness check, if it has one, and the expiry
-    /// time of its certificate, if that is near. Without a `liveness` check, any answer counts as a sign of life.
+    /// Runs the container's health checks. Returns the latency of its first readiness check, if it has one, and the
+    /// expiry time of its TLS certificate, if that time is near. Without a `liveness` check, any answer counts as proof
+    /// that the container is alive.
     async fn probe(
         &self,
         container: &Container,
@@ -287,7 +290,8 @@ impl Replica {
         }
     }
 
-    /// Starts fetching the images and secrets that the assignment needs, and cancels fetches that it no longer needs.
+    /// Starts fetching the images and secrets of the revisions that this replica must run or prepare, and cancels all
+    /// other fetches.
     fn fetch(&mut self, wanted: Option<&Wanted>) {
         let Some(wanted) = wanted else { return };
         let Assignment { run, prepare, .. } = &wanted.assignment;
@@ -310,7 +314,8 @@ impl Replica {
         }
     }
 
-    /// Whether the revision to run needs a new container.
+    /// Whether the replica needs a new container for its assigned revision: it has none, the revision or the device's
+    /// address changed, or the container failed to start.
     fn needs_container(&self, Wanted { assignment, address }: &Wanted) -> bool {
         let Some(container) = &self.container else { return true };
         let has_moved = !assignment.run.definition.ports.is_empty() && !container.has_address(address.as_deref());
@@ -322,7 +327,8 @@ impl Replica {
         let image = run.definition.image.as_deref().unwrap_or_default();
         let former = self.former_image(run, image).await;
         if host.engine().has_image(former.as_deref().unwrap_or(image)).await.is_err() {
-            // The image was removed after it was fetched, or the engine is unreachable. Fetch it again.
+            // The image was removed after it was fetched, or the container engine is unreachable. Fetch the image
+            // again.
             self.fetches.remove(&run.id());
             return;
         }
@@ -338,8 +344,8 @@ impl Replica {
             self.replaced.record(old, id);
         }
         if let Some(id) = self.container.as_ref().map(|old| old.id.clone()) {
-            // Announce the stop only for a running container. One that could not start is replaced at each attempt, and
-            // its error must stay visible.
+            // Report the planned stop to the clouds only for a running container. A container that could not start is
+            // replaced at each attempt, and its error must stay visible.
             if self.health.is_running() {
                 crate::tell!("{}: replacing its container with {image}", self.service);
                 self.announce_stop("the container is stopping for an update");
@@ -359,14 +365,16 @@ impl Replica {
         self.attach_logs();
     }
 
-    /// The id of the image that this revision has run with, if the engine still has it but no longer under its name.
+    /// The id of the image that this revision has run with, if the container engine still has that image, but `name` no
+    /// longer refers to it.
     async fn former_image(&self, revision: &Revision, name: &str) -> Option<String> {
         let engine = self.host.engine();
         let former = engine.image_id(self.replaced.image_of(revision)?).await.ok()??;
         (engine.image_id(name).await.ok()?.as_ref() != Some(&former)).then_some(former)
     }
 
-    /// Restarts the same container, which needs neither the clouds nor a registry and keeps its log.
+    /// Restarts the existing container instead of replacing it. A restart needs neither the clouds nor an image
+    /// registry, and keeps the container's log.
     async fn restart(&mut self) {
         let Some((id, grace)) = self.container.as_ref().map(|it| (it.id.clone(), it.stop_grace())) else { return };
         match self.host.engine().stop(&id, grace).await {
@@ -381,12 +389,14 @@ impl Replica {
             Err(error) => self.cannot_start(&error),
         }
         self.started = Some(Instant::now());
-        // Inspect the container again, because its address may have changed. If that fails, the next round adopts it.
+        // Inspect the container again, because its address may have changed. If the inspection fails, the next
+        // reconciliation finds the container again.
         self.container = self.inspect().await.ok().flatten();
     }
 
     fn cannot_start(&mut self, error: &EngineError) {
-        // Docker names a new endpoint id at each attempt, which would make every report differ from the last.
+        // Docker's error names a new network endpoint id at each attempt. Strip the id, or every status report would
+        // differ from the last.
         let is_id = |word: &&str| word.starts_with('(') && word.bytes().filter(u8::is_ascii_hexdigit).count() == 64;
         let why = self.host.secrets.redact(&self.service, &format!("cannot start its container: {error}"));
         self.health.cannot_start(why.split(' ').filter(|word| !is_id(word)).collect::<Vec<_>>().join(" "));
@@ -432,11 +442,12 @@ impl Replica {
         }
     }
 
-    /// Reports the replica's status to the clouds, and its health to its candidacy for the service's role.
+    /// Reports the replica's status to the clouds, and its health to the task that campaigns for the service's role.
     fn publish(&mut self, wanted: Option<&Wanted>) {
         let status = self.status(wanted);
         if self.container.is_none() {
-            // Dropping the candidacy releases the role. The next container may have a different role.
+            // Without a container, stop campaigning: dropping the candidacy releases the role. The next container may
+            // have a different role.
             self.candidacy = None;
         } else if self.candidacy.is_none() {
             let role = self.revision.as_ref().and_then(|revision| self.template.role(&revision.definition));
@@ -449,7 +460,7 @@ impl Replica {
         self.host.publish(&self.service, Some(status));
     }
 
-    /// Reports the replica as starting during a planned stop, so that it counts as neither failed nor healthy.
+    /// Reports the replica as starting during a planned stop, so that the replica counts as neither failed nor healthy.
     fn announce_stop(&self, why: &str) {
         let mut status = self.status(None);
         (status.phase, status.error) = (Phase::Starting, Some(why.into()));

@@ -1,5 +1,5 @@
-//! Sends the agent's heartbeat reports, periodically and after each change, and on a device the status of its replicas. Each cloud has
-//! its own loops, so one that hangs delays no other.
+//! Sends the agent's heartbeat reports, periodically and after each change, and on a device the status of its replicas.
+//! Each cloud has its own loops, so a cloud that hangs delays no other.
 
 use super::config::MOST_OFTEN;
 use super::{Shared, try_once};
@@ -19,11 +19,13 @@ use tercet_core::services::status::{DeviceStatus, MAX_REPORTED_REPLICAS};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-/// The minimum number of reports within the time after which a cloud considers the agent stale.
+/// The minimum number of heartbeat reports that an agent sends within the time after which a cloud considers the agent
+/// stale.
 const REPORTS: u32 = 4;
-/// How often an unchanged status is sent again, for a cloud that has lost its state or was upgraded.
+/// How often a device's unchanged status is sent again, for a cloud that has lost its state or was upgraded.
 const RESEND: Duration = Duration::from_secs(10);
-/// The pause before a status is retried, and the longest that the first heartbeat waits for it.
+/// The pause before a device's status is sent again after a failure, and the longest that the first heartbeat waits for
+/// the status to be sent.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub async fn run(shared: Arc<Shared>) {
@@ -38,8 +40,8 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
     join_all(shared.client.clouds().iter().map(|cloud| async move {
         let (boot, sent) = (boot(), Notify::new());
         let heartbeats = async {
-            // Send the status first: a cloud that gets a heartbeat without a status of the same boot assumes an older
-            // agent.
+            // Send the device's status before the first heartbeat. A cloud that gets a heartbeat without a status from
+            // the same run of the agent assumes an older version of the agent.
             let _ = timeout(RETRY, sent.notified()).await;
             report_to(shared, &cloud.name, &boot).await;
         };
@@ -48,8 +50,9 @@ pub async fn run_on_device(shared: Arc<Shared>, device: DeviceId, status: watch:
     .await;
 }
 
-/// The initial boot number: the current time. A cloud rejects reports whose (boot, sequence) does not increase
-/// (PROTOCOL.md, "Agents' reports"). If the clock was set back, the number is later raised above the cloud's.
+/// Returns the initial boot number, which identifies this run of the agent: the current time. A cloud rejects reports
+/// whose (boot, sequence) does not increase (PROTOCOL.md, "Agents' reports"). If the clock was set back, the number is
+/// later raised above the one that the cloud knows.
 fn boot() -> watch::Sender<u64> {
     watch::Sender::new(clock::now().0)
 }
@@ -78,15 +81,15 @@ async fn send_status(
             Ok(answer) => {
                 if answer.boot > request.boot {
                     boot.send_modify(|boot| *boot = answer.boot.saturating_add(1).max(*boot));
-                    // Pause, or two processes that report for one device would raise each other's boot number in a busy
-                    // loop.
+                    // Pause, or two processes that report for one device would raise each other's boot number (which
+                    // orders the runs of an agent) in a busy loop.
                     tokio::time::sleep(RETRY).await;
                 }
                 complained = false;
                 RESEND
             }
             Err(error) if error.code() == Some("bad_signature") && secret.reload() => continue,
-            // An older node has no such route, and reads the heartbeats instead.
+            // A node of an older version has no route for a device's status, and reads the agent's heartbeats instead.
             Err(error) if error.code() == Some("not_found") => RESEND,
             Err(error) => {
                 if !std::mem::replace(&mut complained, true) {
@@ -107,11 +110,12 @@ async fn send_status(
 async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>) {
     let mut report_now = shared.report_now.subscribe();
     let (mut complained, mut is_known) = (false, false);
-    // `contested`: another process reports under this agent's name. `overtaken`: it has done so since this agent's last
-    // accepted report.
+    // `contested`: another process reports under this agent's name. `overtaken`: that process has reported since this
+    // agent's last accepted report.
     let (mut contested, mut overtaken) = (false, false);
     let mut pause = shared.report_every;
-    // The loop of each cloud has its own copy of the secret, because clouds learn of a new one at different times.
+    // The reporting loop for each cloud has its own copy of the agent's secret, because clouds learn of a rotated
+    // secret at different times.
     let mut secret = shared.secret.clone();
     for sequence in 1.. {
         report_now.mark_unchanged();
@@ -130,7 +134,8 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
         let call = secret.sign(&shared.fed, cloud, Call::new(Method::POST, &["federation", "consensus"]).json(&report));
         match shared.client.send_for(&Route::Only(cloud.clone()), &call, try_once()).await {
             Ok(answer) => {
-                // Report several times within the cloud's staleness limit, or the agent would be stale between reports.
+                // Report several times within the period after which the cloud considers a silent agent stale, or the
+                // agent would be stale between reports.
                 let stale = answer.json::<AgentAnswer>().map(|taken| Duration::from_millis(taken.agent.stale_ms));
                 pause =
                     stale.map_or(shared.report_every, |stale| shared.report_every.min(stale / REPORTS).max(MOST_OFTEN));
@@ -141,12 +146,12 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
                 contested &= std::mem::take(&mut overtaken);
             }
             Err(error) if error.code() == Some("replayed_report") => {
-                // Raise the boot number only if the cloud knows a higher one. Otherwise this report merely arrived
-                // twice.
+                // The cloud rejected the report as a replay. Raise the boot number, which orders the runs of an agent,
+                // only if the cloud knows a higher one. Otherwise this report merely arrived twice.
                 if let Some(later) = latest_boot(shared, cloud).await.filter(|latest| *latest > boot) {
                     boots.send_modify(|boot| *boot = later.saturating_add(1).max(*boot));
-                    // Until the cloud has accepted a report, the higher number may come from an earlier run of this
-                    // agent.
+                    // Warn of a second process only after the cloud has accepted a report from this one. Until then,
+                    // the higher boot number may come from an earlier run of this agent.
                     if is_known && !std::mem::replace(&mut contested, true) {
                         crate::tell!("another process reports to {cloud} as {}; only one may run", shared.id);
                     }
@@ -170,7 +175,7 @@ async fn report_to(shared: &Shared, cloud: &CloudId, boots: &watch::Sender<u64>)
     }
 }
 
-/// The highest boot number that the cloud has seen from this agent.
+/// The highest boot number (which identifies one run of an agent) that the cloud has seen from this agent.
 async fn latest_boot(shared: &Shared, cloud: &CloudId) -> Option<u64> {
     let agents = shared.client.agents(&Route::Only(cloud.clone()), &shared.tenant).await.ok()?;
     agents.into_iter().find(|agent| agent.agent == shared.id)?.boot

@@ -28,13 +28,15 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a cloud may take to return the role's state, such as its preferred holder.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a standby keeps reporting at every check after it has become the preferred holder.
+/// After a standby becomes the role's preferred holder, it reports to the clouds at every readiness check for this
+/// long, so that the handover is quick.
 const EAGER_REPORTING: Duration = Duration::from_secs(5);
-/// The pause after a failed tenure, so that another agent gets the role. It doubles with each further failure in a row,
-/// up to three times.
+/// The pause before campaigning again after a failed tenure, so that another agent gets the role. The pause doubles
+/// with each further failure in a row, up to three times.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 const MAX_DOUBLINGS: u32 = 3;
-/// A leader gives up the role if its container keeps exiting for this long. Running for this long resets the timer.
+/// A leader gives up the role if its container keeps exiting for this long. A container that stays up for this long
+/// resets that timer.
 const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
 /// How long a container may take to stop when the lease is not about to expire.
 const STOP: Duration = Duration::from_secs(10);
@@ -44,8 +46,7 @@ const DEMOTION: Duration = STOP.saturating_add(hooks::TIMEOUT);
 struct Role {
     shared: Arc<Shared>,
     config: RoleConfig,
-    /// The containers and the hook with which a tenure ends. Containers and hooks see `grant` and `token` in the
-    /// tenure's folder while the role is held.
+    /// The steps that end a tenure: the grant files to remove, the containers to stop and the `on_demote` hook to run.
     tenure: Tenure,
     hooks: Hooks,
     /// The deployed image of the role's container, if the role has a container.
@@ -92,14 +93,14 @@ pub async fn run(
             () = refuse(&mut deployments) => return,
         };
         let Some(held) = held else { break };
-        // Start the watchdog before any container or hook, so that they are stopped even if this process is killed. It
-        // keeps running after this iteration if the cleanup fails.
+        // Start the watchdog process before any container or hook, so that they are stopped even if this agent is
+        // killed. If the cleanup of this tenure fails, the watchdog keeps running to retry it.
         let mut watchdog = role.watchdog(&held).await;
         let lead = async {
             match role.promote(&held).await {
                 Ok(()) => {
-                    // Require a new report from the preferred agent: it may have been handed the role and died without
-                    // taking it.
+                    // Before any handover, require a new report from the role's preferred holder: that agent may have
+                    // been handed the role earlier, and died without taking it.
                     role.wish.ask_again();
                     role.lead(&held, &mut deployments).await
                 }
@@ -107,8 +108,8 @@ pub async fn run(
             }
         };
         // A holder may act only until its lease expires (PROTOCOL.md, "Leases", Time). The deadline is watched
-        // concurrently with the work, so that a hung engine or cloud cannot leave two leaders running. The agent stops
-        // with a quarter of the lease left; the watchdog takes over with an eighth left.
+        // concurrently with the work, so that a hung container engine or cloud cannot leave two leaders running. The
+        // agent stops with a quarter of the lease left; the watchdog process takes over with an eighth left.
         let reserve = held.duration() / 8;
         let ended = tokio::select! {
             biased;
@@ -130,7 +131,8 @@ pub async fn run(
         match &ended {
             Ended::Wanted(to) if role.config.container.is_some() => role.hand_over(held, to, watchdog).await,
             Ended::Wanted(to) => role.give_up(held, Some(to), watchdog, reserve).await,
-            // The lease is about to expire, so this process uses all remaining time and reserves none for the watchdog.
+            // The lease is about to expire, so this process uses all remaining time to stop the role's containers and
+            // hooks, and reserves none for the watchdog process.
             Ended::Lost => role.give_up(held, None, watchdog, Duration::ZERO).await,
             Ended::Stopped | Ended::Failed(_) => role.give_up(held, None, watchdog, reserve).await,
         }
@@ -138,8 +140,8 @@ pub async fn run(
             Ended::Stopped => break,
             Ended::Lost | Ended::Wanted(_) => failures = 0,
             Ended::Failed(why) => {
-                // Report not ready during the pause. Otherwise a preferred agent would be handed the role again at
-                // once.
+                // Report not ready during the pause after a failed tenure. Otherwise a preferred agent would be handed
+                // the role again at once.
                 role.shared.set_unready(&role.config.name, Some(format!("gave the role up: {why}")));
                 tokio::select! {
                     () = sleep(FAILURE_PAUSE * 2u32.pow(failures)) => failures = (failures + 1).min(MAX_DOUBLINGS),
@@ -156,7 +158,8 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Sets the watchdog's deadline to `left` from now. Returns false if there is no watchdog, or it has exited.
+/// Tells the watchdog process to stop the role's containers after `left`, unless it gets a new deadline. Returns false
+/// if there is no watchdog, or it has exited.
 async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     match watchdog {
         Some(watchdog) => watchdog.allow(left).await,
@@ -164,7 +167,7 @@ async fn allow(watchdog: &mut Option<Watchdog>, left: Duration) -> bool {
     }
 }
 
-/// Rejects every deployment request with `not-leader`. It runs while the agent does not lead.
+/// Rejects every `POST /deploy` request with `not-leader`. This function runs while the agent does not hold the role.
 async fn refuse(deployments: &mut mpsc::Receiver<Deployment>) {
     while let Some(deployment) = deployments.recv().await {
         let _ = deployment.done.send(Err("not-leader".into()));
@@ -192,12 +195,13 @@ impl Role {
                 () = self.keep_ready() => {}
                 () = stopped(stop) => {}
             }
-            // Withdraw the claim. Otherwise clouds that voted for it would refuse other candidates for a whole lease.
+            // Withdraw this agent's claim on the role. Otherwise clouds that voted for the claim would refuse other
+            // candidates for a whole lease.
             candidate.withdraw().await;
         }
     }
 
-    /// Waits until this agent is ready to lead, and creates its candidate.
+    /// Waits until this agent is ready to lead, and creates the `Candidate` that campaigns for the role.
     async fn candidate(&self) -> Candidate {
         let shared = &self.shared;
         loop {
@@ -225,8 +229,9 @@ impl Role {
         }
     }
 
-    /// One readiness check of a standby: ensures that a warm container runs and a cold one does not, and updates the
-    /// reported readiness and epoch. Returns whether the agent is ready to lead.
+    /// Runs one readiness check while the agent does not hold the role. Ensures that a warm standby's container runs
+    /// and a cold standby's does not, and updates the reported readiness and replication position. Returns whether the
+    /// agent is ready to lead.
     async fn prepare(&self) -> bool {
         let able = self.could_lead().await;
         let epoch = self.config.epoch_file.as_deref().map_or(Ok(0), progress::read);
@@ -255,16 +260,16 @@ impl Role {
         hooks::check(&self.config.ready, &self.tenure.folder).await
     }
 
-    /// Finishes the cleanup of an earlier tenure: one of this process, or of an agent that was killed with its
-    /// watchdog.
+    /// Finishes the cleanup (stopping containers, running `on_demote`) of an earlier tenure: one of this process, or of
+    /// an agent that was killed together with its watchdog process.
     async fn end_earlier(&self) -> Result<(), String> {
         let folder = &self.tenure.folder;
         let left = Promoted::lock(folder).and_then(|_| Promoted::left(folder)).map_err(|error| error.to_string())?;
-        // Containers get no grace period, because another agent may hold the role by now.
+        // The earlier tenure's containers get no grace period, because another agent may hold the role by now.
         if left.is_empty() { Ok(()) } else { self.demote(true, Duration::ZERO, || DEMOTION).await }
     }
 
-    /// Stops containers of this role that run although this agent does not hold it.
+    /// Stops containers of this role that run although this agent does not hold the role.
     async fn stop_leftover_containers(&self, engine: &Engine) -> Result<(), EngineError> {
         for leftover in engine.of_role(&self.tenure.of, false).await? {
             self.say(&format!("container {} runs without the role; stopping it", &leftover[..leftover.len().min(12)]));
@@ -286,8 +291,8 @@ impl Role {
             let started = self.take_container(held, engine, config).await;
             container = Some(started.map_err(|error| format!("container {}: {error}", config.name))?);
         }
-        // `on_promote` is killed when a quarter of the lease is left, even if this process hangs, so that it never runs
-        // at the same time as `on_demote`.
+        // `on_promote` is killed when a quarter of the lease is left, even if this process hangs, so that the hook
+        // never runs at the same time as `on_demote`.
         let left = || held.left().saturating_sub(held.duration() / 4);
         self.hooks.run(&self.config.on_promote, &variables(&grant), folder, left).await?;
         let grant = held.check().map_err(|lost| lost.to_string())?;
@@ -301,9 +306,11 @@ impl Role {
     /// the cleanup fails, the lease is left to expire, so that no successor starts early beside a running container.
     async fn give_up(&self, held: Held, to: Option<&HolderId>, mut watchdog: Option<Watchdog>, reserve: Duration) {
         let left = || held.left().saturating_sub(reserve);
-        // Renew the watchdog's deadline first, because the previous one may be about to pass.
+        // Extend the watchdog process's deadline before the cleanup begins, because the previous deadline may be about
+        // to pass.
         allow(&mut watchdog, left()).await;
-        // The engine counts the grace period in whole seconds. Keep one second of the lease for the kill that follows.
+        // The container engine counts a container's grace period after SIGTERM in whole seconds. Keep one second of the
+        // lease for the SIGKILL that follows.
         let grace = left().saturating_sub(Duration::from_secs(1)).min(STOP);
         let ended = tokio::select! {
             ended = self.demote(left().is_zero(), grace, left) => ended,
@@ -313,22 +320,23 @@ impl Role {
             Ok(()) => held.release(to.cloned()).await,
             Err(why) => {
                 self.say(&format!("{why}; no other candidate gets the role until the lease expires"));
-                // Make the watchdog retry the cleanup at once.
+                // A deadline of zero makes the watchdog process retry the failed cleanup of containers and hooks at
+                // once.
                 allow(&mut watchdog, Duration::ZERO).await;
             }
         }
     }
 
-    /// Releases the role to `to` first, and stops the container only after the drain, so that it can finish its
-    /// requests.
+    /// Hands the role to `to` first, and stops the container only after the `drain` period, so that the container can
+    /// finish its requests.
     async fn hand_over(&self, held: Held, to: &HolderId, mut watchdog: Option<Watchdog>) {
-        // Report not ready, so that this agent is not given the role again until the drain is over.
+        // Report not ready, so that this agent is not given the role again while its container finishes its requests.
         self.shared.set_unready(&self.config.name, Some("draining after a handover".into()));
         self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let drain = self.config.drain;
         allow(&mut watchdog, held.left() + drain).await;
-        // Remove the grant files before the release, because reaching the clouds may take longer than the grant is
-        // valid.
+        // Remove the grant files before releasing the role, because the grant may expire while the clouds are being
+        // reached.
         grant::forget(&self.tenure.folder, &self.shared.id);
         held.release(Some(to.clone())).await;
         allow(&mut watchdog, drain + CHECK_INTERVAL).await;
@@ -340,21 +348,23 @@ impl Role {
     }
 
     /// Stops the role's containers and runs `on_demote`, within the time that `left` returns. Containers are killed
-    /// after `grace`. An error names the part that may still be running. With `is_late`, the watchdog is about to do
-    /// the same, so the `promoted` file stays locked to make it wait.
+    /// after `grace`. An error names the part that may still be running. With `is_late`, the watchdog process is about
+    /// to do the same, so the tenure's `promoted` file stays locked to make the watchdog wait.
     async fn demote(&self, is_late: bool, grace: Duration, left: impl Fn() -> Duration) -> Result<(), String> {
         let folder = &self.tenure.folder;
         self.shared.update_standing(&self.config.name, |standing| standing.owns = None);
         let (promoted, mut kept) = (Promoted::lock(folder), None);
         let ended = match (&promoted, Promoted::left(folder)) {
             (Err(error), _) if error.kind() == ErrorKind::WouldBlock => Err(error.to_string()),
-            // The watchdog ended the tenure while this process was paused. Skip `on_demote`, which could now undo the
-            // next holder's `on_promote`. Still stop containers, because the engine may have been about to start one.
+            // The watchdog process ended the tenure while the agent was paused. Skip `on_demote`, which could now undo
+            // the next holder's `on_promote`. Still stop containers, because the container engine may have been about
+            // to start one.
             (_, Ok(token)) if token.is_empty() => {
                 kept = promoted.ok();
                 self.tenure.stop_containers(Duration::ZERO, left()).await
             }
-            // The tenure has not ended, or the `promoted` file is unreadable and its state unknown, so clean up fully.
+            // The tenure has not ended, or the `promoted` file that records it is unreadable, so stop the containers
+            // and run `on_demote`.
             _ => {
                 kept = promoted.ok().filter(|_| is_late);
                 self.tenure.end(&self.hooks, grace, left).await
@@ -368,14 +378,15 @@ impl Role {
         cleared.map_err(|error| error.to_string())
     }
 
-    /// Starts the watchdog of this tenure, with a deadline an eighth of the lease before it expires.
+    /// Starts the watchdog process, which ends this tenure if the agent dies or hangs. Its deadline is an eighth of the
+    /// lease before the lease expires.
     async fn watchdog(&self, held: &Held) -> Option<Watchdog> {
         let left = held.left().saturating_sub(held.duration() / 8);
         Watchdog::start(&self.tenure, held.check().ok()?.claim.token, left).await
     }
 
-    /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog has begun to end the tenure,
-    /// which happens when this process was too late to extend the watchdog's deadline.
+    /// Keeps the `grant` file current for containers and hooks. Returns once the watchdog process has begun to end the
+    /// tenure, which happens when the agent was too late to extend the watchdog's deadline.
     async fn keep_grant_current(&self, held: &Held) {
         let folder = &self.tenure.folder;
         loop {
@@ -388,8 +399,8 @@ impl Role {
         }
     }
 
-    /// Keeps extending the watchdog's deadline to `reserve` before the lease expires, which leaves the watchdog time to
-    /// clean up if the agent does not. Restarts a watchdog that has exited.
+    /// Keeps extending the watchdog process's deadline to `reserve` before the lease expires, which leaves the watchdog
+    /// time to stop the role's containers if the agent does not. Restarts a watchdog that has exited.
     async fn feed_watchdog(&self, held: &Held, watchdog: &mut Option<Watchdog>, reserve: Duration) -> Infallible {
         loop {
             sleep(CHECK_INTERVAL.min(held.duration() / 8)).await;
@@ -399,8 +410,8 @@ impl Role {
         }
     }
 
-    /// The leader's loop: serves deployments and restarts the container. Returns when the role should be handed over,
-    /// or the container keeps exiting.
+    /// The role holder's loop: serves `POST /deploy` requests, and restarts the container if it exits. Returns when the
+    /// role should be handed over, or the container keeps exiting.
     async fn lead(&self, held: &Held, deployments: &mut mpsc::Receiver<Deployment>) -> Ended {
         // The first and the latest time at which the container was found down.
         let mut down: Option<(Instant, Instant)> = None;
@@ -427,15 +438,17 @@ impl Role {
         }
     }
 
-    /// Reports the leader's progress, which a successor is measured against. An unreadable file leaves the last value in place.
+    /// Updates the leader's reported replication position, against which a successor is measured. An unreadable
+    /// `epoch_file` leaves the last value in place.
     fn refresh_epoch(&self) {
         if let Some(Ok(epoch)) = self.config.epoch_file.as_deref().map(progress::read) {
             self.shared.update_standing(&self.config.name, |standing| standing.epoch = epoch);
         }
     }
 
-    /// Triggers a report at every check for a while after this standby becomes the preferred holder. The leader hands
-    /// over only on a report that it knows to be newer than the preference.
+    /// Triggers a report to the clouds at every readiness check for a while after this standby becomes the role's
+    /// preferred holder. The leader hands the role over only after a report that is known to be newer than the
+    /// preference.
     async fn report_if_preferred(&self) {
         let shared = &self.shared;
         let Ok(view) = shared.client.leader_within(&shared.tenant, &self.config.name, try_once()).await else {
@@ -447,9 +460,9 @@ impl Role {
         }
     }
 
-    /// Returns the agent to hand the role to, if any. It must be preferred, and must have reported ready after this
-    /// agent learned of the preference, so that a dead agent is not handed the role. A frozen role is never handed
-    /// over, because no successor could get it. A quorum of clouds must confirm each condition.
+    /// Returns the agent to hand the role to, if any. That agent must be the preferred holder, and must have reported
+    /// ready after this agent learned of the preference, so that a dead agent is not handed the role. A frozen role is
+    /// never handed over, because no successor could get the role. A quorum of clouds must confirm each condition.
     async fn successor(&self) -> Option<HolderId> {
         let preferred = self.agreed(|view| view.preferred_holder.clone()).await?;
         let (preferred, since) = self.wish.since(preferred.as_ref())?;
@@ -470,7 +483,8 @@ impl Role {
         (preferred != self.shared.id && self.agreed(can_take_over).await?).then_some(preferred)
     }
 
-    /// Reads the role's state from the clouds, and returns `part` of it if a quorum agrees on that part.
+    /// Reads the role's state from the clouds, and returns the value that `part` extracts from it, if a quorum agrees
+    /// on that value.
     async fn agreed<K: PartialEq>(&self, part: impl Fn(&LeaderView) -> K) -> Option<K> {
         let (Shared { client, tenant, .. }, patience) = (&*self.shared, Patience::once(READ_TIMEOUT));
         let read = |route: Route| async move { client.leader_at(&route, tenant, &self.config.name, patience).await };

@@ -1,5 +1,6 @@
-//! Fetches the secrets of a device's services, and shapes them into variables, files and registry credentials. Values stay in memory,
-//! so a container can be restarted while the clouds are unreachable, and so logs can be redacted. No error quotes a value.
+//! Fetches the secrets of a device's services, and turns them into environment variables, files and registry
+//! credentials. Values stay in memory, so a container can be restarted while the clouds are unreachable, and so logs
+//! can be redacted. No error quotes a value.
 
 mod assemble;
 mod redact;
@@ -25,15 +26,16 @@ use tercet_core::ids::CloudId;
 use tercet_core::secrets::{Proof, Purpose};
 use tercet_core::services::{DeviceId, Revision};
 
-/// How long a cloud may take to answer.
+/// How long a cloud may take to answer a request for secret values, or an upload of container logs.
 const CALL: Duration = Duration::from_secs(5);
-/// The most sets of values that are remembered for one service, and for all. The least recently used one is forgotten first.
+/// The maximum number of cached sets of secret values, per service and in total. A set holds the values of one
+/// revision. The least recently used set is evicted first.
 const MAX_SETS_PER_SERVICE: usize = 4;
 const MAX_SETS: usize = 256;
 
 type Values = Arc<BTreeMap<String, Value>>;
 
-/// A container's secrets, ready for the engine. It has no `Debug`, so that it cannot be logged.
+/// A container's secrets, ready for the container engine. The type has no `Debug`, so that it cannot be logged.
 #[derive(Default, Clone)]
 pub(super) struct Resolved {
     /// Environment variables, as `NAME=value`.
@@ -49,7 +51,7 @@ pub(super) struct Secrets {
     pub shared: Arc<Shared>,
     device: DeviceId,
     key: Mutex<Secret>,
-    /// The cache of fetched values, with the most recently used set last.
+    /// The cache of fetched secret values, with the most recently used set last.
     known: Mutex<VecDeque<Known>>,
 }
 
@@ -77,14 +79,16 @@ impl Secrets {
         redactor.apply(text, usize::MAX)
     }
 
-    /// Builds a redactor for the secret values of one revision, and fetches them if necessary.
+    /// Builds a `Redactor` that hides the secret values of one service revision in text. Fetches the values if they are
+    /// not cached.
     pub async fn redactor(&self, service: &str, revision: &Revision) -> Result<Redactor, String> {
         let mut redactor = Redactor::default();
         self.values(service, revision).await?.values().for_each(|value| redactor.add(&value.bytes));
         Ok(redactor)
     }
 
-    /// Posts a body with a proof of the agent's key to one of this device's routes. It reads the key file again if the key is refused.
+    /// Posts a request to one of this device's API routes at a cloud, authenticated with the agent's key. If the cloud
+    /// refuses the key, reloads the key file and retries.
     pub async fn post<T: Serialize>(
         &self,
         cloud: &CloudId,
@@ -109,7 +113,8 @@ impl Secrets {
         if versions.is_empty() {
             return Ok(Values::default());
         }
-        // Also compare the value ids: after a restore from a backup, the same version may name another value.
+        // Also compare the ids of the secret values: after a restore from a backup, the same version of a secret may
+        // name another value.
         let has_ids = |values: &Values| {
             revision.value_ids.iter().all(|(name, id)| values.get(name).is_some_and(|it| it.id == *id))
         };
@@ -131,8 +136,8 @@ impl Secrets {
         Ok(values)
     }
 
-    /// Fetches a revision's secret values. All clouds are asked at once, because one may be down, lie, or not know of
-    /// the assignment yet.
+    /// Fetches a revision's secret values. All clouds are asked at once, because one cloud may be down, lie, or not
+    /// know yet that the service is assigned to this device.
     async fn fetch(&self, service: &str, revision: &Revision) -> Result<Values, String> {
         let client = &self.shared.client;
         let request = |proof| SecretValuesRequest::new(service.to_owned(), revision.secrets.clone(), proof);
@@ -150,12 +155,12 @@ impl Secrets {
                         Err(why) => lacks = Some(why),
                     }
                 }
-                // The parser's own error could quote a value.
+                // The JSON parser's error is not passed on, because it could quote a secret's value.
                 Ok(Err(_)) => errors.push((false, "a cloud's answer is not understood; upgrade tercet".to_owned())),
                 Err(error) => errors.push((error.code().is_some(), error.to_string())),
             }
         }
-        // Prefer a cloud's rejection to a connection error, because it explains more.
+        // Prefer a cloud's rejection to a connection error, because a rejection explains more.
         let error = errors.into_iter().max().map(|(_, why)| why);
         Err(lacks.into_iter().chain(error).collect::<Vec<_>>().join("; "))
     }

@@ -1,5 +1,5 @@
-//! The agent's local HTTP API: leader lookup and leader-only requests. A standby never forwards such a request; it answers with the
-//! leader's name.
+//! The agent's local HTTP API: leader lookup and leader-only requests. A standby never forwards such a request; the
+//! standby answers with the leader's name.
 
 use super::config::check_image;
 use super::{Deployment, Shared, try_once};
@@ -32,7 +32,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 struct Serving {
     shared: Arc<Shared>,
-    /// The only `Authorization` header that is accepted. With `None`, the client's current token is accepted.
+    /// The only `Authorization` header that the agent's HTTP API accepts. With `None`, the API accepts the bearer token
+    /// that the agent currently uses for the clouds.
     fixed: Option<String>,
 }
 
@@ -46,7 +47,8 @@ struct Deploy {
 /// An HTTP status and a JSON body.
 type Answer = (StatusCode, Value);
 
-/// Binds the address, so that a busy port fails at startup, and returns the future that serves requests.
+/// Binds the address of the agent's HTTP API, so that a busy port fails at startup, and returns the future that serves
+/// requests.
 pub async fn bind(
     shared: Arc<Shared>,
     address: SocketAddr,
@@ -87,7 +89,7 @@ fn respond((status, body): Answer) -> Response<String> {
 
 impl Serving {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
-        // The token is read for each request, so that a replaced token stops working at once.
+        // The expected bearer token is read for each request, so that a replaced token stops working at once.
         let current = self.shared.client.transport().current_bearer();
         let expected = self.fixed.as_ref().map_or(current.as_bytes(), String::as_bytes);
         if !request.headers().get(AUTHORIZATION).is_some_and(|sent| sent.as_bytes().ct_eq(expected).into()) {

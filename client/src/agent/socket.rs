@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The timeout of one call, in addition to any time that the call allows for a stop, a pull or a load.
+/// The timeout of one call to the container engine, in addition to any time that the call allows for a stop, a pull or
+/// a load.
 const CALL: Duration = Duration::from_secs(60);
-/// The base URL of all calls. Its host name is a placeholder, because every request goes to the Unix socket.
+/// The base URL of all calls to the container engine. Its host name is a placeholder, because every request goes to the
+/// Unix socket.
 const ENGINE: &str = "http://engine";
-/// The longest line of a progress stream.
+/// The maximum length of one line of the container engine's progress output for an image pull or load.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// A failed call to the container engine.
@@ -26,7 +28,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the engine answered with one of these HTTP statuses.
+    /// Whether the container engine answered with one of these HTTP statuses.
     pub fn is_status(&self, statuses: &[u16]) -> bool {
         matches!(self, Self::Refused { status, .. } if statuses.contains(status))
     }
@@ -38,7 +40,8 @@ impl From<reqwest::Error> for Error {
     }
 }
 
-/// One request to the engine, without the API version. It has no `Debug`, because it may hold secrets.
+/// One request to the container engine, without the API version. The type has no `Debug`, because a request may hold
+/// secrets.
 #[derive(Clone)]
 pub struct Call {
     method: Method,
@@ -91,14 +94,15 @@ impl Call {
 #[derive(Debug)]
 pub struct Socket {
     client: reqwest::Client,
-    /// The engine's API version, such as `1.47`.
+    /// The container engine's API version, such as `1.47`.
     version: Mutex<String>,
 }
 
 impl Socket {
     pub async fn connect(socket: &Path) -> Result<Self, Error> {
         http::install_provider();
-        // The socket needs no TLS. An empty list of certificates keeps reqwest from loading the system's.
+        // The container engine's Unix socket needs no TLS. An empty list of TLS root certificates keeps reqwest from
+        // loading the system's.
         let client = reqwest::Client::builder().unix_socket(socket).tls_certs_only([]).no_proxy().build()?;
         let this = Self { client, version: Mutex::default() };
         this.learn_version().await?;
@@ -117,12 +121,13 @@ impl Socket {
         Ok(api_version)
     }
 
-    /// Sends a call and returns the answer's JSON, or `null` if the body is not JSON.
+    /// Sends a call to the container engine, and returns the answer's JSON, or `null` if the body is not JSON.
     pub async fn call(&self, call: Call) -> Result<Value, Error> {
         json(self.open(call).await?).await
     }
 
-    /// Waits for the end of a pull or a load. The engine answers 200 at once, and reports a failure as a line of the stream.
+    /// Waits for the end of an image pull or load. The container engine answers 200 at once, and reports a failure as a
+    /// line of the response body.
     pub async fn progress(&self, call: Call) -> Result<(), String> {
         let mut response = self.open(call).await.map_err(|error| match error {
             Error::Refused { message, .. } | Error::Unreachable(message) => message,
@@ -145,11 +150,12 @@ impl Socket {
         check(&line)
     }
 
-    /// Sends a call and returns the successful response, with its body unread.
+    /// Sends a call to the container engine, and returns the successful response, with its body unread.
     pub async fn open(&self, call: Call) -> Result<Response, Error> {
         let version = lock(&self.version).clone();
         match self.ask(Some(&version), &call).await {
-            // The engine may have been upgraded and dropped this API version, so ask for its version and retry.
+            // The container engine may have been upgraded and dropped this API version, so ask for its version and
+            // retry.
             Err(error) if error.is_status(&[400]) => {
                 let latest = self.learn_version().await?;
                 if latest == version { Err(error) } else { self.ask(Some(&latest), &call).await }
@@ -193,7 +199,7 @@ async fn json(response: Response) -> Result<Value, Error> {
     Ok(serde_json::from_slice(&response.bytes().await?).unwrap_or_default())
 }
 
-/// Deserializes an answer of the engine.
+/// Deserializes an answer of the container engine.
 pub fn read<T: serde::de::DeserializeOwned>(answer: Value) -> Result<T, Error> {
     serde_json::from_value(answer).map_err(|error| Error::Unreachable(format!("its answer is not understood: {error}")))
 }

@@ -1,4 +1,5 @@
-//! Records what runs on this machine while a role is held, and stops it. Both the agent and its watchdog use this module.
+//! Records that a role's containers and hooks may be running on this machine, and stops them when the tenure ends. Both
+//! the agent and its watchdog process use this module.
 
 use super::EngineError;
 use super::engine::{Belongs, Engine};
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long the engine may take to answer, in addition to the containers' grace period.
+/// How long the container engine may take to stop a role's containers, in addition to the containers' grace period.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time for stopping containers, and again for `on_demote`, even if the lease has run out.
 const MIN_STEP_TIME: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ pub struct Tenure {
     pub of: Belongs,
     /// The role's folder, in which containers and hooks see the grant.
     pub folder: PathBuf,
-    /// The socket of the engine whose containers end with the role.
+    /// The container engine's socket, if the role's containers must stop when the tenure ends.
     pub engine: Option<PathBuf>,
     pub on_demote: Vec<String>,
 }
@@ -41,7 +42,8 @@ impl Tenure {
         stopped.and(demoted)
     }
 
-    /// Whether the role's folder or the engine's socket still exists. Without both, retrying the cleanup is pointless.
+    /// Whether the role's folder or the container engine's socket still exists. If both are gone, retrying the tenure's
+    /// cleanup is pointless.
     pub fn is_reachable(&self) -> bool {
         self.folder.exists() || self.engine.as_ref().is_some_and(|socket| socket.exists())
     }
@@ -51,7 +53,7 @@ impl Tenure {
         let Some(socket) = &self.engine else { return Ok(()) };
         let stop = async {
             let engine = Engine::connect(socket).await?;
-            // Include containers that are not running, because the engine may be about to start one.
+            // Include containers that are not running, because the container engine may be about to start one.
             for container in engine.of_role(&self.of, true).await? {
                 engine.stop(&container, grace).await?;
             }
@@ -72,18 +74,19 @@ impl Tenure {
 }
 
 /// A role's `promoted` file. It holds the fencing token from before a tenure's first container or hook starts until all
-/// have stopped, so the cleanup survives a power cut. A watchdog that ends a tenure writes `ending` to the file and
-/// keeps it locked, so that no new tenure begins meanwhile.
+/// have stopped, so the cleanup survives a power cut. A watchdog process that ends a tenure writes `ending` to the file
+/// and keeps the file locked, so that no new tenure begins meanwhile.
 pub struct Promoted(File);
 
 impl Promoted {
-    /// Reads the file: the token of an unfinished tenure, `ending`, or nothing if no tenure needs cleanup. An error
-    /// means that the state is unknown.
+    /// Reads the role's `promoted` file: the fencing token of an unfinished tenure, `ending` during the watchdog's
+    /// cleanup, or nothing if no tenure needs cleanup. An error means that the state is unknown.
     pub fn left(folder: &Path) -> std::io::Result<String> {
         std::fs::read_to_string(folder.join(PROMOTED))
     }
 
-    /// Creates the file if necessary, and locks it. Fails with `WouldBlock` while another process holds the lock.
+    /// Creates the role's `promoted` file if necessary, and locks it. Fails with `WouldBlock` while another process
+    /// holds the lock.
     pub fn lock(folder: &Path) -> std::io::Result<Self> {
         let file = File::options().create(true).truncate(false).write(true).open(folder.join(PROMOTED))?;
         match file.try_lock() {
@@ -98,23 +101,24 @@ impl Promoted {
     /// Durably records that the tenure with this fencing token begins.
     pub fn begin(folder: &Path, token: u64) -> std::io::Result<()> {
         Self::lock(folder)?.set(&token.to_string())?;
-        // Sync the folder too, because the file may be new.
+        // Sync the folder too, because the `promoted` file may be new.
         File::open(folder)?.sync_all()
     }
 
-    /// Records that the watchdog is ending the tenure. An agent that reads this gives up the role.
+    /// Records that the watchdog process is ending the tenure. An agent that reads this record gives up the role.
     pub fn ending(&mut self) -> std::io::Result<()> {
         self.set("ending")
     }
 
-    /// Records that the tenure's cleanup is complete.
+    /// Records that the tenure's containers have stopped and its `on_demote` hook has succeeded.
     pub fn clear(&mut self) -> std::io::Result<()> {
         self.set("")
     }
 
     fn set(&mut self, token: &str) -> std::io::Result<()> {
         self.0.rewind()?;
-        // An empty file means that nothing needs cleanup, so it is not truncated first.
+        // Truncate only after writing: a crash in between would otherwise leave an empty `promoted` file, which means
+        // that no tenure needs cleanup.
         self.0.write_all(token.as_bytes())?;
         self.0.set_len(token.len() as u64)?;
         self.0.sync_all()

@@ -1,5 +1,6 @@
-//! A separate process that stops a role's container and runs its demotion hook if the agent is killed or hangs past the end of the
-//! lease. The agent tells it what to stop, and extends its deadline after each renewal.
+//! A separate process that stops a role's container and runs its demotion hook if the agent is killed or hangs past the
+//! end of the lease. The agent tells this watchdog what to stop, and extends the watchdog's deadline after each
+//! renewal.
 
 use super::hooks::{self, Hooks};
 use super::tenure::{Promoted, Tenure};
@@ -14,22 +15,23 @@ use tokio::process::{ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-/// The hidden command that a watchdog runs.
+/// The hidden subcommand with which the agent starts its own program as a watchdog process.
 pub const COMMAND: &str = "agent-watchdog";
-/// The interval between retries of a failed cleanup.
+/// The interval at which the watchdog process retries a failed cleanup of a role's containers and hooks.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The agent's handle to its watchdog process. Once it is dropped, the watchdog exits as soon as the tenure has been
-/// cleaned up.
+/// The agent's handle to its watchdog process. Once the handle is dropped, the watchdog exits as soon as the tenure has
+/// been cleaned up.
 pub struct Watchdog {
     orders: ChildStdin,
 }
 
 impl Watchdog {
-    /// Starts a watchdog that ends the tenure after `left`, unless the deadline is extended. Returns `None`, and logs
-    /// why, if the process cannot be started.
+    /// Starts a watchdog process that ends the tenure after `left`, unless the deadline is extended. Returns `None`,
+    /// and logs why, if the process cannot be started.
     pub async fn start(tenure: &Tenure, token: u64, left: Duration) -> Option<Self> {
-        // Compute the deadline now, so that a slow start of the process does not extend it.
+        // Compute the watchdog's deadline now, so that a slow start of the watchdog process does not extend that
+        // deadline.
         let first = serde_json::to_string(&(until(left), token, tenure)).expect("it is plain data");
         let start = || {
             let mut command = Command::new(this_program()?);
@@ -40,7 +42,7 @@ impl Watchdog {
         match start() {
             Ok(mut child) => {
                 let mut this = Self { orders: child.stdin.take()? };
-                // Reap the process when it exits.
+                // Reap the watchdog process when it exits.
                 tokio::spawn(async move { child.wait().await });
                 this.send_line(&first).await.then_some(this)
             }
@@ -53,7 +55,8 @@ impl Watchdog {
         }
     }
 
-    /// Sets the deadline to `left` from now. Returns false if the watchdog has exited.
+    /// Sets the deadline at which the watchdog process ends the tenure to `left` from now. Returns false if the
+    /// watchdog has exited.
     pub async fn allow(&mut self, left: Duration) -> bool {
         self.send_line(&until(left).to_string()).await
     }
@@ -87,12 +90,14 @@ pub async fn watch() -> Result<(), String> {
         let Ok(Some(order)) = order else { break };
         until = order.parse().map_err(|error| format!("{order:?} is not a deadline: {error}"))?;
     }
-    // An unreadable `promoted` file does not count as a finished tenure, so the cleanup still runs.
+    // The `promoted` file holds the fencing token until the tenure is cleaned up. If the file is unreadable, the tenure
+    // does not count as over, so the cleanup still runs.
     let is_over = || Promoted::left(&tenure.folder).is_ok_and(|left| left != token);
     if is_over() {
         return Ok(());
     }
-    // The agent has died or hangs. The lease is still valid until the agent's last deadline, so wait for that.
+    // The agent has died or hangs. The lease is still valid until the agent's last deadline, so wait until then before
+    // stopping the role's containers.
     sleep_until_boottime(until).await;
     let mut promoted = loop {
         match Promoted::lock(&tenure.folder) {
@@ -105,7 +110,8 @@ pub async fn watch() -> Result<(), String> {
     }
     // Mark the tenure as ending, so that an agent that was only paused gives up the role when it resumes.
     if let Some(promoted) = &mut promoted {
-        // On a full disk the write fails and leaves the file empty, which also makes the agent give up the role.
+        // On a full disk the write fails and leaves the `promoted` file empty, which also makes the agent give up the
+        // role.
         let _ = promoted.ending();
     }
     let (hooks, mut last_logged) = (Hooks::default(), String::new());
@@ -115,11 +121,12 @@ pub async fn watch() -> Result<(), String> {
                 let cleared = promoted.as_mut().map_or(Ok(()), Promoted::clear);
                 return cleared.map_err(|error| error.to_string());
             }
-            // The role's folder and the engine's socket are both gone, so nothing is left to clean up.
+            // The role's folder and the container engine's socket are both gone, so nothing is left to clean up.
             Err(why) if !tenure.is_reachable() => return Err(why),
             Err(why) => {
                 if why != last_logged {
-                    // `tell!` ignores write errors, so a stderr that closed with the agent does not stop the retries.
+                    // `tell!` ignores write errors, so a stderr that closed with the agent does not stop the watchdog's
+                    // retries of the cleanup.
                     crate::tell!("{}: {why}; its watchdog keeps retrying", tenure.of.role);
                     last_logged = why;
                 }

@@ -6,21 +6,21 @@ use std::time::Duration;
 use tercet_core::ids::HolderId;
 use tokio::time::Instant;
 
-/// An agent that was handed the role and did not keep it is not handed it again for this long.
+/// An agent that was handed the role and did not keep it is not handed the role again for this long.
 pub const NOT_AGAIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Default)]
 pub struct Wish {
-    /// The preferred holder, and when this agent learned of the preference.
+    /// The role's preferred holder, and when this agent learned of the preference.
     known: Mutex<Option<(HolderId, Instant)>>,
-    /// The latest handover: its recipient, its time, and whether its failure has been logged. It is cleared when the
-    /// recipient is no longer preferred.
+    /// The role's latest handover: its recipient, its time, and whether its failure has been logged. The entry is
+    /// cleared when the recipient is no longer preferred.
     handed: Mutex<Option<(HolderId, Instant, bool)>>,
 }
 
 impl Wish {
-    /// Records the current preferred holder, and returns it with the time at which this agent learned of the
-    /// preference.
+    /// Records the role's current preferred holder, and returns that holder with the time at which this agent learned
+    /// of the preference.
     pub fn since(&self, preferred: Option<&HolderId>) -> Option<(HolderId, Instant)> {
         lock(&self.handed).take_if(|(to, ..)| preferred != Some(to));
         let mut known = lock(&self.known);
@@ -30,7 +30,8 @@ impl Wish {
         known.clone()
     }
 
-    /// Forgets when the preference was learned, so that the next handover needs a new report from the preferred agent.
+    /// Forgets when this agent learned of the role's preferred holder, so that the next handover needs a new report
+    /// from that holder.
     pub fn ask_again(&self) {
         lock(&self.known).take();
     }
@@ -39,8 +40,8 @@ impl Wish {
         *lock(&self.handed) = Some((to.clone(), Instant::now(), false));
     }
 
-    /// Returns `Some` if the role has come back from a recent handover to the preferred agent. The value is true only
-    /// on the first such call, so that the caller logs the failure once.
+    /// Returns `Some` if the role has come back to this agent after a recent handover to the preferred agent. The value
+    /// is true only on the first such call, so that the caller logs the failure once.
     pub fn was_in_vain(&self) -> Option<bool> {
         let mut handed = lock(&self.handed);
         let (_, _, is_logged) = handed.as_mut().filter(|(_, at, _)| at.elapsed() < NOT_AGAIN)?;

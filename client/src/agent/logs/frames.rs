@@ -1,4 +1,4 @@
-//! Decodes the engine's log stream into redacted lines of bounded length.
+//! Decodes the container engine's log stream into redacted lines of bounded length.
 //!
 //! A frame is a stream number, three zeros, a big-endian length of four bytes, and a timestamp followed by a space and text. The
 //! engine splits a long line into several frames, possibly inside a secret's value, so a line is joined before it is redacted.
@@ -10,7 +10,8 @@ use tercet_core::secrets::MAX_VALUE_BYTES;
 
 const HEADER_BYTES: usize = 8;
 const MAX_FRAME_BYTES: usize = 1 << 20;
-/// How much of a line is buffered: enough to recognise the base64 of the largest secret where the line is cut.
+/// The maximum bytes of a log line that are buffered. The margin beyond `MAX_LINE_BYTES` lets redaction recognise the
+/// largest secret, in base64, even if the line is cut inside it.
 const MAX_JOINED_BYTES: usize = MAX_LINE_BYTES + 2 * MAX_VALUE_BYTES;
 const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
 const UNREADABLE: &str = "the engine's log format is not understood";
@@ -18,9 +19,9 @@ const UNREADABLE: &str = "the engine's log format is not understood";
 pub struct Decoder<'a> {
     redactor: &'a Redactor,
     version: u64,
-    /// Bytes of a frame that is not complete yet.
+    /// The bytes received so far of an incomplete frame of the container engine's log stream.
     rest: Vec<u8>,
-    /// For each stream, the line that has not ended yet.
+    /// For stdout and for stderr, the log line whose newline has not arrived yet.
     open: [Option<(LogTime, Vec<u8>)>; 2],
     lines: Vec<LogLine>,
 }
@@ -47,11 +48,11 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Returns all lines, including an unterminated last line, which a crashing program may leave.
+    /// Returns all decoded log lines, including an unterminated last line, which a crashing program may leave.
     pub fn finish(mut self) -> Vec<LogLine> {
         (0..STREAMS.len()).for_each(|stream| self.end_line(stream));
-        // Podman before 5.8 gives timestamps in whole seconds. Readers page by timestamp, so the lines of one second
-        // get distinct nanoseconds.
+        // Podman before 5.8 gives log timestamps in whole seconds. Clients page through a log by timestamp, so the
+        // lines of one second get distinct nanoseconds.
         let mut counts = BTreeMap::<LogTime, u64>::new();
         for line in self.lines.iter_mut().filter(|line| line.time.0.is_multiple_of(NANOS_PER_SECOND)) {
             let earlier = counts.entry(line.time).or_default();

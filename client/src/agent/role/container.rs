@@ -12,7 +12,8 @@ impl Role {
         Some(ContainerConfig { image: self.deployed.as_ref()?.image(), ..self.config.container.clone()? })
     }
 
-    /// Makes the container run under this agent's grant, and returns its id. On a shared engine this adopts the former leader's.
+    /// Makes the role's container run under this agent's grant, and returns its id. If agents share a container engine,
+    /// this agent takes over the former leader's container.
     pub(super) async fn take_container(
         &self,
         held: &Held,
@@ -41,7 +42,8 @@ impl Role {
         Err(trouble("it keeps exiting".into()))
     }
 
-    /// Replaces the container by one of another image, if this agent still leads, and records that for the next leaders.
+    /// Replaces the role's container by one with another image, if this agent still leads. Records the image at the
+    /// clouds, so that later leaders use it too.
     pub(super) async fn deploy(&self, held: &Held, Deployment { image, done }: Deployment) {
         let deploy = async {
             let grant = held.check().map_err(|_| "not-leader")?;

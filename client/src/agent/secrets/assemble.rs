@@ -1,5 +1,6 @@
-//! Makes the values of secrets from the clouds' answers. One cloud may lie, so a value must have the id that the agreed assignment
-//! names, and two shares count only if their key decrypts it.
+//! Reconstructs the values of secrets from the clouds' answers. One cloud may lie, so a value must have the id that the
+//! device's agreed assignment names. Two clouds' shares of a decryption key count only if the combined key decrypts the
+//! value.
 
 use std::collections::BTreeMap;
 use tercet_api::secrets::SecretValues;
@@ -9,15 +10,15 @@ use tercet_core::secrets::SaltedValue;
 use tercet_core::services::Revision;
 use tercet_sealing::ValueKey;
 
-/// A verified secret value. It has no `Debug`, so that it cannot be logged.
+/// A verified secret value. The type has no `Debug`, so that it cannot be logged.
 pub struct Value {
     pub id: Hash,
     pub bytes: Vec<u8>,
 }
 
-/// Returns the revision's secret values by name, or why these answers are not enough. Each value must match the
-/// `valueId` in the assignment (PROTOCOL.md, "The register"), or one Byzantine cloud could substitute its own. Older
-/// nodes send no ids, and then a quorum must send the same value.
+/// Returns the revision's secret values by name, or the reason why the clouds' answers are not enough. Each value must
+/// match the `valueId` in the assignment (PROTOCOL.md, "The register"), or one Byzantine cloud could substitute its
+/// own. Nodes of older versions send no ids, and then a quorum must send the same value.
 pub fn assemble(
     service: &str,
     revision: &Revision,

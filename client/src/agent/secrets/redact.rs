@@ -1,17 +1,17 @@
-//! Removes secret values from text. It finds a value as it is, its base64, and each line of a value that has several. It cannot find
-//! a value that a program printed in any other form.
+//! Removes secret values from text. Redaction finds a value verbatim, in base64, and line by line if the value has
+//! several lines. It cannot find a value that a program printed in any other form.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use std::collections::BTreeSet;
 
 const MARK: &str = "[redacted]";
-/// The minimum lengths of a redacted value, and of a redacted line of a value. Shorter strings occur in ordinary text,
-/// where redacting them would reveal them.
+/// The minimum lengths of a secret value, and of one line of a multi-line value, for it to be redacted. Shorter strings
+/// occur in ordinary text, where redacting them would reveal them.
 const MIN_VALUE_BYTES: usize = 4;
 const MIN_LINE_BYTES: usize = 8;
 
-/// The texts to hide.
+/// Hides secret values in text. It holds the strings to hide: each value, its lines and its base64.
 #[derive(Default, Clone)]
 pub struct Redactor(BTreeSet<String>);
 
@@ -25,7 +25,8 @@ impl Redactor {
         }
     }
 
-    /// Redacts the text, and cuts it after `max_bytes` of the original. A value that straddles the cut is still hidden.
+    /// Hides the secret values in `text`, and truncates the result after `max_bytes` of the original. A value that
+    /// straddles that limit is still hidden.
     pub fn apply(&self, text: &str, max_bytes: usize) -> String {
         let found = self.0.iter().flat_map(|secret| text.match_indices(secret.as_str()));
         let mut found: Vec<(usize, usize)> = found.map(|(at, secret)| (at, at + secret.len())).collect();

@@ -1,4 +1,5 @@
-//! Turns a registry secret into the engine's `X-Registry-Auth` header. No error quotes the secret.
+//! Turns a secret with an image registry's credentials into the container engine's `X-Registry-Auth` header. No error
+//! quotes the secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
@@ -7,8 +8,8 @@ use serde_json::{Value, json};
 const DOCKER_HUB: &str = "docker.io";
 const FORMATS: &str = "it is neither USER:PASSWORD nor a Docker config.json";
 
-/// Builds the header from `USER:PASSWORD` or from Docker's config.json. It holds only the credentials for this image's
-/// registry.
+/// Builds the `X-Registry-Auth` header from a secret that holds `USER:PASSWORD` or Docker's config.json. The header
+/// holds only the credentials for this image's registry.
 pub fn header(secret: &[u8], image: &str) -> Result<String, String> {
     let text = tercet_core::text::decode(secret).map_err(|_| FORMATS)?;
     let registry = registry_of(image);
@@ -40,7 +41,8 @@ fn login(text: &str) -> Option<Value> {
     Some(json!({ "username": user, "password": password }))
 }
 
-/// As in Docker, the first part of an image's name is a registry only if it looks like a host.
+/// Returns the host of an image's registry. As in Docker, the first part of an image's name is a registry only if it
+/// looks like a host.
 fn registry_of(image: &str) -> String {
     let is_host =
         |first: &str| first == "localhost" || first.contains(|it: char| ".:".contains(it) || it.is_uppercase());
