@@ -57,13 +57,13 @@ impl From<Range> for String {
     }
 }
 
-/// The port and path of a health probe, written `http://:8080/health`. It has no host, so it can only reach the
-/// container or endpoint that is being probed.
+/// The port and path of a health probe, written `http://:8080/health`. The text has no host, so the probe can only
+/// reach the container or endpoint that is being probed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Probe {
     pub port: u16,
-    /// The path, which begins with a slash.
+    /// The probe's URL path, which begins with a slash.
     pub path: String,
 }
 

@@ -7,7 +7,7 @@
 use crate::base::quote::shown;
 use crate::base::time::Timestamp;
 
-/// An invalid attribute value. Each message says how to correct it.
+/// An invalid value of an event's CloudEvents attribute. Each error message says how to correct the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadAttribute {
     #[error("{name} is empty; omit it, or send a value")]
@@ -35,8 +35,8 @@ pub fn check(name: &str, value: &str) -> Result<(), BadAttribute> {
     Ok(())
 }
 
-/// Validates a URI attribute as its sender wrote it, because a percent-decoded header may no longer be a valid URI.
-/// Non-ASCII letters are allowed (RFC 3987).
+/// Validates a URI attribute as its sender wrote it, before percent-decoding, because a decoded HTTP header may no
+/// longer be a valid URI. Non-ASCII letters are allowed (RFC 3987).
 pub fn check_uri(name: &str, written: &str) -> Result<(), BadAttribute> {
     let (what, example) = match name {
         "source" => ("URI reference", "/shop or https://example.com/shop"),

@@ -10,16 +10,16 @@ use crate::base::quote::shown;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// The deepest nesting of arrays and objects.
+/// The maximum nesting depth of JSON arrays and objects.
 pub const MAX_DEPTH: usize = 64;
-/// The most values (of any kind, at any depth) in one text: it bounds the memory of a parsed text.
+/// The maximum number of values, of any kind and at any depth, in one JSON text. It bounds the memory of a parsed text.
 pub const MAX_VALUES: usize = 1 << 20;
-/// The largest magnitude of an integer, 2^53: above it neighbouring integers share one double.
+/// The largest magnitude of a JSON integer, 2^53: above it neighbouring integers share one double.
 const MAX_INTEGER: u64 = 1 << 53;
-/// The longest number token, in bytes; a double never needs more than about 770 digits.
+/// The maximum length of a JSON number's text, in bytes; a double never needs more than about 770 digits.
 const MAX_NUMBER_BYTES: usize = 1024;
 
-/// A parsed text. Strings borrow from the input where they had no escapes.
+/// A parsed JSON value. Strings borrow from the input where they had no escapes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Json<'a> {
     Null,
@@ -28,7 +28,7 @@ pub enum Json<'a> {
     Number(Cow<'a, str>),
     String(Cow<'a, str>),
     Array(Vec<Json<'a>>),
-    /// Members in canonical order (by UTF-16 code units), each name once.
+    /// A JSON object's members in canonical order (by UTF-16 code units), each name once.
     Object(Vec<(Cow<'a, str>, Json<'a>)>),
 }
 
@@ -129,7 +129,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// An object from members in any order; a later member of the same name is dropped.
+    /// Builds a JSON object from members in any order. A later member of the same name is dropped.
     pub fn object(members: impl IntoIterator<Item = (Cow<'a, str>, Json<'a>)>) -> Self {
         let mut members: Vec<_> = members.into_iter().collect();
         members.sort_by(|a, b| utf16_order(&a.0, &b.0));
@@ -322,7 +322,7 @@ impl<'a> Parser<'a> {
                     }
                     unit => unit,
                 };
-                // A lone low surrogate is no character.
+                // A low surrogate without a preceding high one is not a valid Unicode character.
                 return char::from_u32(scalar).ok_or(bad);
             }
             _ => return Err(bad),
@@ -391,8 +391,8 @@ fn canonical_number(token: &str, is_integer: bool) -> Result<Cow<'_, str>, Probl
         return Err(Problem::NotFinite);
     }
     let text = ryu_js::Buffer::new().format_finite(double).to_owned();
-    // A double below 1e21 may print as an integer. The limit for integers must then apply too, or this parser would
-    // reject its own canonical output.
+    // A double below 1e21 may print as an integer. The limit of 2^53 for integers must then apply too, or this parser
+    // would reject its own canonical output.
     let prints_as_integer = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     if prints_as_integer && !exact(&text) {
         return Err(Problem::IntegerTooLarge);
@@ -403,15 +403,17 @@ fn canonical_number(token: &str, is_integer: bool) -> Result<Cow<'_, str>, Probl
     Ok(Cow::Owned(text))
 }
 
-/// Whether `token` is `double` printed with that many digits. This accepts 0.1000 and 0.10000000000000001 for 0.1, and
-/// rejects a number that lost digits when it was parsed.
+/// Whether the number's text `token` equals `double` rounded to as many digits as the text has. This accepts 0.1000 and
+/// 0.10000000000000001 for 0.1, and rejects a number that lost digits when it was parsed.
 fn is_printed(token: &str, double: f64) -> bool {
-    /// A 5 followed by this many zeros counts as an exact rounding tie.
+    /// When a double is rounded to decimal digits, a remainder of 5 followed by this many zeros counts as exactly
+    /// halfway.
     const TIE_ZEROS: usize = 24;
     let (digits, exponent) = significant(token);
     let Some(last) = digits.len().checked_sub(1) else { return true };
     let (longer, its_exponent) = significant(&format!("{:.*e}", last + 1 + TIE_ZEROS, double));
-    // Some programs round a tie up, others to the even digit.
+    // When a double lies exactly halfway between two decimals, some programs round up and others to the even digit, so
+    // both are accepted.
     let is_side = |down: &str| down.trim_end_matches('0') == digits || one_more(down) == digits;
     let is_tied = its_exponent == exponent && longer.strip_suffix('5').is_some_and(is_side);
     is_tied || significant(&format!("{double:.last$e}")) == (digits, exponent)
@@ -440,7 +442,7 @@ fn significant(number: &str) -> (String, i64) {
 /// How many bytes come before the first quote, backslash or control character.
 fn plain_prefix(bytes: &[u8]) -> usize {
     let is_plain = |byte: &u8| (*byte >= b' ') & (*byte != b'"') & (*byte != b'\\');
-    // Without an early exit, the compiler checks a whole chunk at once.
+    // The `fold` has no early exit, so the compiler can check all 16 bytes of a chunk at once.
     let chunks = bytes.as_chunks::<16>().0.iter();
     let skipped = 16 * chunks.take_while(|chunk| chunk.iter().fold(true, |all, byte| all & is_plain(byte))).count();
     skipped + bytes[skipped..].iter().take_while(|byte| is_plain(byte)).count()

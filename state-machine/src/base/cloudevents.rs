@@ -17,10 +17,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The only version of CloudEvents.
+/// The only CloudEvents version that is accepted.
 pub const SPEC_VERSION: &str = "1.0";
 pub const JSON_TYPE: &str = "application/json";
-/// The attributes that name the event which this event supersedes. They become `Content::supersedes`.
+/// The CloudEvents attributes with which an event names the earlier event that it supersedes. They become
+/// `Content::supersedes`.
 pub const SUPERSEDES_ID: &str = "supersedesid";
 pub const SUPERSEDES_SOURCE: &str = "supersedessource";
 
@@ -64,7 +65,7 @@ pub enum EventError {
     Signature(String),
 }
 
-/// A payload as it was received, before normalisation.
+/// An event's payload as it was received, before normalisation.
 enum Payload<'a> {
     None,
     Json(Json<'a>),
@@ -73,12 +74,12 @@ enum Payload<'a> {
 
 // ---- structured CloudEvents ----
 
-/// A structured-mode event (`application/cloudevents+json`).
+/// Parses a CloudEvent in structured mode (`application/cloudevents+json`).
 pub fn from_structured(tenant: &TenantId, bytes: &[u8]) -> Result<Content, EventError> {
     from_structured_json(tenant, canonical::parse(bytes)?)
 }
 
-/// Parses a structured-mode event from a JSON value, such as an item of a batch.
+/// Parses a structured-mode CloudEvent from a JSON value, such as an item of a batch.
 pub fn from_structured_json(tenant: &TenantId, event: Json<'_>) -> Result<Content, EventError> {
     let (mut data, mut base64) = (None, None);
     let mut attributes = Attributes::default();
@@ -108,7 +109,8 @@ pub fn from_structured_json(tenant: &TenantId, event: Json<'_>) -> Result<Conten
     attributes.content(tenant, payload)
 }
 
-/// The structured form of a content that came as a CloudEvent; `None` if it came in the plain form.
+/// Encodes an event's content as a structured-mode CloudEvent. Returns `None` if the event was submitted in Tercet's
+/// plain JSON form.
 pub fn to_structured(content: &Content) -> Option<Vec<u8>> {
     content.attributes.iter().find(|(name, _)| name == "type")?;
     let mut event: Vec<(Cow<'_, str>, Json<'_>)> = vec![
@@ -130,7 +132,8 @@ pub fn to_structured(content: &Content) -> Option<Vec<u8>> {
 
 // ---- binary CloudEvents ----
 
-/// A binary-mode event: the `ce-` headers without their prefix, the `Content-Type`, and the body.
+/// Parses a CloudEvent in binary mode, from the `ce-` HTTP headers without their prefix, the `Content-Type`, and the
+/// request body.
 pub fn from_binary<'h>(
     tenant: &TenantId,
     headers: impl IntoIterator<Item = (&'h str, &'h [u8])>,
@@ -142,7 +145,8 @@ pub fn from_binary<'h>(
         let name = name.to_ascii_lowercase();
         let written = String::from_utf8_lossy(value).trim().trim_matches('"').to_owned();
         let value = header_text(value).ok_or_else(|| EventError::Header(name.clone()))?;
-        // In binary mode, `datacontenttype` is the Content-Type header and `data` is the body.
+        // In CloudEvents' binary mode, `datacontenttype` is the Content-Type header and `data` is the request body, so
+        // neither may be a `ce-` header.
         if name == "datacontenttype" || name == "data" || attributes.known(&name) {
             return Err(EventError::Header(name));
         }
@@ -154,7 +158,7 @@ pub fn from_binary<'h>(
     attributes.content(tenant, payload)
 }
 
-/// Decodes a header value as the HTTP binding (section 3.1.3.2) says.
+/// Unquotes and percent-decodes a header value, as the CloudEvents HTTP binding (section 3.1.3.2) requires.
 fn header_text(value: &[u8]) -> Option<String> {
     let mut value = std::str::from_utf8(value).ok()?.trim();
     let unquoted: String;
@@ -182,7 +186,7 @@ fn header_text(value: &[u8]) -> Option<String> {
     String::from_utf8(out).ok()
 }
 
-/// Encodes an attribute as a header value of binary mode.
+/// Percent-encodes an attribute's value for an HTTP header of a binary-mode CloudEvent.
 pub fn to_header(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     for byte in value.bytes() {
@@ -196,12 +200,12 @@ pub fn to_header(value: &str) -> String {
 
 // ---- plain form ----
 
-/// Parses an event in the plain JSON form, and the tenant signature that it may contain.
+/// Parses an event in Tercet's plain JSON form, which is not CloudEvents, and the tenant signature that it may contain.
 pub fn from_plain(tenant: &TenantId, bytes: &[u8]) -> Result<(Content, Option<TenantSignature>), EventError> {
     from_plain_json(tenant, canonical::parse(bytes)?)
 }
 
-/// Parses a plain-form event from a JSON value, such as an item of a batch.
+/// Parses an event in Tercet's plain JSON form from a JSON value, such as an item of a batch.
 pub fn from_plain_json(tenant: &TenantId, event: Json<'_>) -> Result<(Content, Option<TenantSignature>), EventError> {
     let (mut id, mut source, mut content_type) = (None, None, None);
     let (mut payload, mut base64, mut supersedes, mut signature) = (None, None, None, None);
@@ -230,7 +234,8 @@ pub fn from_plain_json(tenant: &TenantId, event: Json<'_>) -> Result<(Content, O
     Ok((content, signature))
 }
 
-/// The plain form of a content without attributes; `None` if it came as a CloudEvent.
+/// Encodes an event's content in Tercet's plain JSON form. Returns `None` if the content has attributes, because it
+/// then came as a CloudEvent.
 pub fn to_plain(content: &Content, signature: Option<&TenantSignature>) -> Option<Vec<u8>> {
     if !content.attributes.is_empty() {
         return None;
@@ -252,7 +257,7 @@ pub fn to_plain(content: &Content, signature: Option<&TenantSignature>) -> Optio
     Some(Json::object(event).canonical())
 }
 
-/// A tenant signature, from a JSON value.
+/// Parses a tenant's signature on an event from a JSON value.
 pub fn signature_from_json(value: &Json<'_>) -> Result<TenantSignature, EventError> {
     serde_json::from_slice(&value.canonical()).map_err(|error| {
         // Drop serde's line and column: they refer to the canonical form, which the sender never saw.
@@ -261,7 +266,7 @@ pub fn signature_from_json(value: &Json<'_>) -> Result<TenantSignature, EventErr
     })
 }
 
-/// A tenant signature, from the text of a header.
+/// Parses a tenant's signature on an event from the text of an HTTP header.
 pub fn signature_from_text(text: &[u8]) -> Result<TenantSignature, EventError> {
     signature_from_json(&canonical::parse(text)?)
 }
@@ -347,7 +352,7 @@ fn build(
     let payload = match payload {
         Payload::None => Vec::new(),
         Payload::Json(value) if is_json(&content_type) => value.canonical(),
-        // CloudEvents: a string under another content type is the text itself.
+        // In CloudEvents, a JSON string under a non-JSON content type stands for its text, without the quotes.
         Payload::Json(Json::String(text)) => text.into_owned().into_bytes(),
         Payload::Json(value) => return Err(EventError::NotText { content_type, found: value.kind() }),
         Payload::Bytes(bytes) if is_json(&content_type) && !bytes.is_empty() => {
@@ -360,7 +365,7 @@ fn build(
     Ok(content)
 }
 
-/// Whether payloads of this (normalised) content type are canonicalised.
+/// Whether this normalised content type is a JSON type, whose payloads are converted to canonical JSON.
 pub fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default();
     essence == JSON_TYPE || essence == "text/json" || essence.ends_with("+json")

@@ -4,11 +4,12 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Values of the table's `retry` column: whether the same request may succeed later.
+/// Values of the `retry` column in the table of error codes: whether the same request may succeed later.
 const AGAIN: bool = true;
 const FINAL: bool = false;
 
-/// Values of the table's `changed` column: the request certainly changed nothing, or it may still take effect.
+/// Values of the `changed` column in the table of error codes: the request certainly changed nothing, or it may still
+/// take effect.
 const NOTHING: bool = true;
 const UNKNOWN: bool = false;
 
@@ -105,7 +106,7 @@ codes! {
 }
 
 impl Code {
-    /// The stable text, as in JSON.
+    /// The error code's stable name, as it appears in JSON.
     pub fn as_str(self) -> &'static str {
         self.row().text
     }
@@ -115,7 +116,7 @@ impl Code {
         self.row().title
     }
 
-    /// The HTTP status.
+    /// The HTTP status of a response with this error code.
     pub fn status(self) -> u16 {
         self.row().status
     }
@@ -125,12 +126,13 @@ impl Code {
         self.row().exit
     }
 
-    /// Whether the same request may succeed later.
+    /// Whether a request that failed with this code may succeed if it is sent again later.
     pub fn retryable(self) -> bool {
         self.row().retryable
     }
 
-    /// Whether the request certainly changed nothing. If not, it may still take effect.
+    /// Whether a request that failed with this code certainly changed nothing. If not, the request may still take
+    /// effect.
     pub fn has_no_side_effects(self) -> bool {
         self.row().no_side_effects
     }
@@ -151,7 +153,7 @@ impl std::str::FromStr for Code {
     }
 }
 
-/// A code is serialized by name, even between nodes, because new codes are inserted alphabetically and shift the
+/// An error code is serialized by name, even between nodes, because new codes are inserted alphabetically and shift the
 /// variant numbers.
 impl Serialize for Code {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {

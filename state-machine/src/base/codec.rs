@@ -1,5 +1,5 @@
-//! The internal encoding of records and log entries: a version byte, then bincode with a size limit. These bytes are
-//! never signed or hashed; `wire` defines the bytes that are.
+//! The internal encoding of stored rows and Raft log entries: a version byte, then bincode with a size limit. These
+//! bytes are never signed or hashed; `wire` defines the bytes that are.
 
 use serde::de::{DeserializeOwned, Deserializer, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 
-/// The version of messages and log entries, and the first format of every table (see `table.rs`).
+/// The encoding version of messages between nodes and of Raft log entries, and the first row format of every table (see
+/// `table.rs`).
 pub(crate) const VERSION: u8 = 4;
 
 /// The largest value that is decoded, in bytes. It bounds what a corrupt length can allocate.
@@ -21,7 +22,7 @@ fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<MAX_BYTES>()
 }
 
-/// The largest encoding whose buffer is kept for the next one, in bytes.
+/// The maximum size in bytes of the encoding buffer that a thread keeps for reuse.
 const KEPT_BYTES: usize = 1 << 20;
 
 thread_local! {
@@ -39,7 +40,7 @@ pub(crate) fn encode_as<T: Serialize + ?Sized>(format: u8, value: &T) -> Vec<u8>
     let mut buffer = BUFFER.take();
     buffer.clear();
     buffer.push(format);
-    // Writing to a Vec fails only for types that cannot say their length; ours all can.
+    // Encoding into a `Vec` fails only for a sequence of unknown length, and no encoded type has one.
     bincode::serde::encode_into_std_write(value, &mut buffer, config()).expect("our types encode");
     let out = buffer.as_slice().to_vec();
     if buffer.capacity() <= KEPT_BYTES {
@@ -76,8 +77,8 @@ pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
     Ok(value)
 }
 
-/// Reads a list of at most `MAX` items. An empty body is one byte in a message and 24 in memory, so without a bound a
-/// peer's message of a few megabytes would grow to hundreds.
+/// Reads a list of at most `MAX` items. An empty event body is one byte in a message and 24 in memory, so without a
+/// bound a peer's message of a few megabytes would grow to hundreds.
 pub fn list<'de, const MAX: usize, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     struct List<const MAX: usize, T>(PhantomData<T>);
 
@@ -126,7 +127,8 @@ pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8
     deserializer.deserialize_byte_buf(Bytes)
 }
 
-/// Reads an array that was written with `serialize_bytes`: in one copy, where serde's own arrays go byte by byte.
+/// Reads a byte array that was written with `serialize_bytes`. It takes one copy, whereas serde reads its own arrays
+/// byte by byte.
 pub(crate) fn array<'de, D: Deserializer<'de>, const N: usize>(deserializer: D) -> Result<[u8; N], D::Error> {
     struct Bytes<const N: usize>;
 

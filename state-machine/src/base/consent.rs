@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// The most events that one batch signature covers.
 pub const MAX_BATCH: u64 = 1 << 20;
 
-/// A tenant's authorization of a content: a signature of that content alone, or a signature of a batch's Merkle root
-/// with the content's inclusion path (PROTOCOL.md section 6).
+/// A tenant's authorization of an event's content: a signature of that content alone, or a signature of a batch's
+/// Merkle root with the content's inclusion path (PROTOCOL.md section 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TenantSignature {
@@ -20,12 +20,12 @@ pub enum TenantSignature {
     Batch { key: PublicKey, signature: Signature, index: u64, size: u64, path: Vec<Hash> },
 }
 
-/// The bytes that a tenant signs for a single content.
+/// The bytes that a tenant signs to authorize a single event's content.
 pub fn single_message(fed: &FedId, content: &Hash) -> Vec<u8> {
     Writer::new(domain::SUBMIT).raw(&fed.0).raw(&content.0).finish()
 }
 
-/// The bytes that a tenant signs for a batch. `root` is the RFC 6962 root over the content hashes.
+/// The bytes that a tenant signs for a batch of events. `root` is the RFC 6962 root over the content hashes.
 pub fn batch_message(fed: &FedId, size: u64, root: &Hash) -> Vec<u8> {
     Writer::new(domain::SUBMIT_BATCH).raw(&fed.0).u64(size).raw(&root.0).finish()
 }
@@ -62,13 +62,13 @@ impl TenantSignature {
         }
     }
 
-    /// The message that the signature must cover for this content; `None` if the path is malformed.
-    /// Items of one batch share one message, so a verifier may remember it.
+    /// The bytes that the tenant must have signed for this content; `None` if the batch's inclusion path is malformed.
+    /// All events of one batch have the same bytes, so a verifier may cache the result of verifying them.
     pub fn message(&self, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
         self.message_along(&mut Paths::default(), fed, content)
     }
 
-    /// Like `message`, but caches inner hashes in `paths`, which is faster for the items of a batch in order.
+    /// Like `message`, but caches inner Merkle hashes in `paths`, which is faster for the items of a batch in order.
     pub fn message_along(&self, paths: &mut Paths, fed: &FedId, content: &Hash) -> Option<Vec<u8>> {
         match self {
             Self::Single { .. } => Some(single_message(fed, content)),
@@ -88,7 +88,7 @@ impl TenantSignature {
     }
 }
 
-/// The complete subtrees of one batch.
+/// The hashes of the complete Merkle subtrees over one batch of events, by level and index.
 #[derive(Default)]
 struct Tree(BTreeMap<(u8, u64), Hash>);
 

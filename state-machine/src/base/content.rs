@@ -13,13 +13,14 @@ use std::cell::RefCell;
 
 /// The largest payload, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 256 << 10;
-/// The most CloudEvents attributes beside id and source, and the longest name and value.
+/// The maximum number of an event's CloudEvents attributes other than id and source. The next two constants limit each
+/// attribute's name and value.
 pub const MAX_ATTRIBUTES: usize = 32;
 pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
 pub const MAX_ATTRIBUTE_BYTES: usize = 1024;
 /// The longest name of a region, in bytes.
 pub const MAX_REGION_BYTES: usize = 1024;
-/// The maximum logical clock. Larger integers are not exact in JSON.
+/// The maximum value of the logical clock in an event's envelope. Larger integers are not exact in JSON.
 pub const MAX_LOGICAL_CLOCK: u64 = 1 << 53;
 
 /// The part of an event that the client determines, in canonical form (see [`crate::base::canonical`]).
@@ -27,8 +28,8 @@ pub const MAX_LOGICAL_CLOCK: u64 = 1 << 53;
 pub struct Content {
     pub tenant: TenantId,
     pub key: EventKey,
-    /// CloudEvents attributes beside id and source (type, subject, time, ...), sorted by name;
-    /// empty for the plain form.
+    /// The event's CloudEvents attributes other than id and source (type, subject, time, ...), sorted by name. The list
+    /// is empty for an event in Tercet's plain JSON form.
     pub attributes: Vec<(String, String)>,
     /// Media type of the payload.
     pub content_type: String,
@@ -38,13 +39,13 @@ pub struct Content {
     pub supersedes: Option<EventKey>,
 }
 
-/// The metadata that the origin cloud adds to a content when it accepts it.
+/// The metadata that the first cloud to accept an event (its origin cloud) adds to the event's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     pub origin_cloud: CloudId,
-    /// Lamport clock of the origin cloud's log.
+    /// The Lamport clock of the cloud that first accepted the event, at that moment.
     pub logical_clock: u64,
-    /// The origin cloud's region, from its configuration.
+    /// The region of the cloud that first accepted the event, from that cloud's configuration.
     pub region: String,
     pub created_at: WallMillis,
 }
@@ -132,14 +133,14 @@ impl Content {
 }
 
 impl Envelope {
-    /// Whether the region and the logical clock are within their limits. No tenant signs an envelope, so a Byzantine
-    /// cloud can put anything into it. Honest clouds would relay an oversized one until their messages exceeded the
-    /// size limit.
+    /// Whether the envelope's region and the logical clock are within their limits. No tenant signs an envelope, so a
+    /// Byzantine cloud can put anything into it. Honest clouds would relay an oversized one until their messages
+    /// exceeded the size limit.
     pub fn is_within_limits(&self) -> bool {
         self.region.len() <= MAX_REGION_BYTES && self.logical_clock <= MAX_LOGICAL_CLOCK
     }
 
-    /// The hash over content and envelope, shown as `hash`.
+    /// The event's hash, which covers its content and its envelope. The API shows it as `hash`.
     pub fn hash(&self, content: &Hash) -> Hash {
         Writer::new(domain::ENVELOPE)
             .raw(&content.0)
@@ -151,8 +152,8 @@ impl Envelope {
     }
 }
 
-/// 32 random bytes of a tenant, held by all clouds. Destroying it and the stored salts erases the
-/// tenant: no leaf can be linked to a key or a content any more.
+/// A tenant's 32 random bytes, from which all clouds derive the salts of its events' hashes. Destroying the secret and
+/// the stored salts erases the tenant: no leaf can be traced to an event's key or content any more.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 
@@ -202,8 +203,8 @@ impl TenantSecret {
     }
 }
 
-/// Computes an event's tag from its key and key salt. A verifier does this with the salt that a certificate discloses
-/// (PROTOCOL.md section 5).
+/// Computes an event's tag from the event's key and the salt for that key. A verifier does this with the salt that a
+/// certificate discloses (PROTOCOL.md section 5).
 pub fn tag(fed: &FedId, tenant: &TenantId, key: &EventKey, salt: &Hash) -> Tag {
     let bytes = Writer::new(domain::TAG)
         .raw(&fed.0)
@@ -214,7 +215,7 @@ pub fn tag(fed: &FedId, tenant: &TenantId, key: &EventKey, salt: &Hash) -> Tag {
     Tag(bytes.hash().0)
 }
 
-/// The salted form of a content or envelope hash, from its disclosed salt.
+/// Computes the salted form of a content or envelope hash from a given salt, such as one that a certificate discloses.
 pub fn salted(hash: &Hash, salt: &Hash) -> Hash {
     Writer::new(domain::SALTED).raw(&hash.0).raw(&salt.0).hash()
 }

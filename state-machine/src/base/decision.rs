@@ -7,7 +7,7 @@ use crate::base::content::Content;
 use crate::base::ids::{EventKey, Hash, TenantId};
 use crate::base::wire::{Writer, domain};
 
-/// The source of all decisions.
+/// The event source of every operator's decision between conflicting contents of an event.
 pub const SOURCE: &str = "tercet:decision";
 const CONTENT_TYPE: &str = "application/json";
 
@@ -15,14 +15,14 @@ const CONTENT_TYPE: &str = "application/json";
 pub struct Decision {
     /// The key of the event that the decision is about.
     pub of: EventKey,
-    /// The hash of the content that counts.
+    /// The hash of the content that the operator chose among the event's conflicting contents.
     pub content: Hash,
     pub why: String,
 }
 
 impl Decision {
-    /// The event key of the decision on the event `of` (PROTOCOL.md section 16). A cloud votes once per key, so an
-    /// event can have only one decision.
+    /// The event key of an operator's decision between the contents of the event `of` (PROTOCOL.md section 16). A cloud
+    /// votes once per event key, so an event can have only one decision.
     pub fn key(of: &EventKey) -> EventKey {
         let name = Writer::new(domain::DECISION).lp(of.source().as_bytes()).lp(of.id().as_bytes()).hash();
         EventKey::new(SOURCE, name.to_string()).expect("a hash is an id")
@@ -42,7 +42,8 @@ impl Decision {
         }
     }
 
-    /// Parses a decision from an event. Returns `None` unless the event is exactly the canonical form of a decision.
+    /// Parses an operator's decision between conflicting contents from the event that records it. Returns `None` unless
+    /// the event is exactly the canonical form of a decision.
     pub fn read(event: &Content) -> Option<Self> {
         let of = event.supersedes.clone()?;
         let Json::Object(members) = canonical::parse(&event.payload).ok()? else { return None };

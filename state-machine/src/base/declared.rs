@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The longest name of an object, in bytes: a tenant, a slash and a name in it.
+/// The longest name of an object, in bytes: a tenant, a slash and a name within that tenant.
 pub const MAX_NAME_BYTES: usize = 129;
 
 /// Names an object: its kind, and its name, which begins with its tenant if it has one (`shop/primary`).
@@ -53,25 +53,28 @@ pub struct Needs {
     pub other_clouds: Vec<CloudId>,
     /// The hashes of the secrets that the object refers to.
     pub secrets: Vec<Hash>,
-    /// The tenants, among `objects`, in which the clouds write events on behalf of this object.
+    /// The tenants, which must also be listed in `objects`, in which the clouds write events on behalf of this object.
     pub ledgers: Vec<TenantId>,
     pub writers: Writers,
-    /// The minimum version of the register's rules, if the spec uses a field that is newer than its kind.
+    /// The minimum version of the register's rules that the object needs, if the spec uses a field that is newer than
+    /// its kind.
     pub since: u32,
 }
 
 /// The principals that may change an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Writers {
-    /// Administrators of the cluster or of the object's tenant.
+    /// Administrators of the cluster or of the object's tenant may change the object.
     #[default]
     Administrators,
-    /// Administrators, and operators of the object's tenant.
+    /// Administrators, and operators of the object's tenant, may change the object.
     Operators,
-    /// Administrators, and the account that the given object names in its `account` field.
+    /// Administrators may change the object, and so may the account that the given other object names in its `account`
+    /// field.
     Delegate(ObjectId),
     AdministratorsOrClouds,
-    /// Only a quorum of clouds, never an account, because the object records the clouds' own findings.
+    /// Only a quorum of clouds may change the object, never an account, because the object records the clouds' own
+    /// findings.
     Clouds,
 }
 
@@ -85,17 +88,18 @@ pub struct Declarer {
     pub why: String,
 }
 
-/// The other objects, as they are at the point where a change is executed.
+/// A view of the other objects, as they are at the point where a change is executed.
 pub(crate) type Others<'a> = &'a dyn Objects;
 
-/// One object of a change, before and after it. `None` where it does not exist.
+/// One object that a change puts or deletes, with its spec before and after the change. A spec is `None` if the object
+/// does not exist at that point.
 pub(crate) struct Edit<'a, T> {
     pub id: &'a ObjectId,
     pub before: Option<T>,
     pub after: Option<T>,
 }
 
-/// All objects, as a change would leave them.
+/// A view of all objects as they would be after the change that is being checked.
 pub(crate) trait Objects {
     /// The spec of one object.
     fn get(&self, id: &ObjectId) -> Result<Option<Vec<u8>>, Broken>;
@@ -105,16 +109,17 @@ pub(crate) trait Objects {
         Ok(self.get(id)?.is_some())
     }
 
-    /// The specs of all objects of a kind, by name. It scans the kind, so call it once for a change.
+    /// The specs of all objects of a kind, by name. This scans all objects of the kind, so call it only once per
+    /// change.
     fn all(&self, kind: &str) -> Result<BTreeMap<String, Vec<u8>>, Broken>;
 
-    /// The objects that refer to this one, in no particular order.
+    /// The objects that refer to the object `id`, in no particular order.
     fn needing(&self, id: &ObjectId) -> Result<Vec<ObjectId>, Broken>;
 
     /// The spec of an earlier version of an object.
     fn version(&self, id: &ObjectId, number: u64) -> Result<Option<Vec<u8>>, Broken>;
 
-    /// The records before the change, for a check that needs an object's history.
+    /// The key-value store as it was before the change, for a check that needs an object's history.
     fn stored(&self) -> &dyn Records;
 
     /// The version of the register's rules under which the change is executed. A check that later rules introduced must
@@ -135,7 +140,7 @@ pub(crate) trait Declared: DeserializeOwned {
     const SINCE: u32 = 1;
 
     /// The minimum rules version for this encoded spec. A field that is newer than its kind needs the later rules even
-    /// if it is empty, because older programs refuse it.
+    /// if it is empty, because older programs refuse the unknown field.
     fn since(_spec: &[u8]) -> u32 {
         0
     }
@@ -159,24 +164,26 @@ pub(crate) trait Declared: DeserializeOwned {
         Ok(())
     }
 
-    /// Checks all objects of this kind that one change puts or deletes. Only links of rules 5 and later run it, so stored links
-    /// execute as they did, and a stored object that it would refuse can still be corrected or deleted.
+    /// Checks all objects of this kind that one change puts or deletes. The check runs only from register rules 5 on,
+    /// so older links execute as they did, and a stored object that the check would refuse can still be corrected or
+    /// deleted.
     fn validate(_: &[Edit<'_, Self>], _: &dyn Objects) -> Answer {
         Ok(())
     }
 
-    /// Refuses an edit by a tenant administrator or delegate that only a cluster administrator may make. The error completes the
-    /// sentence "only a cluster administrator may ...". Only links of rules 5 and later run it.
+    /// Refuses an edit by a tenant administrator or delegate that only a cluster administrator may make. The error
+    /// completes the sentence "only a cluster administrator may ...". The check runs only from register rules 5 on.
     fn check_delegated(_before: Option<&Self>, _after: Option<&Self>) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// A kind whose objects a domain copies into its own tables, by a command.
+/// An object kind whose objects a domain copies into its own tables, by a command.
 pub(crate) trait Materialized: Declared {
     type Command;
 
-    /// Returns the command that applies a validated object to the domain's tables, given the secrets that it names.
+    /// Returns the command that applies a validated object to the domain's tables, given the secrets that the object
+    /// names.
     fn put(self, id: &ObjectId, secrets: &[[u8; 32]]) -> Self::Command;
 
     /// Like `put`, but also passes the change's author, for a domain that records it.

@@ -6,10 +6,10 @@ use crate::base::signature::PublicKey;
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 
-/// Version 1 has exactly three clouds.
+/// The number of clouds in a cluster. Version 1 of the protocol allows exactly three.
 pub const CLOUDS: usize = 3;
 
-/// One voter. Its root key is kept offline and certifies the node keys of each epoch.
+/// A cloud as the genesis lists it. Its root key is kept offline and certifies the node keys of each epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Voter {
@@ -23,15 +23,15 @@ pub struct Voter {
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
     pub voters: Vec<Voter>,
-    /// The total weight of votes that a content needs to become FINAL.
+    /// The total weight of votes that an event's content needs to become FINAL.
     pub quorum: u32,
     /// 32 random bytes, so that two federations never share an ID.
     #[serde(with = "hex::serde")]
     pub nonce: [u8; 32],
 }
 
-/// A set of voters, as a bit mask of their positions. It must be cheap, because finality is evaluated several times per
-/// event.
+/// A set of clouds, as a bit mask of their indexes in the genesis. It must be cheap, because each event's level is
+/// computed several times.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloudSet(u8);
 
@@ -58,7 +58,7 @@ impl CloudSet {
         self.0 == 0
     }
 
-    /// The positions of its members, ascending.
+    /// The genesis indexes of the clouds in this set, ascending.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..CLOUDS).filter(move |at| self.contains(*at))
     }
@@ -143,7 +143,7 @@ impl Genesis {
         self.voters.iter().map(|voter| &voter.cloud)
     }
 
-    /// The cloud's index in the sorted list of voters.
+    /// The cloud's index in the sorted list of clouds in the genesis.
     pub fn position(&self, cloud: &CloudId) -> Option<usize> {
         self.clouds().position(|known| known == cloud)
     }
@@ -152,7 +152,7 @@ impl Genesis {
         (0..self.voters.len()).collect()
     }
 
-    /// The set of these clouds. Clouds that are not voters are ignored.
+    /// Converts cloud names to a `CloudSet`. Names that are not in the genesis are ignored.
     pub fn set<'c>(&self, clouds: impl IntoIterator<Item = &'c CloudId>) -> CloudSet {
         clouds.into_iter().filter_map(|cloud| self.position(cloud)).collect()
     }
@@ -172,12 +172,12 @@ impl Genesis {
         self.weight_of(set) >= u64::from(self.quorum)
     }
 
-    /// Whether the other clouds reach the quorum without this one.
+    /// Whether the other clouds reach the quorum without `cloud`.
     pub fn lives_without(&self, cloud: &CloudId) -> bool {
         self.total_weight() - self.weight(cloud) >= u64::from(self.quorum)
     }
 
-    /// Whether any two quorums share an honest cloud if this one is Byzantine, so that two contents of one event cannot
+    /// Whether any two quorums share an honest cloud if `cloud` is Byzantine, so that two contents of one event cannot
     /// both become FINAL.
     pub fn safe_if_it_lies(&self, cloud: &CloudId) -> bool {
         self.total_weight() + self.weight(cloud) < 2 * u64::from(self.quorum)

@@ -12,13 +12,13 @@ const VALUES: [u8; 256] = {
     values
 };
 
-/// Calls `then` with the digits of `bytes`.
+/// Calls `then` with the lower-case hexadecimal digits of `bytes`.
 pub(crate) fn encode<const N: usize, T>(bytes: &[u8; N], then: impl FnOnce(&str) -> T) -> T {
     let pairs = bytes.map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
     then(std::str::from_utf8(pairs.as_flattened()).expect("digits are ASCII"))
 }
 
-/// Accepts only what [`encode`] writes, so that an id has exactly one text.
+/// Parses lower-case hexadecimal. It accepts only the text that [`encode`] writes, so that an id has exactly one text.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
     let values = <&[[u8; 2]; N]>::try_from(pairs).ok()?.map(|pair| pair.map(|digit| VALUES[usize::from(digit)]));

@@ -19,7 +19,8 @@ fn shorten(value: &str) -> String {
     value.chars().take(80).collect()
 }
 
-/// Orders arrays as slices do, but eight bytes at a time and without a call to `memcmp`: ids mostly differ in the first eight.
+/// Compares two byte arrays lexicographically, eight bytes at a time and without a call to `memcmp`: ids mostly differ
+/// in the first eight.
 pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
     const { assert!(N.is_multiple_of(8)) };
     let word = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
@@ -30,8 +31,8 @@ pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Orderin
 macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
-        // The bytes are stored inline, because ids are copied and compared constantly. The zero padding sorts below
-        // every character, so the arrays sort like the texts.
+        // The name's bytes are stored inline, because ids are copied and compared constantly. The zero padding sorts
+        // below every character, so the arrays sort like the texts.
         #[derive(Clone, PartialEq, Eq, Hash)]
         pub struct $name {
             bytes: [u8; $max],
@@ -39,7 +40,7 @@ macro_rules! name_id {
         }
 
         impl $name {
-            /// The longest accepted text, in bytes.
+            /// The maximum length of this kind of name, in bytes.
             pub const MAX_BYTES: usize = $max;
 
             pub fn new(value: impl AsRef<str>) -> Result<Self, $crate::base::ids::InvalidId> {
@@ -133,7 +134,7 @@ name_id!(
     NodeId, "node", 48
 );
 name_id!(
-    /// A namespace with its own policy and signing keys.
+    /// The name of a tenant: a namespace with its own policy and signing keys.
     TenantId, "tenant", 64
 );
 impl TenantId {
@@ -173,7 +174,7 @@ impl EventKey {
 
     pub fn new(source: impl Into<String>, id: impl Into<String>) -> Result<Self, InvalidId> {
         let (source, id) = (source.into(), id.into());
-        // Without an early exit, the compiler checks many bytes at once.
+        // The `fold` has no early exit, so the compiler can check many bytes at once.
         let is_plain = |s: &str| s.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
         let printable = |s: &str| s.len() <= Self::MAX_BYTES && (is_plain(s) || !s.chars().any(char::is_control));
         // The ids `.` and `..` are refused because a URL path cannot name them (PROTOCOL.md section 1).
@@ -292,7 +293,7 @@ hash_id!(
     EpochId, 16
 );
 hash_id!(
-    /// Identifies an event in a log leaf without revealing it: a salted hash of its tenant and key.
+    /// Identifies an event in a log leaf without revealing the event: a salted hash of its tenant and event key.
     Tag, 32
 );
 hash_id!(

@@ -11,18 +11,20 @@ use serde::{Deserialize, Serialize};
 /// The most nodes that a cloud may have.
 pub const MAX_NODES_PER_CLOUD: usize = 9;
 
-/// The maximum number of epochs of one cloud. A note names all epochs of both other clouds, so this bounds its size.
+/// The maximum number of epochs of one cloud. A note names all epochs of both other clouds, so this limit bounds a
+/// note's size.
 pub const MAX_EPOCHS: u32 = 60;
 
 /// The root-signed record that starts an epoch (PROTOCOL.md section 3). The epoch's id is a hash over its new keys, so
-/// it cannot be reused.
+/// an id cannot be reused.
 ///
-/// The lists that verifiers take also hold later signer sets in this form; [`Opening::is_epoch`] tells them apart.
+/// The lists of keys that verifiers take also use this type for later signer sets; [`Opening::is_epoch`] tells the two
+/// apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening {
     pub cloud: CloudId,
-    /// 0 for the first epoch of a cloud, then one more each time.
+    /// The epoch's number: 0 for a cloud's first epoch, then one more for each renewal.
     pub number: u32,
     /// Keys of the nodes that sign notes in this epoch, sorted by node id.
     pub keys: Vec<(NodeId, PublicKey)>,
@@ -46,7 +48,7 @@ pub enum OpeningError {
 }
 
 impl Opening {
-    /// The bytes that the root key signs. The epoch's id is derived from their hash.
+    /// The bytes of the opening that the root key signs. The epoch's id is derived from their hash.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         let start =
             |domain| Writer::new(domain).raw(&fed.0).lp(self.cloud.as_str().as_bytes()).u32(self.epoch_number());
@@ -81,8 +83,8 @@ impl Opening {
             return Err(OpeningError::BadKeys);
         }
         let threshold = self.threshold;
-        // The threshold must be a majority (PROTOCOL.md section 3), or two disjoint groups of nodes could sign
-        // conflicting notes for the cloud.
+        // The number of signatures that a note needs must be a majority of the nodes (PROTOCOL.md section 3), or two
+        // disjoint groups of nodes could sign conflicting notes for the cloud.
         if 2 * threshold as usize <= nodes || threshold as usize > nodes {
             return Err(OpeningError::BadThreshold { threshold, nodes });
         }
@@ -91,8 +93,9 @@ impl Opening {
     }
 }
 
-/// A voter's signed promise about a closed epoch of another cloud: it holds that epoch at this size and root, and
-/// accepts no more of it than the next epoch adopts. It is a `closed` line of the voter's note (PROTOCOL.md section 9).
+/// A cloud's signed promise about an old epoch of another cloud: it holds that epoch's log at this size and root, and
+/// accepts no leaves beyond the point from which the next epoch continues. The promise is a `closed` line in the
+/// promising cloud's note (PROTOCOL.md section 9).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closing {
     pub cloud: CloudId,

@@ -44,7 +44,8 @@ pub fn shown(text: &str) -> String {
 /// The maximum length of an error message in bytes, however much input it quotes.
 pub const MAX_REFUSAL_BYTES: usize = 2_048;
 
-/// Cuts the middle out of a refusal's text if it is longer than [`MAX_REFUSAL_BYTES`]. Its start names the fault, and its end the remedy.
+/// Cuts the middle out of an error message if it is longer than [`MAX_REFUSAL_BYTES`]. Both ends are kept, because the
+/// start names the fault and the end names the remedy.
 pub fn abridge(text: String) -> String {
     const GAP: &str = " [...] ";
     if text.len() <= MAX_REFUSAL_BYTES {
@@ -56,8 +57,8 @@ pub fn abridge(text: String) -> String {
     [&text[..head], GAP, &text[tail..]].concat()
 }
 
-/// Text for one line of a terminal or a log. Control characters and bidirectional controls become escapes such as `\n` and `\u001b`,
-/// which mean the same inside a JSON string. Escaping twice changes nothing more.
+/// Escapes text for one line of a terminal or a log. Control characters and bidirectional controls become escapes such
+/// as `\n` and `\u001b`, which mean the same inside a JSON string. Escaping twice changes nothing more.
 pub fn escape(text: &str) -> Cow<'_, str> {
     escape_except(text, &[])
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::LazyLock;
 
-/// A local storage failure or a broken invariant met while applying. It stops the node: neither is
-/// an answer that replicas could agree on.
+/// A local storage failure or a broken invariant met while a Raft entry is applied. It stops the node, because neither
+/// is a result that replicas could agree on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Broken(pub String);
@@ -21,8 +21,8 @@ impl From<crate::base::codec::CodecError> for Broken {
 
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// The key prefixes of leaves, Merkle hashes and listings. These rows are written in key order, and never change once
-/// they are full.
+/// The storage key prefixes of the logs' leaves, their Merkle hashes, and the tenants' event lists. These rows are
+/// written in key order, and never change once they are full.
 pub const LEDGER: [u8; 3] = *b"lns";
 
 /// The key prefix of event bodies. Each new body's key sorts after all earlier ones.
@@ -37,7 +37,7 @@ pub struct TagHasher(u64);
 pub type TagHashes = BuildHasherDefault<TagHasher>;
 
 /// A hash map whose keys are already hashes. Its iteration order differs between replicas, so no result may depend on
-/// it.
+/// that order.
 #[allow(clippy::disallowed_types, reason = "only for what is found by its tag, and never gone through in order")]
 pub(crate) type ByHash<K, T> = HashMap<K, T, TagHashes>;
 pub(crate) type ByTag<T> = ByHash<Tag, T>;
@@ -72,7 +72,8 @@ impl Hasher for TagHasher {
 /// The number of rows that a range deletion reads per scan.
 const DELETE_ROWS: usize = 256;
 
-/// Read access to ordered records. A row with an empty value is a tombstone: readers treat it as absent.
+/// Read access to the state machine's ordered key-value store. A row with an empty value is a tombstone: readers treat
+/// it as absent.
 pub trait Records {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Broken>;
 
@@ -80,7 +81,7 @@ pub trait Records {
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, Broken>;
 }
 
-/// Write access to the records, as `apply` uses it.
+/// Write access to the state machine's key-value store, used while a Raft entry is applied.
 pub trait RecordsMut: Records {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>);
 
@@ -97,7 +98,7 @@ pub trait RecordsMut: Records {
             let Some((last, _)) = rows.last() else { break };
             from = [last, &[0][..]].concat();
             for (key, value) in rows {
-                // Replicas differ in the tombstones that they still hold, so those do not count.
+                // Replicas differ in the tombstones that they still hold, so tombstones do not count as deleted rows.
                 deleted += usize::from(!value.is_empty());
                 self.delete(key);
             }
@@ -114,7 +115,7 @@ pub trait RecordsMut: Records {
     }
 }
 
-/// Records in memory: the whole store of a simulation, and the base of tests.
+/// A key-value store in memory, used by simulations and tests.
 #[derive(Debug, Default, Clone)]
 pub struct MemoryRecords(pub BTreeMap<Vec<u8>, Vec<u8>>);
 

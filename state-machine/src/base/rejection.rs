@@ -97,8 +97,8 @@ pub enum Rejection {
     Refused { code: Code, detail: String },
 }
 
-/// The error of a command: a rejection, on which all replicas agree, or a local failure that stops this node. `?`
-/// converts both.
+/// The error of a command: a rejection, on which all replicas agree, or a local failure that stops this node. The `?`
+/// operator converts either into this type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]

@@ -15,7 +15,7 @@ const ROOT: u32 = 0;
 impl File {
     /// Whether the file is private enough to hold a secret, for a process with this user and these groups. Other users
     /// must have no access. The group may have read access only if root owns the file, as with Kubernetes secret
-    /// mounts, or if the user owns it and belongs to that group.
+    /// mounts, or if the user owns the file and belongs to that group.
     pub fn is_secret(&self, user: u32, groups: &[u32]) -> bool {
         let (others, group) = (self.mode & 0o007, self.mode >> 3 & 0o007);
         let is_own = self.owner == user && groups.contains(&self.group);

@@ -19,8 +19,8 @@ thread_local! {
 /// The points of small order, in the compressed encoding that signatures use.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().to_bytes()));
 
-/// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A key from the internal encoding
-/// is not, to save time; this is safe because an invalid key verifies no signature.
+/// An Ed25519 public key. A key from a user or the API is checked to be a curve point. A key from storage or another
+/// node's binary message is not checked, to save time; this is safe because an invalid key verifies no signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 
@@ -58,9 +58,9 @@ impl PublicKey {
 
     pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), SignatureError> {
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        // Strict verification rejects an `R` of small order (PROTOCOL.md section 1); without this check, Tercet would
-        // accept signatures that other verifiers reject. `verify_strict` spends a fifth of its time decoding `R` for
-        // this. Comparing bytes is equivalent, because only the canonical encoding of `R` can verify.
+        // Strict verification rejects a signature whose point `R` has small order (PROTOCOL.md section 1); without this
+        // check, Tercet would accept signatures that other verifiers reject. `verify_strict` spends a fifth of its time
+        // decoding `R` for this. Comparing bytes is equivalent, because only the canonical encoding of `R` can verify.
         if SMALL_ORDER.contains(signature.r_bytes()) {
             return Err(SignatureError::BadSignature);
         }
@@ -123,7 +123,8 @@ impl<'de> Deserialize<'de> for Signature {
 pub struct SigningKey(DalekSigningKey);
 
 impl SigningKey {
-    /// Derives a key from a seed. The caller must take it from a cryptographic random source; this crate has none.
+    /// Derives a key from a seed. The caller must take the seed from a cryptographic random source; this crate has
+    /// none.
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(DalekSigningKey::from_bytes(seed))
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// The most signer sets that a cloud may add, over all of its epochs.
 pub const MAX_SIGNER_SETS: u32 = 1_000;
 
-/// The low bits of [`Opening::number`], which hold the number of the epoch.
+/// How many low bits of [`Opening::number`] hold the epoch's number. The higher bits hold a signer set's serial number.
 const EPOCH_BITS: u32 = 8;
 const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
 
@@ -22,9 +22,9 @@ const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
 #[non_exhaustive]
 pub struct SignerSet {
     pub cloud: CloudId,
-    /// The number of the epoch.
+    /// The number of the epoch in which this signer set signs.
     pub epoch: u32,
-    /// 0 for the epoch's opening, then one more for each set.
+    /// The signer set's serial number within its epoch: 0 for the epoch's opening, then one more for each set.
     pub serial: u32,
     /// The nodes' public keys, sorted by node.
     pub keys: Vec<(NodeId, PublicKey)>,
@@ -34,7 +34,8 @@ pub struct SignerSet {
 }
 
 impl SignerSet {
-    /// A set that still needs its root signature. Its threshold is a majority.
+    /// Creates a signer set that the root key has not signed yet. The set requires signatures by a majority of its
+    /// nodes.
     pub fn unsigned(cloud: CloudId, epoch: u32, serial: u32, mut keys: Vec<(NodeId, PublicKey)>) -> Self {
         keys.sort_by(|a, b| a.0.cmp(&b.0));
         let threshold = keys.len() as u32 / 2 + 1;
@@ -46,12 +47,13 @@ impl SignerSet {
         Self { root_signature: root.sign(&self.bytes(fed)), ..self }
     }
 
-    /// The bytes that the root key signs.
+    /// The bytes of the signer set that the root key signs.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         Opening::from(self.clone()).bytes(fed)
     }
 
-    /// Checks the bounds, the keys, the threshold and the root signature.
+    /// Validates the signer set: the ranges of its epoch and serial numbers, its keys, its signing threshold, and the
+    /// root key's signature.
     pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
         Opening::from(self.clone()).check(genesis)
     }
@@ -65,7 +67,8 @@ impl SignerSet {
     }
 }
 
-/// An epoch or a serial that is out of range stays out of range, so that `check` refuses it.
+/// Packs a signer set's epoch and serial numbers into `Opening::number`. A number that is out of range stays out of
+/// range, so that `check` refuses it.
 impl From<SignerSet> for Opening {
     fn from(SignerSet { cloud, epoch, serial, keys, threshold, root_signature }: SignerSet) -> Self {
         let number = (serial.min(MAX_SIGNER_SETS + 1) << EPOCH_BITS) | epoch.min(EPOCH_MASK);
@@ -94,7 +97,7 @@ impl Opening {
         self.number >> EPOCH_BITS
     }
 
-    /// The signer sets of this epoch among `known`, the last one first, and then the opening itself.
+    /// The signer sets of this epoch among `known`, newest first, followed by the epoch's opening itself.
     pub fn with_signer_sets<'a>(&'a self, known: &'a [Self]) -> impl Iterator<Item = &'a Self> {
         let is_set = |set: &&Self| !set.is_epoch() && set.epoch_number() == self.number && set.cloud == self.cloud;
         known.iter().rev().filter(is_set).chain([self])

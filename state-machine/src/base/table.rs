@@ -8,12 +8,12 @@ use crate::base::records::{Broken, Records, RecordsMut, Row};
 use serde::{Serialize, de::DeserializeOwned};
 use std::marker::PhantomData;
 
-/// The first format of every table.
+/// The number of the row format with which every table starts.
 pub(crate) const FIRST: u8 = codec::VERSION;
 
 /// A type of record that a table stores.
 pub(crate) trait Record: Serialize + DeserializeOwned {
-    /// The format that is written: the first byte of each row.
+    /// The number of the row format that is written for this type. It is the first byte of each row.
     const FORMAT: u8 = FIRST;
 
     /// Decodes a row that was written in an earlier format, and converts it to the current type.
@@ -103,7 +103,8 @@ impl<R: Record> Table<R> {
     ) -> Result<Vec<(Vec<u8>, R)>, Broken> {
         let from = after.map_or_else(|| self.key(prefix), |after| [&self.key(after), &[0][..]].concat());
         let mut to = self.key(prefix);
-        // 0xff is a safe upper bound: UTF-8 never contains it, and the numbers in keys never begin with it.
+        // The byte 0xff after the prefix is a safe end for the scan: UTF-8 never contains it, and the numbers in keys
+        // never begin with it.
         to.push(u8::MAX);
         self.rows(records, &from, &to, limit)
     }

@@ -49,7 +49,7 @@ pub fn encoding(head: &[u8]) -> Result<(Encoding, usize), NotText> {
     }
 }
 
-/// Validates UTF-8. `line` is the number of the line at which `bytes` begin, for the error.
+/// Validates UTF-8. `line` is the number of the line at which `bytes` begin, for the error message.
 pub fn utf8(bytes: &[u8], line: usize) -> Result<&str, NotText> {
     std::str::from_utf8(bytes).map_err(|error| {
         let looks_like = "Windows-1252 or another code page";

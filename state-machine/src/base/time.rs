@@ -4,12 +4,13 @@ use serde::{Deserialize, Serialize};
 
 pub const DAY_MS: u64 = 86_400_000;
 
-/// Logged time in milliseconds. It starts at zero with the cluster and advances only with a
-/// leader's monotonic clock, so a wrong wall clock can expire nothing.
+/// Logged time: the clock of the Raft log, in milliseconds. It starts at zero with the cluster and advances only with a
+/// Raft leader's monotonic clock, so a wrong wall clock can expire nothing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Millis(pub u64);
 
-/// Wall-clock time in milliseconds since 1970-01-01T00:00Z. It is displayed, and decides nothing.
+/// Wall-clock time in milliseconds since 1970-01-01T00:00Z. The state machine never reads a wall clock itself: such a
+/// time arrives in a command or an event.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WallMillis(pub u64);
 
@@ -105,7 +106,7 @@ pub(crate) fn days_of(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days since 0000-03-01: years that begin in March have their leap day at the end.
+/// The number of days from 0000-03-01 to this date. Years are counted from March, so that the leap day comes last.
 pub(crate) fn days_before(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + (month * 153 + 2) / 5 + day - 1

@@ -6,7 +6,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use std::cell::Cell;
 
-/// One domain per kind of object, so that bytes of one kind are never valid as another.
+/// The domain separation strings that begin hashed or signed bytes. Each type of message has its own, so that bytes of
+/// one type are never valid as another.
 pub mod domain {
     pub const GENESIS: &str = "tercet/v1/genesis";
     pub const EPOCH: &str = "tercet/v1/epoch";
@@ -56,7 +57,7 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Builds an object's bytes. `lp` is a 4-byte big-endian length and then the bytes.
+/// Builds the bytes of a message that is hashed or signed. `lp` writes a 4-byte big-endian length and then the bytes.
 #[derive(Debug, Clone, Default)]
 pub struct Writer(Vec<u8>);
 
@@ -66,7 +67,7 @@ impl Writer {
             return Self::default();
         }
         let mut buffer = BUFFER.take();
-        // Most objects fit in 256 bytes, which avoids reallocation.
+        // Most messages fit in 256 bytes, which avoids reallocation.
         buffer.reserve(256);
         Self(buffer).lp(domain.as_bytes())
     }
@@ -103,12 +104,12 @@ impl Writer {
         if self.0.capacity() > KEPT_BYTES { self.0 } else { self.read(<[u8]>::to_vec) }
     }
 
-    /// SHA-256 over the bytes.
+    /// The SHA-256 of the bytes written so far.
     pub fn hash(self) -> Hash {
         self.read(sha256)
     }
 
-    /// Passes the bytes to `then`, and keeps the buffer for the next writer.
+    /// Passes the written bytes to `then`, and keeps the buffer for the next writer.
     pub(crate) fn read<T>(mut self, then: impl FnOnce(&[u8]) -> T) -> T {
         let result = then(&self.0);
         if self.0.capacity() <= KEPT_BYTES {
@@ -119,17 +120,18 @@ impl Writer {
     }
 }
 
-/// The reason why bytes could not be decoded as the expected object.
+/// The reason why bytes could not be decoded as the expected type of message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WireError(pub String);
 
-/// Reads what [`Writer`] wrote. Every method fails on a short input; `finish` on a long one.
+/// Reads the fields that a [`Writer`] wrote. Every method fails if the input is too short, and `finish` fails if bytes
+/// are left over.
 #[derive(Debug, Clone)]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Checks the domain that the bytes begin with.
+    /// Starts reading, and checks that the bytes begin with the expected domain separation string.
     pub fn new(bytes: &'a [u8], domain: &str) -> Result<Self, WireError> {
         let mut reader = Self(bytes);
         if mutant!(DomainIgnored) {
@@ -154,7 +156,7 @@ impl<'a> Reader<'a> {
         Ok(self.raw(N)?.try_into().expect("raw returned N bytes"))
     }
 
-    /// A length-prefixed field of at most `max` bytes.
+    /// Reads a length-prefixed field of at most `max` bytes.
     pub fn lp(&mut self, max: usize) -> Result<&'a [u8], WireError> {
         let len = self.u32()? as usize;
         if len > max {
@@ -163,7 +165,7 @@ impl<'a> Reader<'a> {
         self.raw(len)
     }
 
-    /// A length-prefixed field of at most `max` bytes that is UTF-8.
+    /// Reads a length-prefixed UTF-8 field of at most `max` bytes.
     pub fn text(&mut self, max: usize) -> Result<&'a str, WireError> {
         std::str::from_utf8(self.lp(max)?).map_err(|_| WireError("a text field is not UTF-8".into()))
     }

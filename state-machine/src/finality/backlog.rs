@@ -10,10 +10,10 @@ use crate::finality::{evidence, mirrors};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of leaves or events that one command re-evaluates. Each takes about 2 KiB of memory.
+/// The maximum number of leaves or events whose levels one command recomputes. Each takes about 2 KiB of memory.
 pub const PAGE: usize = 8_192;
 
-/// A cursor per tenant: the position in its event list after which the work continues.
+/// A cursor per tenant: the position in the tenant's event list after which a paged scan continues.
 pub(crate) type Places = BTreeMap<TenantId, u64>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,14 +27,14 @@ pub(crate) struct Backlog {
 }
 
 impl Ledger {
-    /// Whether deferred work remains, which the node advances by proposing an empty
+    /// Whether work on events remains that earlier commands deferred. The node advances that work by proposing an empty
     /// [`Ingest`](crate::finality::mirrors::Command::Ingest).
     pub fn has_backlog(&self) -> bool {
         self.memory.backlog != Backlog::default() || self.lists_more_missing()
     }
 }
 
-/// Processes the next page of each part of the backlog.
+/// Does the next page of each kind of deferred work: recomputing events' levels and casting missing votes.
 pub(crate) fn process_page(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let left = std::mem::take(&mut tx.ledger.memory.backlog);
     let mut room = PAGE as u64;

@@ -1,6 +1,6 @@
 //! A cloud's finality state: its own log, its mirrors of the other logs, and all events. Small, frequently used state
-//! is held here; anything that grows is in records. Commands change it through `Tx`, and levels are recomputed once,
-//! after all of a command's changes.
+//! is held in memory; anything that grows is in the key-value store. Commands change the state through `Tx`, and levels
+//! are recomputed once, after all of a command's writes.
 
 use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::{CloudId, EpochId, EventKey, FedId, Hash, Tag, TenantId};
@@ -19,8 +19,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of recent versions of this cloud's note that are kept, so that a follower can still sign a slightly older
-/// one.
+/// The number of recent versions of this cloud's note that are kept, so that a Raft follower can still sign a slightly
+/// older one.
 pub const MAX_NOTES: usize = 4096;
 
 /// The maximum number of decoded event records in the cache, about 1 KiB each. A full cache is cleared entirely.
@@ -37,18 +37,21 @@ pub struct Ledger {
     pub(crate) region: String,
     pub(crate) memory: InMemory,
     pub(crate) tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The ids of the epochs in `memory.openings`, in the same order. Stored records name an epoch by its index here.
+    /// The ids of the epochs in `memory.openings`, in the same order. Stored event records name an epoch by its index
+    /// here.
     pub(crate) epochs: Vec<(CloudId, EpochId)>,
     /// An in-memory copy of the table of signer sets: the node keys that each cloud certified after an epoch's opening.
     pub(crate) signer_sets: Vec<Opening>,
-    /// A cache of the decoded records of events that are not SEALED. Each changes several times within a second.
+    /// A cache of the decoded records of events that are not SEALED. Each such record is updated several times within a
+    /// second.
     pub(crate) recent: ByTag<Box<EventRecord>>,
-    /// This cloud's recent notes, by the Raft index that produced them. Not stored: a later note covers all earlier
-    /// ones.
+    /// This cloud's recent notes, by the Raft index that produced them. They are not written to disk: a later note
+    /// covers all earlier ones.
     notes: VecDeque<(u64, NoteBody)>,
 }
 
-/// The ledger state that each flush writes whole. Its size does not depend on the number of events.
+/// The part of a cloud's event and log state that is kept in memory and written whole on each flush to disk. Its size
+/// does not depend on the number of events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InMemory {
     pub now: Millis,
@@ -63,13 +66,16 @@ pub(crate) struct InMemory {
     pub logs: BTreeMap<(CloudId, EpochId), Log>,
     /// This cloud's closings: its promises to accept no more of other clouds' old epochs.
     pub closings: Vec<Closing>,
-    /// Set while this cloud recovers from lost state. It collects the other clouds' closings of the lost epoch.
+    /// The progress of this cloud's recovery from lost data, if one is under way. It holds the other clouds' closings
+    /// of the lost epoch.
     pub recovery: Option<Recovery>,
     /// The tags of events that a cloud voted on, but whose body this cloud still has to fetch.
     pub missing: BTreeSet<Tag>,
-    /// For each log, the leaf from which to rescan for missing bodies, because `missing` was full.
+    /// For each log, the leaf index from which to search again for events whose bodies this cloud lacks, because the
+    /// list `missing` was full.
     pub unlisted: BTreeMap<(CloudId, EpochId), u64>,
-    /// Work on many events that later commands must finish.
+    /// Work on many events, such as recomputing their levels, that was too large for one command and that later
+    /// commands must finish.
     pub backlog: Backlog,
     /// The convicted clouds. `frozen` holds the epochs in which they equivocated, which are never audited again.
     pub flagged: BTreeSet<CloudId>,
@@ -78,20 +84,21 @@ pub(crate) struct InMemory {
     /// Double votes that cannot be proven until signed notes cover both votes. One tag per cloud and pair of epochs is
     /// enough to convict.
     pub suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
-    /// Events whose level may depend on votes that a forked cloud showed only to other clouds.
+    /// Events whose level may depend on votes that a convicted cloud with a forked log showed only to other clouds.
     pub testimony: BTreeSet<Tag>,
 }
 
-/// The context of one command: the ledger, the records, and the facts and changes so far.
+/// The context of one command: the cloud's event and log state, the key-value store, and the facts and pending writes
+/// that the command has produced so far.
 pub(crate) struct Tx<'a> {
     pub ledger: &'a mut Ledger,
     pub records: &'a mut dyn RecordsMut,
     pub facts: Vec<Fact>,
     /// Events whose level must be recomputed at the end of the command. The list may contain duplicates.
     pub touched: Vec<Tag>,
-    /// Events that this command changed, and has not written yet.
+    /// The event records that this command modified, and has not written to the store yet.
     pub changed: ByTag<Box<EventRecord>>,
-    /// Erased events whose payload this command contained again, so that the Raft log now holds a copy of it.
+    /// Erased events whose payload this command contained again, so that the Raft log now holds a copy of that payload.
     pub erased_copies: Vec<Tag>,
 }
 
@@ -99,7 +106,7 @@ pub(crate) struct Tx<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "kebab-case")]
 pub enum Fact {
-    /// A body was accepted here, from a client or from another cloud.
+    /// This cloud accepted an event's body, from a client or from another cloud.
     EventAccepted {
         tenant: TenantId,
         key: EventKey,
@@ -119,7 +126,7 @@ pub enum Fact {
         level: Level,
         marks: Marks,
     },
-    /// This cloud mirrored more leaves of another cloud's log, or accepted a newer note of it.
+    /// This cloud mirrored more leaves of another cloud's log, or accepted a newer note of that log.
     MirrorAdvanced {
         cloud: CloudId,
         size: u64,
@@ -132,8 +139,8 @@ pub enum Fact {
         cloud: CloudId,
         evidence: Hash,
     },
-    /// This cloud learned of a new epoch, its own or another cloud's. It may have to recover before it votes in its
-    /// own.
+    /// This cloud learned of a new epoch, its own or another cloud's. Before this cloud votes in a new epoch of its
+    /// own, it may have to recover its old logs.
     EpochIntroduced {
         cloud: CloudId,
         epoch: EpochId,
@@ -142,7 +149,7 @@ pub enum Fact {
         cloud: CloudId,
         epoch: EpochId,
     },
-    /// This cloud committed a signer set, or learned one. `epoch` is the epoch's number.
+    /// This cloud switched to a new signer set, or stored one that another cloud sent. `epoch` is the epoch's number.
     SignersChanged {
         cloud: CloudId,
         epoch: u32,
@@ -168,7 +175,7 @@ impl Fact {
 }
 
 impl Ledger {
-    /// Creates an empty ledger.
+    /// Creates the event and log state of a cloud that has no epochs, logs or events yet.
     pub(crate) fn new(genesis: Genesis, me: CloudId, region: String) -> Self {
         let fed = genesis.fed_id();
         let (memory, tenants, notes) = (InMemory::default(), BTreeMap::new(), VecDeque::new());
@@ -176,7 +183,7 @@ impl Ledger {
         Self { genesis, fed, me, region, memory, tenants, epochs, signer_sets: Vec::new(), recent, notes }
     }
 
-    /// Installs the in-memory state that was loaded from the records.
+    /// Installs the in-memory state that was loaded from the key-value store.
     pub(crate) fn restore(&mut self, memory: InMemory) {
         self.memory = memory;
         let name = |opening: &Opening| (opening.cloud.clone(), opening.id(&self.fed));
@@ -197,8 +204,8 @@ impl Ledger {
         }
     }
 
-    /// A cheap fingerprint of this cloud's note (checkpoint), which changes when a new note must be signed. Sizes
-    /// suffice, since logs and audits only grow.
+    /// A cheap fingerprint of this cloud's note (checkpoint), which changes when a new note must be signed. The
+    /// fingerprint needs only sizes, since logs and audits only grow.
     pub(crate) fn note_signature(&self) -> (u64, u64, usize) {
         let own = self.own_log().map_or(0, Log::size);
         let audits = self.memory.logs.values().filter_map(|log| log.audits.get(&self.me)).map(|(size, _)| size).sum();
@@ -213,7 +220,7 @@ impl Ledger {
         self.notes.push_back((index, body));
     }
 
-    /// Caches a record that equals its stored form, unless it is SEALED.
+    /// Caches an event's record, which must equal its stored form. The records of SEALED events are not cached.
     fn remember(&mut self, record: Box<EventRecord>) {
         if self.recent.len() >= MAX_RECENT {
             self.recent.clear();
@@ -253,7 +260,7 @@ impl Ledger {
         self.own_log().map_or(0, Log::size)
     }
 
-    /// Whether this cloud may vote: its epoch is open and it is not recovering.
+    /// Whether this cloud may vote: its epoch is open and it is not recovering from lost data.
     pub fn may_vote(&self) -> bool {
         self.memory.recovery.is_none() && self.own_log().is_some_and(|log| log.size() > 0)
     }
@@ -296,7 +303,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Recomputes the level of every event that this command touched, and emits a fact for each change.
+    /// Recomputes the level of every event that this command touched, and emits a fact for each event whose level or
+    /// marks changed.
     pub fn settle(&mut self) -> Result<(), Broken> {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
@@ -341,7 +349,7 @@ impl<'a> Tx<'a> {
 
     /// Saves an event's record after its level was recomputed. A user tenant's record is written at once, while it is
     /// in the CPU cache. A reserved tenant's record waits for the end of the command: until then the register reads
-    /// some of them as the previous command left them, and replaying old entries must give the same links.
+    /// some such records as the previous command left them, and replaying old Raft entries must give the same links.
     fn put_settled(&mut self, record: Box<EventRecord>) {
         match &record.key {
             Some((tenant, _)) if !tenant.is_reserved() => self.write(record),
@@ -349,8 +357,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Computes an event's level. During a recovery this cloud's own old votes raise no level, because they may still
-    /// turn out void (PROTOCOL.md section 7). The events are re-evaluated once the new epoch is open.
+    /// Computes an event's level. While this cloud recovers from lost data, its own old votes raise no level, because
+    /// they may still turn out void (PROTOCOL.md section 7). The events are re-evaluated once the new epoch is open.
     fn judge(&self, record: &EventRecord, flagged: CloudSet) -> events::Judgement {
         let genesis = &self.ledger.genesis;
         let mut votes = self.vote_facts(record);
@@ -370,8 +378,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Records, in each vote from a forked branch, which clouds audited that branch: `Log::claims` keeps only their
-    /// latest heads. Returns whether anything was added.
+    /// Records, in each vote from a forked branch, which clouds audited that branch: `Log::claims` keeps only each
+    /// cloud's latest audit. Returns whether anything was added.
     fn record_branch_audits(&self, record: &mut EventRecord) -> bool {
         let mut news = false;
         for vote in &mut record.votes {
@@ -384,8 +392,9 @@ impl<'a> Tx<'a> {
         news
     }
 
-    /// Marks an event for asking other clouds how a forked cloud voted on it. That matters if an honest cloud audited a
-    /// branch whose vote is unknown here, and the event is not SEALED or the honest clouds' votes differ.
+    /// Lists an event for which this cloud must ask the others how a convicted cloud with a forked log voted. That
+    /// matters if an honest cloud audited a branch whose vote is unknown here, and the event is not SEALED or the
+    /// honest clouds' votes differ.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
         let memory = &mut self.ledger.memory;
         if memory.frozen.is_empty() {
@@ -408,7 +417,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Converts an event's votes to the input of the finality rule, each with the clouds known to have audited it.
+    /// Converts an event's votes to the input for computing its level, each vote with the clouds known to have audited
+    /// it.
     fn vote_facts(&self, record: &EventRecord) -> PerVote<events::VoteFact> {
         record.votes.iter().filter_map(|vote| self.ledger.vote_fact(vote)).collect()
     }
@@ -420,8 +430,8 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Takes an event's record without a copy, and says whether this command changed it. The caller must return it with
-    /// `give_back` or `put_record`.
+    /// Takes an event's record without a copy, and says whether this command modified the record. The caller must
+    /// return the record with `give_back` or `put_record`.
     pub fn take_record(&mut self, tag: &Tag) -> Result<Option<(Box<EventRecord>, bool)>, Broken> {
         if let Some(record) = self.changed.remove(tag) {
             return Ok(Some((record, true)));
@@ -442,7 +452,8 @@ impl<'a> Tx<'a> {
         self.changed.insert(record.tag, record);
     }
 
-    /// Writes the changed event records. Runs at the end of a command, and before lists of events are read.
+    /// Writes the event records that this command modified to the store. Runs at the end of a command, and before lists
+    /// of events are read.
     pub fn write_changed(&mut self) {
         std::mem::take(&mut self.changed).into_values().for_each(|record| self.write(record));
     }

@@ -7,7 +7,8 @@ use crate::base::transparency::{Audit, Frontier, Leaf, Nodes, SignedNote, leaf_h
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of notes (signed checkpoints) kept per epoch that do not match the mirror of its log.
+/// The maximum number of notes (signed checkpoints) kept per epoch that do not match this cloud's mirror of the epoch's
+/// log.
 pub(crate) const MAX_STRAYS: usize = 4;
 
 /// The state of one cloud's log in one epoch: either this cloud's own log, or its mirror of another cloud's.
@@ -20,13 +21,13 @@ pub(crate) struct Log {
     /// For each auditing cloud, the (size, root) up to which it audited this log. Each root matches the leaves stored
     /// here.
     pub audits: BTreeMap<CloudId, (u64, Hash)>,
-    /// Audits that other clouds reported, but that are ahead of the leaves stored here or contradict them.
+    /// Audits of this log that other clouds reported, but that are ahead of the leaves stored here or contradict them.
     pub claims: BTreeMap<CloudId, (u64, Hash)>,
-    /// Notes that this log's cloud signed, but that do not match this mirror or arrived after the epoch was frozen. The
-    /// audits in them count once that cloud is convicted.
+    /// Notes that this log's cloud signed, but that do not match this mirror or arrived after a conviction ended the
+    /// auditing of this epoch. The audits in them count once that cloud is convicted.
     pub strays: Vec<SignedNote>,
-    /// Whether a later epoch has replaced this one. A closed log accepts no leaves beyond the head that the later epoch
-    /// continues from.
+    /// Whether a later epoch has replaced this log's epoch. A closed log accepts no leaves beyond the point that the
+    /// later epoch continues from.
     pub closed: bool,
 }
 
@@ -41,9 +42,10 @@ impl Log {
         Ok(size <= self.size() && nodes.root(&self.frontier, size)? == root)
     }
 
-    /// Adds a note to `strays`, unless a kept note already covers as much of every log, and drops the kept notes that
-    /// the new one covers. Notes of different branches of a fork must not replace each other, so `alike` marks the
-    /// comparable ones: those that match the mirror if and only if the new note does.
+    /// Adds a note to `strays` (the notes that do not match the mirror), unless a kept note already covers as much of
+    /// every log, and drops the kept notes that the new one covers. Notes of different branches of a fork must not
+    /// replace each other, so `alike` marks the comparable ones: those that match the mirror if and only if the new
+    /// note does.
     pub fn keep_stray(&mut self, note: &SignedNote, alike: &[bool]) {
         let says_all_of = |more: &SignedNote, less: &SignedNote| {
             let audits = less.body.audits.iter().all(|audit| {
@@ -74,7 +76,8 @@ impl Log {
 const TILE_HEIGHT: u8 = 4;
 const TILE: u64 = 1 << TILE_HEIGHT;
 
-/// Appends to the tile `key` at position `at`. A tile's first item is a plain put, which saves a lookup in the store.
+/// Appends the item at position `at` to the tile (a row of up to 16 items) stored under `key`. A tile's first item is a
+/// plain put, which saves a lookup in the store.
 fn extend(records: &mut dyn RecordsMut, key: Vec<u8>, at: u64, more: &[u8]) -> Result<(), Broken> {
     if at.is_multiple_of(TILE) {
         records.put(key, more.to_vec());
@@ -93,8 +96,8 @@ pub(crate) struct StoredNodes<'a> {
 impl Nodes for StoredNodes<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken> {
         let missing = || Broken(format!("log {}/{} lacks node {index} of level {level}", self.cloud, self.epoch));
-        // Only every fourth level is stored. A node is computed from 1, 2, 4 or 8 adjacent hashes of the nearest stored
-        // level.
+        // Only every fourth level of the Merkle tree is stored. A tree node is computed from 1, 2, 4 or 8 adjacent
+        // hashes of the nearest stored level.
         let above = level % TILE_HEIGHT;
         let (base, first, count) = (level - above, index << above, 1 << above);
         let (tile, from) = (first / TILE, (first % TILE) as usize);
@@ -146,7 +149,7 @@ impl StoredNodes<'_> {
         Ok(self.records.get(&keys::leaves(self.cloud, self.epoch, tile))?.unwrap_or_default())
     }
 
-    /// Splits a tile into its leaves, each of which is stored after a 4-byte length.
+    /// Splits a tile (a row of up to 16 leaves) into its leaves, each of which is stored after a 4-byte length.
     fn split<'r>(tile: u64, mut row: &'r [u8]) -> impl Iterator<Item = Result<&'r [u8], Broken>> + use<'r> {
         std::iter::from_fn(move || {
             if row.is_empty() {
@@ -196,7 +199,7 @@ impl Run {
         &self.frontier
     }
 
-    /// Writes the leaves and their Merkle nodes tile by tile, and returns the log's new frontier.
+    /// Writes the leaves and their Merkle nodes in rows of up to 16, and returns the log's new frontier.
     pub fn store(self, records: &mut dyn RecordsMut, cloud: &CloudId, epoch: &EpochId) -> Result<Frontier, Broken> {
         for (level, at, hash) in self.nodes {
             extend(records, keys::hashes(cloud, epoch, level, at / TILE), at, &hash.0)?;
@@ -233,8 +236,8 @@ pub(crate) fn append(
 /// The size of one entry in a tenant's event list: the event's position (8 bytes) and its tag (32 bytes).
 const LISTED_BYTES: usize = 40;
 
-/// Appends an event to its tenant's event list. Positions are shared by all tenants, so a tile holds only this tenant's
-/// events among 16 consecutive positions.
+/// Appends an event to its tenant's event list. Positions are shared by all tenants, so a row of the list holds only
+/// this tenant's events among 16 consecutive positions.
 pub(crate) fn list(records: &mut dyn RecordsMut, tenant: &TenantId, seq: u64, tag: &Tag) -> Result<(), Broken> {
     let mut listed = [0; LISTED_BYTES];
     listed[..8].copy_from_slice(&seq.to_be_bytes());
@@ -251,8 +254,8 @@ pub(crate) fn listed(
 ) -> Result<Vec<(u64, Tag)>, Broken> {
     let (mut found, mut next) = (Vec::new(), keys::listed(tenant, from));
     while found.len() < limit {
-        // Scan enough tiles for the remaining events if all are full, plus one for a partial first tile. Sparse tiles
-        // take more rounds.
+        // Scan enough rows of the event list for the remaining events if all rows are full, plus one for a partial
+        // first row. Sparse rows take more iterations.
         let wanted = (limit - found.len()).div_ceil(TILE as usize) + 1;
         let tiles = records.scan(&next, &keys::listed(tenant, u64::MAX), wanted)?;
         let at_end = tiles.len() < wanted;
@@ -291,14 +294,14 @@ pub(crate) mod keys {
         key
     }
 
-    /// The key of one tile of a log's leaves. In the row, each leaf follows its 4-byte length.
+    /// The key of one tile (a row of up to 16) of a log's leaves. In the row, each leaf follows its 4-byte length.
     pub fn leaves(cloud: &CloudId, epoch: &EpochId, tile: u64) -> Vec<u8> {
         let mut key = log(b'l', cloud, epoch);
         key.extend_from_slice(&tile.to_be_bytes());
         key
     }
 
-    /// The key of one tile of hashes at one level of a log's Merkle tree.
+    /// The key of one tile (a row of up to 16 hashes) at one level of a log's Merkle tree.
     pub fn hashes(cloud: &CloudId, epoch: &EpochId, level: u8, tile: u64) -> Vec<u8> {
         let mut key = log(b'n', cloud, epoch);
         key.push(level);
@@ -323,7 +326,7 @@ pub(crate) mod keys {
         key
     }
 
-    /// The key of the tile of a tenant's event list that covers position `seq`. See [`list`].
+    /// The key of the row of a tenant's event list that covers position `seq`. See [`list`].
     pub fn listed(tenant: &TenantId, seq: u64) -> Vec<u8> {
         let name = tenant.as_bytes();
         [b"s".as_slice(), &[name.len() as u8], name, &(seq / TILE).to_be_bytes()].concat()

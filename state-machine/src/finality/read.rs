@@ -1,4 +1,4 @@
-//! Read-only queries on the state, for the API and for building certificates.
+//! Read-only queries on a cloud's events and logs, for the API and for building certificates.
 
 use crate::base::content::Content;
 use crate::base::genesis::{CloudSet, Genesis};
@@ -13,8 +13,8 @@ use crate::finality::evidence::{EVIDENCE, Evidence};
 use crate::finality::ledger::Ledger;
 use crate::finality::logs::{self, keys};
 
-/// Returns the position up to which all of a tenant's events after position `after` are SEALED. Scans at most `limit`
-/// events. A stale view of the records is safe here, because SEALED is permanent.
+/// Returns the position in the event list up to which all of a tenant's events after position `after` are SEALED. Scans
+/// at most `limit` events. A stale view of the store is safe here, because SEALED is permanent.
 pub fn sealed_upto(records: &dyn Records, tenant: &TenantId, after: u64, limit: usize) -> Result<u64, Broken> {
     let mut upto = after;
     for (seq, tag) in logs::listed(records, tenant, after.saturating_add(1), limit)? {
@@ -140,7 +140,7 @@ impl Ledger {
         Counts { events: events.saturating_sub(own), pending: pending.saturating_sub(own), ..self.memory.counts }
     }
 
-    /// The position of the latest event in this cloud's list.
+    /// The position of the latest event in this cloud's list of events, which is in order of arrival.
     pub fn last_seq(&self) -> u64 {
         self.memory.next_seq
     }
@@ -195,7 +195,7 @@ impl Ledger {
     }
 
     /// Looks up an event's level by its tag. If `content` is given, returns the level of that content, which is
-    /// QUARANTINED if the clouds settled on a different one.
+    /// QUARANTINED if a different content became FINAL or SEALED.
     pub fn level_of(&self, records: &dyn Records, tag: &Tag, content: Option<&Hash>) -> Result<Option<Level>, Broken> {
         let Some(record) = self.seen(records, tag)? else { return Ok(None) };
         let Some((tenant, _)) = &record.key else { return Ok(None) };
@@ -260,7 +260,8 @@ impl Ledger {
         self.genesis.set(audits.filter(|(_, (size, _))| *size > vote.index).map(|(by, _)| by))
     }
 
-    /// Converts a vote to the input of the finality rule. Returns `None` if its cloud is not in the genesis.
+    /// Converts a vote to the input for computing an event's level. Returns `None` if the voting cloud is not in the
+    /// genesis.
     pub(crate) fn vote_fact(&self, vote: &RecordedVote) -> Option<VoteFact> {
         let cloud = self.genesis.position(&vote.cloud)?;
         Some(VoteFact { cloud, verdict: vote.verdict(), content: vote.vote.content, audited_by: self.audited_by(vote) })

@@ -4,34 +4,37 @@ use crate::base::ids::{EpochId, Hash, Tag};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use serde::{Deserialize, Serialize};
 
-/// A leaf: the opening of an epoch (leaf 0, and only there), a vote, or the notice of a held content.
+/// One entry of a cloud's log: the opening of an epoch (always and only the first leaf), a vote, or a notice that the
+/// cloud holds an event without having voted on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaf {
     Open(Open),
     Vote(Vote),
-    /// The cloud accepted a content for this tag, and awaits manual confirmation. This is not a vote, but it tells the
-    /// other clouds to fetch the event's body.
+    /// The cloud accepted a content of the event with this tag, and awaits manual confirmation. This is not a vote, but
+    /// it tells the other clouds to fetch the event's body.
     Held {
         config: u32,
         tag: Tag,
     },
 }
 
-/// Leaf 0 of every epoch. It names the cloud's keys and configuration, and the point at which its previous log ended.
+/// The first leaf of every epoch's log. It names the cloud's keys and configuration, and the point at which its
+/// previous log ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// Hash over the epoch's opening: keys, threshold, number.
+    /// The hash of the epoch's opening, which covers its node keys, signing threshold and number.
     pub opening: Hash,
-    /// Number of the federation's configuration, 0 for the genesis.
+    /// The number of the cluster's configuration of voting clouds. The genesis, number 0, is the only one.
     pub config: u32,
     /// Hash of the genesis (weights, quorum, root keys).
     pub config_hash: Hash,
-    /// The head at which the cloud's previous log was closed. It is absent only in epoch 0.
+    /// The size and root at which the cloud's previous log was closed. It is absent only in epoch 0.
     pub predecessor: Option<Predecessor>,
 }
 
-/// The closed head from which an epoch continues (PROTOCOL.md section 7). It belongs to the latest earlier epoch of
-/// which any voter holds leaves, or else to the previous epoch. Leaves beyond it are void.
+/// The size and root of a closed log from which a new epoch continues (PROTOCOL.md section 7). The log is that of the
+/// latest earlier epoch of which any cloud holds leaves, or else of the previous epoch. Leaves beyond this size are
+/// void.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub epoch: EpochId,
@@ -39,7 +42,7 @@ pub struct Predecessor {
     pub root: Hash,
 }
 
-/// A cloud's vote on an event. A cloud votes once per tag, across all its epochs (PROTOCOL.md section 7).
+/// A cloud's vote on an event. A cloud votes once per event, across all its epochs (PROTOCOL.md section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     pub config: u32,
@@ -47,7 +50,7 @@ pub struct Vote {
     pub verdict: Verdict,
     /// The salted hash of the content that the vote is about.
     pub content: Hash,
-    /// The salted hash of the envelope that this cloud saw first.
+    /// The salted hash of the envelope that the voting cloud first saw for the event.
     pub envelope: Hash,
 }
 
@@ -55,7 +58,7 @@ pub struct Vote {
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     Confirm,
-    /// An operator of this cloud refused the content.
+    /// An operator of the voting cloud rejected the event's content.
     RejectOperator,
 }
 
@@ -67,7 +70,7 @@ const CONFIRM: u8 = 1;
 const REJECT_OPERATOR: u8 = 2;
 
 impl Leaf {
-    /// The tag that the leaf is about.
+    /// The tag of the event that the leaf is about, or `None` for the leaf that opens an epoch.
     pub fn tag(&self) -> Option<Tag> {
         match self {
             Self::Open(_) => None,
@@ -92,7 +95,7 @@ impl Leaf {
         }
     }
 
-    /// Accepts exactly what `bytes` writes.
+    /// Decodes a leaf. It accepts only the exact encoding that `bytes` writes.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes, domain::LEAF)?;
         let leaf = match reader.u8()? {

@@ -4,22 +4,22 @@ use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use serde::{Deserialize, Serialize};
 
-/// The complete subtrees of a log, as stored: `(level, index)` covers leaves
-/// `index << level .. (index + 1) << level`; level 0 is a leaf hash.
+/// Access to the stored hashes of a log's complete Merkle subtrees: `(level, index)` covers leaves `index << level ..
+/// (index + 1) << level`; level 0 is a leaf hash.
 pub trait Nodes {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken>;
 }
 
-/// The state needed to append to a log and to compute its root: one hash per set bit of the size.
+/// The state needed to append to a log and to compute its root: one hash per set bit of the number of leaves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontier {
     size: u64,
-    /// Roots of the complete subtrees, largest first.
+    /// The root hashes of the log's complete Merkle subtrees, largest first.
     peaks: Vec<Hash>,
 }
 
 impl Frontier {
-    /// The frontier of the first `size` leaves of a stored log.
+    /// Loads the frontier (the roots of the complete Merkle subtrees) of the first `size` leaves of a stored log.
     pub(crate) fn at(nodes: &dyn Nodes, size: u64) -> Result<Self, Broken> {
         let levels = (0..64_u8).rev().filter(|level| (size >> level) & 1 == 1);
         Ok(Self { size, peaks: levels.map(|level| nodes.node(level, (size >> level) - 1)).collect::<Result<_, _>>()? })
@@ -70,12 +70,12 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     crate::base::wire::sha256(&bytes)
 }
 
-/// The root of a log without leaves: the hash of nothing.
+/// The root of a log without leaves: the SHA-256 of the empty string.
 pub fn empty_root() -> Hash {
     crate::base::wire::sha256(&[])
 }
 
-/// The root of the first `size` leaves.
+/// The Merkle root of a log's first `size` leaves.
 pub fn root_at(nodes: &dyn Nodes, size: u64) -> Result<Hash, Broken> {
     if size == 0 { Ok(empty_root()) } else { range_root(nodes, 0, size) }
 }
@@ -97,25 +97,27 @@ pub fn inclusion_proof(nodes: &dyn Nodes, index: u64, size: u64) -> Result<Vec<H
             from = middle;
         }
     }
-    // The siblings were met from the root down; a proof names them from the leaf up.
+    // The loop collected the sibling hashes from the root down, but an inclusion proof lists them from the leaf up.
     path.reverse();
     Ok(path)
 }
 
-/// The root that a proof leads to, `None` if the proof has not exactly the right length.
+/// Computes the Merkle root from a leaf's inclusion proof. Returns `None` if the proof has the wrong length.
 pub fn root_from_inclusion(leaf: Hash, index: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
     climb(leaf, index, size, proof, |_, left, right| node_hash(left, right))
 }
 
-/// Follows the inclusion proofs of neighbouring leaves. They share most of their inner nodes, which are hashed only once.
+/// A cache for verifying the inclusion proofs of neighbouring leaves. Those proofs share most of their inner nodes,
+/// which are hashed only once.
 #[derive(Debug, Default)]
 pub struct Paths {
-    /// For each step of a proof, the children that were hashed last, and their parent.
+    /// For each step of an inclusion proof, the two child hashes that were combined most recently, and their parent's
+    /// hash.
     steps: Vec<([Hash; 2], Hash)>,
 }
 
 impl Paths {
-    /// Returns exactly what [`root_from_inclusion`] does.
+    /// Computes the same root as [`root_from_inclusion`], reusing the hashes cached from earlier proofs.
     pub fn root(&mut self, leaf: Hash, index: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
         climb(leaf, index, size, proof, |step, left, right| {
             let children = [*left, *right];
@@ -180,7 +182,8 @@ pub fn consistency_proof(nodes: &dyn Nodes, old: u64, new: u64) -> Result<Vec<Ha
             from = middle;
         }
     }
-    // A prefix that is itself one complete subtree is the old root, which the verifier knows.
+    // If the old tree is itself one complete subtree, its hash is the old root. The verifier knows that, so the proof
+    // omits it.
     if from > 0 {
         path.push(range_root(nodes, from, to)?);
     }
@@ -228,21 +231,21 @@ pub fn verify_consistency(old: u64, new: u64, old_root: &Hash, new_root: &Hash, 
     last == 0 && old_side == *old_root && new_side == *new_root
 }
 
-/// The right edge of an incomplete tree has no siblings on some levels: there a subtree is lifted
-/// unchanged until it becomes a right child.
+/// Skips the levels on which a node at the right edge of an incomplete Merkle tree has no sibling. Its hash moves up
+/// unchanged until the node is a right child.
 fn skip_missing_siblings(node: &mut u64, last: &mut u64) {
     let levels = if *node == 0 { 0 } else { node.trailing_zeros() };
     *node >>= levels;
     *last >>= levels;
 }
 
-/// The largest power of two below `leaves`, which is at least 2: where RFC 6962 splits a tree.
+/// The size of the left subtree in RFC 6962: the largest power of two below `leaves`. `leaves` must be at least 2.
 fn split(leaves: u64) -> u64 {
     1 << (leaves - 1).ilog2()
 }
 
-/// The root of leaves `from..to`, a subtree of the RFC 6962 recursion: it begins at a multiple of
-/// every power of two up to its own width.
+/// The Merkle root of the leaves `from..to`. The range must be a subtree of the RFC 6962 tree, so `from` is a multiple
+/// of every power of two up to the range's width.
 fn range_root(nodes: &dyn Nodes, from: u64, to: u64) -> Result<Hash, Broken> {
     let leaves = to - from;
     if leaves.is_power_of_two() {

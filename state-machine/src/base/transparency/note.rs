@@ -10,16 +10,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest note text that is parsed, in bytes: hundreds of closings fit.
+/// The longest note text that is parsed, in bytes. It leaves room for hundreds of closings.
 pub const MAX_NOTE_BYTES: usize = 64 << 10;
 
-/// The C2SP signature type of Ed25519.
+/// The byte that identifies Ed25519 signatures in the C2SP signed-note format.
 const ED25519: u8 = 1;
 
-/// The prefix of a signature line: an em dash and a space.
+/// The prefix of a signature line in a note: an em dash and a space.
 const SIGNATURE_PREFIX: &str = "\u{2014} ";
 
-/// Names a log: `fed_id/cloud/epoch`, the first line of its checkpoints.
+/// The name of a log, `fed_id/cloud/epoch`, which is the first line of the log's notes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
     pub fed: FedId,
@@ -56,7 +56,8 @@ pub struct NoteBody {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSignature {
     pub node: NodeId,
-    /// The C2SP key id, which standard tools choose the key by. It is checked like the signature.
+    /// The C2SP key id, by which standard signed-note tools select the key. Verification fails if the id does not match
+    /// the node's key.
     pub key_id: [u8; 4],
     pub signature: Signature,
 }
@@ -87,12 +88,12 @@ pub enum NoteError {
 }
 
 impl Origin {
-    /// The origin of the log that this opening starts.
+    /// The name of the log that this opening starts.
     pub fn of(fed: &FedId, opening: &Opening) -> Self {
         Self { fed: *fed, cloud: opening.cloud.clone(), epoch: opening.id(fed) }
     }
 
-    /// The C2SP key name of one of the log's nodes.
+    /// The name of a node's key in the signature lines of this log's notes, as C2SP defines it.
     pub fn key_name(&self, node: &NodeId) -> String {
         format!("{self}/{node}")
     }
@@ -105,8 +106,8 @@ impl Origin {
         format!("{name}+{}+{}", hex::encode(key_id(&name, key)), BASE64.encode(typed))
     }
 
-    /// Checks that `keys` belong to this log's federation, cloud and epoch. A signer set names its epoch only by
-    /// number, so for a set the caller must have matched the epoch.
+    /// Checks that `keys` (an opening or a signer set) belong to this log's federation, cloud and epoch. A signer set
+    /// names its epoch only by number, so for a set the caller must have matched the epoch.
     fn check(&self, fed: &FedId, keys: &Opening) -> Result<(), NoteError> {
         let epoch = if keys.is_epoch() { keys.id(fed) } else { self.epoch };
         let expected = Self { fed: *fed, cloud: keys.cloud.clone(), epoch };
@@ -132,7 +133,7 @@ impl Origin {
 }
 
 impl NoteBody {
-    /// The signed text: a C2SP tlog-checkpoint with extension lines, ending in a newline.
+    /// The text of the note that nodes sign: a C2SP tlog-checkpoint with extension lines, ending in a newline.
     pub fn text(&self) -> String {
         let fed = &self.origin.fed;
         let mut out = format!("{}\n{}\n{}\n", self.origin, self.size, BASE64.encode(self.root.0));
@@ -162,8 +163,8 @@ impl NoteBody {
             && self.closings.starts_with(&before.closings)
     }
 
-    /// Whether the two notes contradict each other: they have the same origin, and neither extends the other. No honest
-    /// cloud signs both (PROTOCOL.md section 12).
+    /// Whether the two notes contradict each other: they belong to the same log, and neither extends the other. No
+    /// honest cloud signs both (PROTOCOL.md section 12).
     pub fn diverges_from(&self, other: &Self) -> bool {
         self.origin == other.origin && !self.grew_from(other) && !other.grew_from(self)
     }
@@ -173,13 +174,14 @@ impl NoteBody {
         NodeSignature { node: node.clone(), key_id, signature: key.sign(self.text().as_bytes()) }
     }
 
-    /// Verifies one node's signature; the leader does so before it counts one.
+    /// Verifies one node's signature on this note. The Raft leader does so before it counts a signature towards the
+    /// threshold.
     pub fn verify_one(&self, signature: &NodeSignature, opening: &Opening) -> Result<(), NoteError> {
         self.check_form()?;
         self.check_signature(&self.text(), signature, opening)
     }
 
-    /// Reads the signed text. What it accepts, `text` writes back byte for byte.
+    /// Parses a note's text without its signatures. It accepts only the exact form that `text` writes.
     pub fn parse(text: &str) -> Result<Self, NoteError> {
         if text.len() > MAX_NOTE_BYTES {
             return Err(NoteError::Malformed(format!("{} bytes, at most {MAX_NOTE_BYTES} are allowed", text.len())));
@@ -221,7 +223,8 @@ impl NoteBody {
     }
 
     /// Checks the form that PROTOCOL.md section 9 requires: audits are sorted, no log is audited twice or closed twice,
-    /// and no line names the note's own cloud. Otherwise one note could state two heads for the same log.
+    /// and no line names the note's own cloud. Otherwise one note could state two different sizes or roots for the same
+    /// log.
     fn check_form(&self) -> Result<(), NoteError> {
         let audits: Vec<_> = self.audits.iter().map(|audit| (&audit.cloud, &audit.epoch)).collect();
         let mut closings: Vec<_> = self.closings.iter().map(|closing| (&closing.cloud, &closing.epoch)).collect();
@@ -250,7 +253,7 @@ impl NoteBody {
 }
 
 impl SignedNote {
-    /// The whole C2SP signed note: text, empty line, signature lines.
+    /// Encodes the note in the C2SP signed-note format: text, empty line, signature lines.
     pub fn text(&self) -> String {
         let mut out = self.body.text();
         out.push('\n');
@@ -263,7 +266,7 @@ impl SignedNote {
         out
     }
 
-    /// Parses strictly: what it accepts, `text` writes back byte for byte.
+    /// Parses a note with its signatures. It accepts only the exact form that `text` writes.
     pub fn parse(text: &str) -> Result<Self, NoteError> {
         if text.len() > MAX_NOTE_BYTES {
             return Err(NoteError::Malformed(format!("{} bytes, at most {MAX_NOTE_BYTES} are allowed", text.len())));
@@ -282,9 +285,9 @@ impl SignedNote {
         Ok(note)
     }
 
-    /// Verifies the note's origin, and that it has exactly `threshold` valid signatures by distinct nodes of one signer
-    /// set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for it. `opening` is the
-    /// note's epoch or a later signer set of that epoch, and must already be trusted.
+    /// Verifies that the note names the expected log, and has exactly `threshold` valid signatures by distinct nodes of
+    /// one signer set (PROTOCOL.md section 9). With fewer, a minority of a cloud's nodes could speak for the cloud.
+    /// `opening` is the note's epoch or a later signer set of that epoch, and must already be trusted.
     pub fn verify(&self, fed: &FedId, opening: &Opening) -> Result<(), NoteError> {
         self.body.origin.check(fed, opening)?;
         self.body.check_form()?;
@@ -335,7 +338,7 @@ impl SignedNote {
     }
 }
 
-/// The C2SP key id of an Ed25519 key under a name.
+/// Computes the 4-byte id by which a C2SP signed note refers to an Ed25519 key with this name.
 fn key_id(name: &str, key: &PublicKey) -> [u8; 4] {
     let mut bytes = name.as_bytes().to_vec();
     bytes.extend_from_slice(&[b'\n', ED25519]);

@@ -9,7 +9,8 @@ use crate::base::transparency::SignedNote;
 use crate::finality::events::Level;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The parts of an event that a certificate discloses: its body, and the salts that tie it to the leaves.
+/// The parts of an event that a certificate discloses: its body, and the salts that tie the body to the salted hashes
+/// in the clouds' votes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disclosed {
     pub content: Content,
@@ -36,7 +37,7 @@ impl Certificate {
     /// Builds the smallest certificate of the highest level that the notes and votes prove, or `None` if they prove
     /// neither FINAL nor SEALED. The caller must have verified the notes' signatures. Of a cloud's notes, the first
     /// that covers the votes and agrees with the other notes is used. `votes` must confirm this content, and carry
-    /// every available proof for the heads that the notes name.
+    /// every available proof for the log sizes and roots that the notes name.
     pub fn build(genesis: &Genesis, disclosed: &Disclosed, notes: &[SignedNote], votes: &[ProvenVote]) -> Option<Self> {
         for level in [Level::Sealed, Level::Final] {
             for chosen in subsets(votes) {
@@ -69,7 +70,7 @@ fn assemble(level: Level, disclosed: &Disclosed, notes: &[SignedNote], votes: &[
 }
 
 /// Picks one note per cloud by backtracking, such that no two name different roots for the same size of a vote's log.
-/// Returns whether it succeeded.
+/// Returns whether such a choice exists.
 fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &mut Vec<&'n SignedNote>) -> bool {
     let Some((notes, others)) = by_cloud.split_first() else { return true };
     for note in notes {
@@ -84,8 +85,8 @@ fn choose<'n>(by_cloud: &[Vec<&'n SignedNote>], votes: &[&ProvenVote], chosen: &
     false
 }
 
-/// Whether two notes can be in one certificate. A vote has one proof per size, so they must not name different roots at
-/// one size.
+/// Whether two notes can be in one certificate. A vote has one inclusion proof per log size, so the notes must not name
+/// different roots for the same size of the vote's log.
 fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     match (head_in(one, vote), head_in(other, vote)) {
         (Some((size, root)), Some((same, theirs))) => size != same || root == theirs,
@@ -93,7 +94,7 @@ fn agree(one: &SignedNote, other: &SignedNote, vote: &ProvenVote) -> bool {
     }
 }
 
-/// Copies a vote, keeping only the inclusion proofs for the log heads that these notes name.
+/// Copies a vote, keeping only the inclusion proofs for the log sizes and roots that these notes name.
 fn trim(vote: &ProvenVote, notes: &[SignedNote]) -> ProvenVote {
     let heads: BTreeSet<(u64, Hash)> = notes.iter().filter_map(|note| head_in(note, vote)).collect();
     let proofs = heads.into_iter().filter_map(|head| vote.proof_under(head)).cloned().collect();

@@ -66,7 +66,7 @@ impl Certificate {
     }
 }
 
-/// Writes a content's fields in the order in which the content hash covers them.
+/// Writes the fields of an event's content in the order in which the content hash covers them.
 fn write_content(out: Writer, content: &Content) -> Writer {
     let mut out = write_key(out.lp(content.tenant.as_str().as_bytes()), &content.key);
     out = out.u32(content.attributes.len() as u32);

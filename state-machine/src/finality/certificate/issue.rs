@@ -27,7 +27,7 @@ impl Ledger {
     }
 
     /// Like `certificate`, but also tries bodies fetched from other clouds. A certificate needs an envelope that one of
-    /// its votes names, and the envelope stored here may be a different one.
+    /// its votes names, and the envelope stored at this cloud may be a different one.
     pub fn certificate_with(
         &self,
         records: &dyn Records,
@@ -40,7 +40,7 @@ impl Ledger {
     }
 
     /// Like `certificate_with`, but also uses convicted clouds' votes from [`Ledger::full_testimony`], whose notes may
-    /// extend beyond the leaves held here. The caller must have verified those statements.
+    /// extend beyond the leaves that this cloud holds. The caller must have verified those votes' notes and proofs.
     pub fn certificate_from(
         &self,
         records: &dyn Records,
@@ -60,7 +60,7 @@ impl Ledger {
         Ok(None)
     }
 
-    /// Builds the certificate from the first of these bodies that has the settled content.
+    /// Builds the certificate from the first of these bodies that has the content that became FINAL or SEALED.
     fn certify(
         &self,
         records: &dyn Records,
@@ -85,8 +85,8 @@ impl Ledger {
         Ok(Certificate::build(&self.genesis, &disclosed, &notes, &votes))
     }
 
-    /// Whether so many of a FINAL event's voters were renewed that those still in the same epoch form no quorum. No
-    /// future note can then complete a certificate that the stored notes do not already allow.
+    /// Whether so many of a FINAL event's voting clouds were renewed that those still in the epoch of their vote form
+    /// no quorum. No future note can then complete a certificate that the stored notes do not already allow.
     pub fn certificate_is_gone(
         &self,
         records: &dyn Records,
@@ -104,7 +104,7 @@ impl Ledger {
     }
 
     /// Collects the candidate notes for a certificate, in order of preference: each cloud's latest note, the stored
-    /// notes of the logs that contain the votes, and the notes in `shown`.
+    /// notes of the logs that contain the votes, and the notes that prove convicted clouds' votes (`shown`).
     fn notes_about<'v>(
         &self,
         own: &SignedNote,
@@ -123,8 +123,8 @@ impl Ledger {
         notes
     }
 
-    /// Attaches inclusion proofs to a vote, one for each size of its log that the notes name and the stored leaves
-    /// reach.
+    /// Attaches inclusion proofs to a vote, one for each size of the vote's log that the notes name, as far as this
+    /// cloud stores that many leaves.
     fn proven(&self, records: &dyn Records, vote: &RecordedVote, notes: &[SignedNote]) -> Result<ProvenVote, Broken> {
         let mut sizes = BTreeSet::new();
         for SignedNote { body, .. } in notes {
@@ -159,7 +159,7 @@ fn add(votes: &mut Vec<ProvenVote>, statement: Statement) {
     }
 }
 
-/// An event's votes that confirm the content on which the clouds settled.
+/// An event's votes that confirm the content which became FINAL or SEALED.
 fn confirmations(record: &EventRecord) -> impl Iterator<Item = &RecordedVote> {
     record.votes.iter().filter(|vote| record.settled.is_some_and(|settled| confirms(&vote.vote, settled)))
 }

@@ -47,12 +47,13 @@ pub struct Certificate {
     pub key_salt: Hash,
     pub content_salt: Hash,
     pub envelope_salt: Hash,
-    /// At most one note per cloud. Each signs that cloud's log and its audits of the other logs.
+    /// At most one note per cloud. Each note is a signed checkpoint of that cloud's log and of its audits of the other
+    /// logs.
     pub notes: Vec<SignedNote>,
     pub votes: Vec<ProvenVote>,
 }
 
-/// The facts that a verified certificate proves.
+/// The result of verifying a certificate: the event, its proven level, and the clouds that vouch for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verified {
     pub level: Level,
@@ -60,7 +61,7 @@ pub struct Verified {
     pub envelope: Envelope,
     pub content_hash: Hash,
     pub hash: Hash,
-    /// The clouds whose votes count, and the clouds that audited them.
+    /// The clouds whose votes the certificate contains. `auditors` lists the clouds that audited those votes.
     pub voters: Vec<CloudId>,
     pub auditors: Vec<CloudId>,
     pub trust_version: u32,

@@ -9,7 +9,8 @@ use crate::base::transparency::{Leaf, SignedNote, Verdict, leaf_hash, root_from_
 use crate::finality::events::Level;
 use std::collections::BTreeSet;
 
-/// The configuration number that every vote must carry. The genesis, number 0, is the only configuration.
+/// The number of the cluster's configuration of voting clouds, which every vote must carry. The genesis, number 0, is
+/// the only one.
 const CONFIG: u32 = 0;
 
 pub(super) struct Proven {
@@ -64,8 +65,8 @@ impl Certificate {
         Ok(())
     }
 
-    /// Checks that each vote confirms this content, and one names this envelope (PROTOCOL.md section 11, steps 3
-    /// and 4). Otherwise votes for one event could certify another.
+    /// Checks that each vote confirms the certificate's content, and that one vote names its envelope (PROTOCOL.md
+    /// section 11, steps 3 and 4). Otherwise votes for one event could certify another.
     fn check_votes(&self, genesis: &Genesis) -> Result<(), Refused> {
         self.content.check().map_err(|error| Refused(format!("the content: {error}")))?;
         let content_hash = self.content.hash();
@@ -111,8 +112,8 @@ impl Certificate {
         }
     }
 
-    /// Checks that every note covers the vote, with exactly one proof per size (PROTOCOL.md section 11, step 7).
-    /// Otherwise an unaudited vote would count.
+    /// Checks that the vote is in the log that each note signs or audits, with exactly one inclusion proof per log size
+    /// (PROTOCOL.md section 11, step 7). Otherwise an unaudited vote would count.
     fn check_proofs(&self, vote: &ProvenVote) -> Result<(), Refused> {
         let cloud = &vote.cloud;
         let mut sizes = BTreeSet::new();
@@ -141,13 +142,15 @@ impl Certificate {
 }
 
 impl ProvenVote {
-    /// Whether one of this vote's proofs leads to the head that the note signs or audits for the vote's log.
+    /// Whether one of this vote's inclusion proofs leads to the size and root that the note signs or audits for the
+    /// vote's log.
     pub(super) fn is_covered_by(&self, note: &SignedNote) -> bool {
         head_in(note, self).is_some_and(|head| self.proof_under(head).is_some())
     }
 
-    /// Finds this vote's inclusion proof for a log head. While a certificate is being built, there may be several
-    /// proofs of one size, because the vote may be at the same index in several branches of a forked log.
+    /// Finds this vote's inclusion proof for a given size and root of its log. While a certificate is being built,
+    /// there may be several proofs of one size, because the vote may be at the same index in several branches of a
+    /// forked log.
     pub(super) fn proof_under(&self, (size, root): (u64, Hash)) -> Option<&InclusionProof> {
         let leaf = leaf_hash(&Leaf::Vote(self.vote.clone()).bytes());
         let leads = |proof: &&InclusionProof| root_from_inclusion(leaf, self.index, size, &proof.path) == Some(root);

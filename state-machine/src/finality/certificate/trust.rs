@@ -21,7 +21,8 @@ pub const MAX_OPENINGS: usize = 1024;
 pub struct TrustBundle {
     pub version: u32,
     pub genesis: Genesis,
-    /// The epochs, followed by their later signer sets; see [`Opening::is_epoch`].
+    /// The openings (certified node keys) of the clouds' epochs, followed by the later signer sets, which use the same
+    /// type; see [`Opening::is_epoch`].
     pub openings: Vec<Opening>,
 }
 
@@ -33,7 +34,8 @@ impl TrustBundle {
         Self { version, genesis, openings }
     }
 
-    /// Adds the epochs and signer sets that this federation's root keys have signed, and ignores all others. Returns whether any was new.
+    /// Adds the epoch openings and signer sets that this federation's root keys have signed, and ignores all others.
+    /// Returns whether any was new.
     pub fn merge(&mut self, openings: impl IntoIterator<Item = Opening>) -> bool {
         let before = self.openings.len();
         for opening in openings {

@@ -20,7 +20,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
     }
 }
 
-/// Refuses an opening that is invalid (PROTOCOL.md section 3), or that is really a signer set.
+/// Refuses an opening that is invalid (PROTOCOL.md section 3), or that is a later signer set, which uses the same type.
 fn check(ledger: &Ledger, opening: &Opening) -> Answer {
     let checked =
         if opening.is_epoch() { opening.check(&ledger.genesis) } else { Err(OpeningError::TooMany(opening.number)) };
@@ -80,7 +80,7 @@ fn learn(tx: &mut Tx<'_>, opening: &Opening, id: EpochId) {
     tx.facts.push(Fact::EpochIntroduced { cloud, epoch: id });
 }
 
-/// Writes leaf 0 of this cloud's new epoch, after which the cloud may vote.
+/// Writes the first leaf of the log of this cloud's new epoch, after which the cloud may vote.
 pub(super) fn open(
     tx: &mut Tx<'_>,
     opening: &Opening,
@@ -98,8 +98,8 @@ pub(super) fn open(
 }
 
 /// Learns an epoch of another cloud, and permanently closes that cloud's previous epoch. This cloud's next note states
-/// how much of the old log it holds, and it accepts no leaves beyond the head that the new epoch continues from
-/// (PROTOCOL.md section 9).
+/// how much of the old log this cloud holds, and it accepts no old leaves beyond the point that the new epoch continues
+/// from (PROTOCOL.md section 9).
 pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     check(tx.ledger, opening)?;
     let (id, cloud) = (opening.id(&tx.ledger.fed), opening.cloud.clone());
@@ -111,8 +111,8 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
         return Err(Rejection::BadEpoch("only this cloud can open its own epochs".into()).into());
     }
-    // A renewed cloud accepts a forgotten epoch of its own even if the number duplicates its new epoch's. The duplicate
-    // then blocks the recovery, so that the cloud cannot contradict its forgotten votes.
+    // A renewed cloud accepts a forgotten epoch of its own even if the number duplicates its new epoch's. Such a
+    // duplicate number then blocks the recovery, so that the cloud cannot contradict its forgotten votes.
     let is_lacking = is_own && current.is_none_or(|current| opening.number >= current);
     let same_number = |known: &Opening| known.cloud == cloud && known.number == opening.number;
     if !is_lacking && tx.ledger.memory.openings.iter().any(same_number) {
@@ -123,7 +123,7 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
         return Err(Rejection::BadEpoch(why).into());
     }
     if is_own {
-        // A recovering cloud mirrors its own earlier epochs.
+        // A cloud that recovers from lost data fetches the logs of its own earlier epochs as it would another cloud's.
         learn(tx, opening, id);
         return Ok(());
     }
@@ -148,8 +148,8 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     Ok(())
 }
 
-/// Whether leaf 0 of an epoch matches its opening and the genesis, and keeps all earlier leaves that this cloud closed
-/// (PROTOCOL.md section 7). Otherwise a renewal could void votes of FINAL events.
+/// Whether the first leaf of an epoch's log matches its opening and the genesis, and keeps valid all earlier leaves
+/// that this cloud's closings cover (PROTOCOL.md section 7). Otherwise a renewal could void votes of FINAL events.
 pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, open: &Open) -> bool {
     if mutant!(RejoinsWithoutClosings) {
         return true;
@@ -162,8 +162,8 @@ pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, 
         && goes_on(ledger, opening, open.predecessor)
 }
 
-/// Whether the head that a new epoch continues from covers this cloud's closings, and skips only epochs closed as
-/// empty.
+/// Whether the point in an old log from which a new epoch continues includes every leaf that this cloud's closings
+/// cover. The new epoch may skip only epochs that this cloud closed as empty.
 fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>) -> bool {
     let Some(head) = predecessor else { return opening.number == 0 };
     let earlier = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud);
@@ -178,15 +178,15 @@ fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>)
     })
 }
 
-/// Whether a note of a closed epoch is within the head that a later epoch continues from. Leaves beyond that head are
-/// void (PROTOCOL.md section 7); accepting them could convict an honest cloud.
+/// Whether a note of a closed epoch ends at or before the point from which a later epoch continues. Leaves beyond that
+/// point are void (PROTOCOL.md section 7); accepting them could convict an honest cloud.
 pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
     let head = adopted(tx.ledger, tx.records, &note.origin.cloud, &note.origin.epoch)?;
     Ok(head.is_some_and(|head| note.size < head.size || (note.size, note.root) == (head.size, head.root)))
 }
 
-/// The head at which a later epoch continues from this closed epoch. Returns `None` unless a stored leaf 0 names this
-/// epoch.
+/// The size and root of this closed epoch's log from which a later epoch continues. Returns `None` unless the stored
+/// first leaf of a later epoch names this one.
 pub(crate) fn adopted(
     ledger: &Ledger,
     records: &dyn Records,
@@ -203,8 +203,9 @@ pub(crate) fn adopted(
     Ok(None)
 }
 
-/// Whether a leaf is still valid. Each epoch continues from a head of an earlier one, and the leaves beyond that head
-/// are void (PROTOCOL.md section 7). Returns `None` until this cloud has the leaf 0 of a later epoch that decides it.
+/// Whether a leaf is still valid. Each epoch continues from a point in an earlier epoch's log, and the leaves beyond
+/// that point are void (PROTOCOL.md section 7). Returns `None` until this cloud has the first leaf of the later epoch
+/// that states that point.
 pub(crate) fn stands(
     ledger: &Ledger,
     records: &dyn Records,
@@ -228,7 +229,8 @@ pub(crate) fn stands(
     Ok(None)
 }
 
-/// The head that an epoch continues from, according to its leaf 0, if that leaf is here.
+/// The earlier epoch, log size and root from which an epoch continues, as its first leaf states them. Returns `None` if
+/// this cloud lacks that leaf, or the epoch is the first.
 pub(super) fn predecessor(
     records: &dyn Records,
     cloud: &CloudId,

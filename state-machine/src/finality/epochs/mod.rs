@@ -22,10 +22,11 @@ pub const SIGNER_SETS_SINCE: u32 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Opens this cloud's own epoch: the first command of a new cluster, and of a recovered cloud.
+    /// Opens this cloud's own epoch: the first command of a new cluster, and of a cloud that was renewed after losing
+    /// its data.
     Open(Opening),
     /// Switches this cloud to its next signer set.
     CommitSigners(SignerSet),
-    /// Learns a signer set of another cloud, or of an earlier epoch of this one.
+    /// Stores a signer set of another cloud, or of an earlier epoch of this cloud.
     LearnSigners(SignerSet),
 }

@@ -1,5 +1,6 @@
 //! Before a renewed cloud votes again, it fetches what the other clouds hold of all its earlier epochs. Their closing
-//! statements give the length of the latest one; leaf 0 of each epoch gives the length of its predecessor.
+//! statements give the length of the latest epoch's log; the first leaf of each epoch gives the length of its
+//! predecessor.
 
 use super::apply::{latest_beside, open, predecessor};
 use super::{Closing, MAX_EPOCHS, Opening};
@@ -12,8 +13,9 @@ use crate::finality::{events, mirrors};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A new epoch that waits until every other cloud has closed the previous one, and this cloud has its old logs back.
-/// Voting earlier could contradict a forgotten vote (PROTOCOL.md section 7).
+/// The state of a renewed cloud whose new epoch is not open yet. The epoch opens once every other cloud has closed the
+/// previous one, and this cloud has its old logs back. Voting earlier could contradict a forgotten vote (PROTOCOL.md
+/// section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     pub opening: Opening,
@@ -22,20 +24,21 @@ pub struct Recovery {
     pub closings: BTreeMap<(CloudId, EpochId), Closing>,
 }
 
-/// The progress of fetching this cloud's earlier logs.
+/// The progress of a renewed cloud in fetching its own earlier logs from the other clouds.
 enum Past {
-    /// This epoch still lacks leaves or closings.
+    /// The renewed cloud still lacks leaves or closings of this earlier epoch.
     Lacks(EpochId),
-    /// Recovery cannot proceed: an earlier epoch is still unknown here, the new epoch's number was already used, or the
-    /// other clouds hold different branches of an old log. This cloud does not vote, and an operator may have to
-    /// intervene.
+    /// The renewed cloud's recovery cannot proceed: an earlier epoch is still unknown here, the new epoch's number was
+    /// already used, or the other clouds hold contradictory copies of an old log. This cloud does not vote, and an
+    /// operator may have to intervene.
     Unclear,
-    /// All earlier logs are recovered. These are their heads, newest epoch first. Leaves beyond them are void.
+    /// All of the renewed cloud's earlier logs are recovered. The list gives the final size and root of each, newest
+    /// epoch first. Leaves beyond those sizes are void.
     Whole(Vec<Predecessor>),
 }
 
 /// Records another cloud's closings of this cloud's earlier epochs. A cloud that was itself renewed may report a
-/// shorter closing than before, in which case the longer one is kept.
+/// closing with fewer leaves than before, in which case the longer closing is kept.
 pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing]) {
     let me = tx.ledger.me.clone();
     let Some(recovery) = &mut tx.ledger.memory.recovery else { return };
@@ -53,7 +56,8 @@ pub(crate) fn take_closings(tx: &mut Tx<'_>, by: &CloudId, closings: &[Closing])
     }
 }
 
-/// Opens the new epoch once every other cloud has closed the previous one and all earlier logs are recovered.
+/// Opens this renewed cloud's new epoch once every other cloud has closed the previous one and all earlier logs are
+/// recovered.
 pub(crate) fn finish_recovery(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let Some(recovery) = tx.ledger.memory.recovery.clone() else { return Ok(()) };
     let Past::Whole(heads) = past(tx.ledger, tx.records, &recovery)? else { return Ok(()) };
@@ -89,7 +93,8 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     if audited.any(|audit| !ledger.epochs.iter().any(|(_, known)| *known == audit.epoch)) {
         return Ok(Past::Unclear);
     }
-    // The renewal used an outdated list of epochs: another epoch has the same or a higher number.
+    // This cloud's renewal used an outdated list of epochs: another epoch has the same or a higher number than the new
+    // one.
     if latest_beside(ledger, &recovery.opening) >= Some(recovery.opening.number) {
         return Ok(Past::Unclear);
     }
@@ -111,7 +116,7 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
         let none = Predecessor { epoch, size: 0, root: empty_root() };
         let head = match named {
             Some(named) if named.epoch == epoch => named,
-            // A newer epoch skipped this one, because no cloud held any of its leaves.
+            // A newer epoch skipped this epoch, because no cloud held any of its leaves.
             Some(_) => none,
             None => longest.map_or(none, |it| Predecessor { epoch, size: it.size, root: it.root }),
         };

@@ -16,15 +16,15 @@ use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::Log;
 use serde::{Deserialize, Serialize};
 
-/// The point in a cloud's earlier logs from which an epoch continues, as stated in the epoch's leaf 0. Epochs are
+/// The point in a cloud's earlier logs from which an epoch continues, as stated in the epoch's first leaf. Epochs are
 /// identified by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Continuation {
     pub cloud: CloudId,
     pub epoch: u32,
-    /// The earlier epoch, whose first `size` leaves stay valid. Its later leaves are void, and so are all epochs in
-    /// between.
+    /// The number of the earlier epoch, whose first `size` leaves stay valid. Its later leaves are void, and so are all
+    /// epochs between it and `epoch`.
     pub previous: u32,
     pub size: u64,
 }
@@ -38,7 +38,8 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     let (me, epoch) = (tx.ledger.me.clone(), note.body.origin.epoch);
     let memory = &mut tx.ledger.memory;
     memory.logs.get_mut(&(me.clone(), epoch)).expect("it may vote").note = Some(note.clone());
-    // The new epoch has signed no closing yet, so it may safely shorten the closings inherited from the backup.
+    // The new epoch has signed no closing yet, so the closings inherited from the backup may safely be cut back to the
+    // leaves that a note covers.
     for closing in &mut memory.closings {
         if let Some(log) = memory.logs.get(&(closing.cloud.clone(), closing.epoch)) {
             limit_to_note(closing, log);
@@ -57,7 +58,8 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
 }
 
 /// Shortens a closing to the size of the log's latest note. A backup may be the only copy of that log, and leaves can
-/// be sent only with a note that covers them. The log's cloud would wait forever for leaves beyond the note.
+/// be sent only with a note that covers them. Otherwise the cloud that owns the log would wait forever for leaves
+/// beyond the note.
 pub(super) fn limit_to_note(closing: &mut Closing, log: &Log) {
     let (size, root) = log.note.as_ref().map_or((0, empty_root()), |note| (note.body.size, note.body.root));
     if size < closing.size {
@@ -93,7 +95,8 @@ impl Ledger {
         Ok(false)
     }
 
-    /// Lists, for every epoch whose leaf 0 is stored here, the point in the earlier logs from which it continues.
+    /// Lists, for every epoch whose first leaf this cloud stores, the point in its cloud's earlier logs from which that
+    /// epoch continues.
     pub fn continuations(&self, records: &dyn Records) -> Result<Vec<Continuation>, Broken> {
         let mut found = Vec::new();
         for (opening, (cloud, epoch)) in self.memory.openings.iter().zip(&self.epochs) {
@@ -105,8 +108,9 @@ impl Ledger {
         Ok(found)
     }
 
-    /// Finds a continuation reported by another cloud that is unknown here and voids signed leaves in this state. If
-    /// there is one, the backup predates a renewal that discarded some of its votes (PROTOCOL.md section 7).
+    /// Among the epochs that another cloud reports, finds one that the restored state does not know and that voids
+    /// signed leaves of that state. If there is one, the backup predates a renewal that discarded some of its votes
+    /// (PROTOCOL.md section 7).
     pub fn discarding<'c>(
         &self,
         records: &dyn Records,

@@ -17,7 +17,7 @@ pub(crate) fn load_signer_sets(records: &dyn Records) -> Result<Vec<Opening>, Br
     Ok(SETS.all(records, CLOUDS * MAX_SIGNER_SETS as usize)?.into_iter().map(Opening::from).collect())
 }
 
-/// Makes a signer set this cloud's current one. It must have the next serial in the current epoch.
+/// Makes a signer set this cloud's current one. The set must have the next serial number in the current epoch.
 pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     if is_known(tx.ledger, set)? {
         return Ok(());
@@ -35,8 +35,8 @@ pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
             set.serial, set.epoch, current.epoch
         ));
     }
-    // All keys must be new (PROTOCOL.md section 3), or disks discarded at different times could together reach the
-    // threshold.
+    // All keys of a signer set must be new (PROTOCOL.md section 3), or the keys on disks discarded at different times
+    // could together reach the signing threshold.
     let earlier = || tx.ledger.memory.openings.iter().chain(&tx.ledger.signer_sets).flat_map(|known| &known.keys);
     let reused = set.keys.iter().find(|(_, key)| earlier().any(|(_, known)| known == key));
     if let Some((node, _)) = reused.filter(|_| !mutant!(SignerKeyReused)) {
@@ -45,8 +45,8 @@ pub(super) fn commit(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     store(tx, set)
 }
 
-/// Stores a signer set of another cloud, or of an earlier epoch of this one. Two sets may have the same serial, because
-/// an operator may sign one and then commit another.
+/// Stores a signer set of another cloud, or of an earlier epoch of this cloud. Two sets may have the same serial
+/// number, because an operator may sign one and then commit another.
 pub(super) fn learn(tx: &mut Tx<'_>, set: &SignerSet) -> Answer {
     if is_known(tx.ledger, set)? {
         return Ok(());
@@ -110,17 +110,18 @@ impl Ledger {
         opening.with_signer_sets(&self.signer_sets).find(|set| note.names_keys_of(set))
     }
 
-    /// The serial of the signer set that signed another cloud's latest mirrored note.
+    /// The serial number of the signer set that signed another cloud's latest mirrored note.
     pub fn serial_in_use(&self, cloud: &CloudId) -> Option<u32> {
         self.note(cloud).map(|note| self.serial_of(note))
     }
 
-    /// The serial of the signer set that signed a note. The caller must have verified the note.
+    /// The serial number of the signer set that signed a note. The caller must have verified the note.
     pub fn serial_of(&self, note: &SignedNote) -> u32 {
         if self.signer_sets.is_empty() { 0 } else { self.signers_of(note).map_or(0, Opening::serial) }
     }
 
-    /// Whether this cloud may accept a signer set from a peer. It must commit the sets of its own current epoch itself.
+    /// Whether this cloud may accept a signer set from another cloud. The sets of its own current epoch come only from
+    /// its own `CommitSigners` commands.
     pub fn may_learn(&self, set: &SignerSet) -> bool {
         set.cloud != self.me || self.opening(&self.me).is_some_and(|current| set.epoch < current.number)
     }

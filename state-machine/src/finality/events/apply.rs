@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 /// The maximum number of different contents stored for one event key: one per cloud, plus one spare.
 pub const MAX_CONTENTS: usize = 4;
-/// The maximum number of events listed as having votes but no body. Beyond it, only the leaf to rescan from is
-/// recorded.
+/// The maximum number of events listed as having votes but no body. Beyond it, this cloud records only the log position
+/// from which to search for more such events later.
 pub const MAX_MISSING: usize = 65_536;
 
 /// Applies an event command. Returns the receipts if it was a submission.
@@ -95,9 +95,9 @@ fn known_receipt(tx: &Tx<'_>, tenant: &Tenant, record: &EventRecord, at: usize) 
     })
 }
 
-/// Stores a body that another cloud sent. A body of an unknown tenant is dropped, and requested again later.
+/// Stores an event's body that another cloud sent. A body of an unknown tenant is dropped, and requested again later.
 pub(crate) fn receive(tx: &mut Tx<'_>, packed: &PackedBody) -> Result<(), Broken> {
-    // The proposing leader has already decoded this body, so a failure is not expected here.
+    // The Raft leader decoded this event body before it proposed the command, so a failure is not expected here.
     let Ok(remote) = packed.unpack() else { return Ok(()) };
     let Some(tenant) = tx.ledger.tenants.get(&remote.content.tenant).cloned() else { return Ok(()) };
     if remote.content.check().is_err() || !remote.envelope.is_within_limits() {
@@ -149,8 +149,8 @@ pub(crate) fn write(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) 
     Ok(())
 }
 
-/// Writes an event that several clouds may produce identically. If another cloud wrote it first, this one only votes
-/// for it. Nothing is written for a tenant over its quota.
+/// Writes an event that several clouds may produce identically. If another cloud wrote it first, this cloud only votes
+/// for the event. Nothing is written for a tenant over its quota.
 pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -> Result<(), Broken> {
     let takes = |tenant: &&Arc<Tenant>| tenant.unsigned && !tenant.is_written_by_clouds();
     let Some(tenant) = tx.ledger.tenants.get(&content.tenant).filter(takes).cloned() else { return Ok(()) };
@@ -172,8 +172,8 @@ pub(crate) fn note(tx: &mut Tx<'_>, content: &Content, created_at: WallMillis) -
     }
 }
 
-/// Votes for a stored content, and returns whether it did. A cloud votes once per key (PROTOCOL.md section 7); a second
-/// vote could convict it.
+/// Votes to confirm a stored content of an event, and returns whether this cloud voted. A cloud votes once per event
+/// key (PROTOCOL.md section 7); a second vote could convict it.
 pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Hash) -> Result<bool, Broken> {
     let Some(tenant) = tx.ledger.tenants.get(tenant).cloned() else { return Ok(false) };
     let tag = tenant.secret.tag(&tx.ledger.fed, &tenant.id, key);
@@ -189,7 +189,8 @@ pub(crate) fn confirm(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, conten
 }
 
 fn new_envelope(tx: &mut Tx<'_>, created_at: WallMillis) -> Envelope {
-    // A Byzantine cloud can push the logical clock to its maximum. That is harmless: no decision depends on the clock.
+    // A Byzantine cloud can push the envelopes' logical clock to its maximum. That is harmless: no decision depends on
+    // the clock.
     tx.ledger.memory.logical_clock = (tx.ledger.memory.logical_clock + 1).min(MAX_LOGICAL_CLOCK);
     Envelope {
         origin_cloud: tx.ledger.me.clone(),
@@ -233,8 +234,8 @@ fn accept(
         origin_cloud: envelope.origin_cloud.clone(),
     });
     if is_first && record.level != Level::Pending {
-        // The votes arrived before the body. The level is reported only now, because the event's key was unknown until
-        // now.
+        // The event's votes arrived before its body. The level is reported only now, because the event's key was
+        // unknown until now.
         tx.facts.push(Fact::LevelChanged {
             tenant: tenant.id.clone(),
             key: content.key.clone(),
@@ -247,7 +248,8 @@ fn accept(
     if unanswered && at_once {
         vote(tx, tenant, &mut record, content, envelope, content_hash, Verdict::Confirm)?;
     } else if unanswered && record.contents.len() == 1 {
-        // A `held` leaf tells the other clouds that there is a body to fetch, even if its origin cloud is gone.
+        // A `held` leaf in this cloud's log, which records an event without voting on it, tells the other clouds that
+        // there is a body to fetch, even if its origin cloud is gone.
         append_own(tx, &Leaf::Held { config: 0, tag })?;
     }
     if !tx.lacks_body(&mut record) {
@@ -259,7 +261,7 @@ fn accept(
     Ok(level)
 }
 
-/// Appends this cloud's one vote on a key to its own log.
+/// Appends this cloud's one vote on an event to its own log.
 fn vote(
     tx: &mut Tx<'_>,
     tenant: &Tenant,
@@ -344,7 +346,7 @@ fn decide(tx: &mut Tx<'_>, tenant: &TenantId, key: &EventKey, content_hash: &Has
     let Some(at) = record.place_of(content_hash) else {
         return Err(Rejection::UnknownContent(*content_hash).into());
     };
-    // A cloud votes once per key (PROTOCOL.md section 7). A second, different vote would convict this cloud.
+    // A cloud votes once per event key (PROTOCOL.md section 7). A second, different vote would convict this cloud.
     if let Some(own) = record.vote_of(&tx.ledger.me).filter(|_| !mutant!(VotesTwice)) {
         let same = own.verdict() == verdict && own.vote.content == tenant.secret.salted_content(content_hash);
         return if same { Ok(()) } else { Err(Rejection::AlreadyVoted(key.clone()).into()) };
@@ -371,7 +373,7 @@ impl EventRecord {
         }
     }
 
-    /// The index of a content hash in `contents`.
+    /// The index of a content hash in the list of this event's stored contents.
     fn place_of(&self, content: &Hash) -> Option<usize> {
         self.contents.iter().position(|held| held == content)
     }
@@ -386,8 +388,9 @@ impl EventRecord {
     }
 }
 
-/// After a renewal, writes this cloud's void leaves (PROTOCOL.md section 7) again in the new epoch. The votes stay the
-/// same, since a late message may still show the originals. A key that already has a valid newer vote keeps that one.
+/// After this cloud's renewal, writes its void leaves again in the new epoch: those beyond the point from which that
+/// epoch continues (PROTOCOL.md section 7). The votes stay the same, since a late message may still show the originals.
+/// An event that already has a valid newer vote keeps that one.
 pub(crate) fn rewrite_void_leaves(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(), Broken> {
     let me = tx.ledger.me.clone();
     let ends: BTreeMap<EpochId, u64> = heads.iter().map(|head| (head.epoch, head.size)).collect();
@@ -414,8 +417,8 @@ pub(crate) fn rewrite_void_leaves(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Res
     Ok(())
 }
 
-/// After a recovery, votes on the stored events that are confirmed automatically and lack this cloud's vote. Also
-/// re-evaluates events below SEALED, because this cloud's old votes count again.
+/// After this cloud has recovered from lost data, votes on the stored events that are confirmed automatically and lack
+/// this cloud's vote. Also recomputes the levels of events below SEALED, because this cloud's old votes count again.
 pub(crate) fn vote_on_held(tx: &mut Tx<'_>, tenants: Places) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());

@@ -7,7 +7,7 @@ use crate::base::rejection::{Code, Rejection};
 use crate::finality::ledger::Tx;
 use crate::finality::logs::keys;
 
-/// The `seq` of an erased record. Positions start at 1.
+/// The list position (`seq`) that marks an erased event's record. Real positions start at 1.
 pub(super) const ERASED_SEQ: Option<u64> = Some(0);
 
 impl EventRecord {

@@ -18,28 +18,29 @@ pub enum Level {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// The level would be lower without the votes and audits of a convicted cloud.
+    /// The event's level would be lower without the votes and audits of a convicted cloud.
     pub review: bool,
     /// Two different contents of this event are FINAL. An operator must resolve the conflict.
     pub conflict: bool,
-    /// An unconvicted cloud rejected the settled content or voted for another. This does not lower the level.
+    /// An unconvicted cloud rejected the content that became FINAL or SEALED, or voted for another. This does not lower
+    /// the event's level.
     pub dissent: bool,
     /// The event is QUARANTINED, and every cloud's vote on it is known and audited by both others, so it is safe to act
     /// on the quarantine.
     pub actionable: bool,
 }
 
-/// The input of the finality rule: one vote, and the clouds that audited a checkpoint containing it.
+/// The input for computing an event's level: one vote, and the clouds that audited a checkpoint containing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoteFact {
-    /// The position of the voter in the genesis.
+    /// The index of the voting cloud in the genesis.
     pub cloud: usize,
     pub verdict: Verdict,
     pub content: Hash,
     pub audited_by: CloudSet,
 }
 
-/// One item for each vote of an event. It allocates only if a cloud has voted twice.
+/// A list with one item for each vote on an event. The list allocates only if a cloud has voted twice.
 pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
 
 /// An event's level, marks and winning content, as computed from its votes and audits.
@@ -84,8 +85,8 @@ impl VoteFact {
     }
 }
 
-/// Returns the highest level of any content, that content (the smallest hash on a tie), and whether two contents are
-/// FINAL.
+/// Returns the highest level that any of an event's contents reaches, that content (the smallest hash on a tie), and
+/// whether two contents are FINAL.
 fn level(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> (Level, Option<Hash>, bool) {
     let confirmed = votes.iter().filter(|vote| vote.verdict == Verdict::Confirm);
     let mut contents: PerVote<Hash> = confirmed.map(|vote| vote.content).collect();
@@ -116,8 +117,8 @@ fn level(genesis: &Genesis, votes: &[VoteFact], flagged: CloudSet) -> (Level, Op
 /// The level that the votes for one content prove: SEALED, FINAL, or else PENDING. The clouds in `waived` count as
 /// having audited every vote.
 fn content_level(genesis: &Genesis, votes: &[VoteFact], content: Hash, waived: CloudSet) -> Level {
-    // A Byzantine cloud may have voted for one content in several branches of its log. An audit of any of those votes
-    // counts as an audit of that cloud's vote.
+    // A Byzantine cloud may have voted for one content in several branches of its forked log. An audit of any of those
+    // votes counts as an audit of that cloud's vote.
     let (mut audits, mut voters) = ([waived; CLOUDS], CloudSet::default());
     for vote in votes.iter().filter(|vote| vote.confirms(content)) {
         audits[vote.cloud] = audits[vote.cloud].with(vote.cloud).union(vote.audited_by);

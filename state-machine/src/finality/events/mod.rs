@@ -27,7 +27,7 @@ pub const MAX_SUBMIT: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Submits new events from clients. The proposing leader has verified their tenant signatures.
+    /// Submits new events from clients. The Raft leader has verified the events' tenant signatures.
     Submit { created_at: WallMillis, items: Vec<Submission> },
     /// Casts this cloud's vote as an operator decided, for a tenant whose events are confirmed manually.
     Decide { tenant: TenantId, key: EventKey, content: Hash, verdict: Verdict },
@@ -47,9 +47,10 @@ pub struct Receipt {
     /// False if this cloud already had the same content, in which case the submission changed nothing.
     pub new: bool,
     pub origin_cloud: CloudId,
-    /// The hash over content and envelope.
+    /// The event's hash, which covers its content and its envelope.
     pub hash: Hash,
-    /// The level of the submitted content. It is QUARANTINED if the clouds settled on a different content for this key.
+    /// The level of the submitted content. It is QUARANTINED if a different content became FINAL or SEALED under this
+    /// event key.
     pub level: Level,
 }
 

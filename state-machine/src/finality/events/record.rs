@@ -17,17 +17,18 @@ pub struct RecordedVote {
     /// The index of the vote's leaf in that epoch's log.
     pub index: u64,
     pub vote: Vote,
-    /// The branch of a forked log that contains this vote. It is set only if the vote is known from evidence or from
-    /// another cloud, and not from the mirror stored here.
+    /// The branch of a forked log that contains this vote. The field is set only if the vote is known from evidence or
+    /// from another cloud, and not from this cloud's mirror.
     pub branch: Option<Branch>,
 }
 
-/// The head of one branch of a forked log, other than the branch that this cloud mirrors.
+/// The size and root of one branch of a forked log, other than the branch that this cloud mirrors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Branch {
     pub size: u64,
     pub root: Hash,
-    /// The clouds that audited exactly this head. They stay listed when they audit a later one.
+    /// The clouds that audited exactly this size and root of the forked log. They stay listed when they audit more of
+    /// the log.
     pub audited_by: BTreeSet<CloudId>,
 }
 
@@ -48,8 +49,8 @@ impl RecordedVote {
     }
 }
 
-/// Limits on the votes kept per event, since a Byzantine cloud can vote any number of times. Two in one mirrored epoch
-/// suffice to convict it. Among votes from other branches, audited ones are preferred.
+/// Limits on the votes kept per event, since a Byzantine cloud can vote any number of times. Two votes in one epoch's
+/// mirror suffice to convict that cloud. Among votes from other branches of a forked log, audited ones are preferred.
 const MAX_MIRRORED: usize = 2;
 const MAX_BRANCHED: usize = 2;
 
@@ -65,8 +66,8 @@ pub struct EventRecord {
     pub votes: Vec<RecordedVote>,
     /// The unsalted content hashes of the stored bodies, in order of arrival. Each body is stored in its own row.
     pub contents: Vec<Hash>,
-    /// A cache of the salted hashes of `contents`, which is the form that votes contain. It is filled on demand and not
-    /// stored.
+    /// A cache of the salted hashes of `contents`, which is the form that votes contain. The cache is filled on demand
+    /// and not stored.
     pub salted: Vec<Hash>,
     pub level: Level,
     pub marks: Marks,
@@ -82,7 +83,7 @@ impl EventRecord {
         &self.salted
     }
 
-    /// The level of one of this event's contents. If the clouds settled on a different content, this one is
+    /// The level of one of this event's contents. If a different content became FINAL or SEALED, this one is
     /// QUARANTINED, or FINAL if the event is marked CONFLICT.
     pub(crate) fn level_of(&self, content: &Hash, secret: &TenantSecret) -> Level {
         let Some(settled) = self.settled else { return self.level };
@@ -108,7 +109,8 @@ impl EventRecord {
         }
     }
 
-    /// Adds a vote from a forked branch that is not mirrored here. At the limit, it replaces one that no cloud audited.
+    /// Adds a vote from a forked branch that is not mirrored here. If the event has the maximum of such votes from that
+    /// cloud, the new vote replaces one that no cloud audited.
     pub(crate) fn add_branch_vote(&mut self, found: RecordedVote) {
         if self.votes.iter().any(|vote| vote.stands_with(&found)) {
             return;
@@ -126,7 +128,8 @@ impl EventRecord {
 /// The data of an event: one content, its tenant signature, and the first envelope that this cloud saw for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Body {
-    /// This field comes first, so that the origin cloud can be read without decoding the rest.
+    /// The event's envelope. It is encoded first, so that the origin cloud can be read without decoding the rest of the
+    /// body.
     pub envelope: Envelope,
     pub content: Content,
     pub signature: Option<TenantSignature>,
@@ -150,7 +153,7 @@ impl PackedBody {
         &self.0
     }
 
-    /// The encoded size in bytes.
+    /// The size of the encoded event body, in bytes.
     pub fn size(&self) -> usize {
         self.0.len()
     }

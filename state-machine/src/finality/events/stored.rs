@@ -27,8 +27,8 @@ const BRANCHED: u8 = 2;
 
 const LEVELS: [Level; 4] = [Level::Pending, Level::Quarantined, Level::Final, Level::Sealed];
 
-/// The known epochs, in the order in which this cloud learned them. The order is the same at every replica, so records
-/// can name an epoch by its index.
+/// The known epochs, in the order in which this cloud learned them. The order is the same at every replica, so stored
+/// event records can name an epoch by its index.
 pub(crate) type Epochs = [(CloudId, EpochId)];
 
 pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
@@ -56,7 +56,8 @@ pub(crate) fn encode(record: &EventRecord, epochs: &Epochs) -> Vec<u8> {
     if let Some(settled) = &record.settled {
         out.extend(settled.0);
     }
-    // Votes share their distinct (config, content, envelope) triples. Usually all three clouds have the same one.
+    // Each distinct (config, content, envelope) triple is stored once, and the votes refer to it. Usually all three
+    // clouds' votes have the same triple.
     let mut answers = PerVote::new();
     for vote in record.votes.iter().map(answer) {
         if !answers.contains(&vote) {
@@ -186,7 +187,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// A reader over the remaining bytes of a stored record.
+/// A reader over the remaining bytes of a stored event record.
 struct Source<'a>(&'a [u8]);
 
 impl<'a> Source<'a> {

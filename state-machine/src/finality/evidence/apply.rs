@@ -1,5 +1,5 @@
-//! Convicts a Byzantine cloud: stores the evidence, freezes the epochs in which it equivocated, and re-evaluates every
-//! event that relied on it.
+//! Convicts a Byzantine cloud: stores the evidence, stops auditing (freezes) the epochs in which the cloud equivocated,
+//! and recomputes the level of every event that relied on the cloud.
 
 use super::{Command, EVIDENCE, Evidence, Lie, SHOWN, Shown, Statement};
 use crate::base::ids::{CloudId, EpochId, Tag};
@@ -37,7 +37,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer {
 }
 
 /// The reason why a double vote across epochs does not convict, if any. A cloud that lost its state may honestly vote
-/// again when its first vote is void (PROTOCOL.md section 12).
+/// again when its first vote is void, because its new epoch did not keep that vote (PROTOCOL.md section 12).
 fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken> {
     let Lie::DoubleVote(first, second) = &evidence.lie else { return Ok(None) };
     let epoch = |vote: &Statement| vote.note.body.origin.epoch;
@@ -60,8 +60,8 @@ fn void(tx: &Tx<'_>, evidence: &Evidence) -> Result<Option<&'static str>, Broken
     Ok(None)
 }
 
-/// Records a convicted cloud's vote that another cloud received. It counts for the clouds that audited its branch, and
-/// is further evidence if it contradicts the mirror here.
+/// Records a convicted cloud's vote that another cloud received. The vote counts as audited by the clouds that audited
+/// its branch of the forked log, and is further evidence if it contradicts this cloud's mirror.
 fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     let origin = &statement.note.body.origin;
     if !tx.ledger.memory.frozen.contains(&(origin.cloud.clone(), origin.epoch)) {
@@ -87,7 +87,8 @@ fn testify(tx: &mut Tx<'_>, statement: &Statement) -> Answer {
     Ok(())
 }
 
-/// Stores verified evidence, convicts its cloud and freezes the epochs involved.
+/// Stores verified evidence, convicts the accused cloud, and stops auditing the epochs in which that cloud contradicted
+/// itself.
 pub(crate) fn convict(tx: &mut Tx<'_>, evidence: Evidence) -> Result<(), Broken> {
     let id = evidence.id();
     let frozen = |epoch| tx.ledger.memory.frozen.contains(&(evidence.cloud.clone(), epoch));
@@ -126,8 +127,8 @@ pub(crate) fn compare(tx: &mut Tx<'_>, one: &[SignedVote], other: &[SignedVote])
     votes.filter_map(|(a, b)| Evidence::of_lease_votes(a, b)).try_for_each(|evidence| convict(tx, evidence))
 }
 
-/// Marks for re-evaluation every event whose level may depend on a convicted cloud: those in its logs, and all events
-/// below FINAL.
+/// Schedules a new level computation for every event that may depend on a convicted cloud: the events in its logs, and
+/// all events below FINAL.
 pub(crate) fn touch_unsettled(tx: &mut Tx<'_>, liar: &CloudId) -> Result<(), Broken> {
     let logs: Vec<_> = tx.ledger.memory.logs.iter().map(|(at, log)| (at.clone(), log.size())).collect();
     let mut room = PAGE as u64;
@@ -168,8 +169,8 @@ fn take_branch_vote(tx: &mut Tx<'_>, statement: &Statement) -> Result<(), Broken
     Ok(())
 }
 
-/// Stores the latest inclusion proof of each of an event's votes from unmirrored branches, because a certificate may
-/// need it. Proofs of votes that the record no longer lists are dropped.
+/// Stores the latest inclusion proof of each of an event's votes from branches of a forked log that this cloud does not
+/// mirror, because a certificate may need that proof. Proofs of votes that the record no longer lists are dropped.
 fn keep_proof(tx: &mut Tx<'_>, record: &EventRecord, latest: &Statement) -> Result<(), Broken> {
     let mut shown = tx.ledger.shown(tx.records, &record.tag)?;
     shown.insert(0, latest.clone());
@@ -180,7 +181,8 @@ fn keep_proof(tx: &mut Tx<'_>, record: &EventRecord, latest: &Statement) -> Resu
 }
 
 impl Ledger {
-    /// Convicted clouds' votes on a tag, from branches that are not mirrored here.
+    /// Convicted clouds' votes on the event with this tag, from branches of their forked logs that this cloud does not
+    /// mirror.
     pub(crate) fn shown(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {
         Ok(SHOWN.get(records, &tag.0)?.unwrap_or_default().0)
     }

@@ -22,7 +22,8 @@ impl Record for Evidence {}
 /// Proofs of votes from unmirrored branches of forked logs, keyed by the event's tag.
 const SHOWN: Table<Shown> = Table::new(b'w');
 
-/// Proofs of convicted clouds' votes from branches that are not mirrored here, and so cannot be rebuilt from a mirror.
+/// Proofs of convicted clouds' votes from branches of forked logs that this cloud does not mirror. They are stored
+/// because no mirror can rebuild them.
 #[derive(Default, Serialize, Deserialize)]
 struct Shown(Vec<Statement>);
 
@@ -45,7 +46,7 @@ pub struct Statement {
 /// each contradiction has one encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lie {
-    /// Two votes on one event with different verdicts or contents, at different indexes or in different epochs.
+    /// Two votes on one event with different verdicts or contents, at different log indexes or in different epochs.
     DoubleVote(Box<Statement>, Box<Statement>),
     /// Two notes of one epoch with the same size and different roots.
     ForkAtSize(Box<SignedNote>, Box<SignedNote>),
@@ -54,7 +55,7 @@ pub enum Lie {
     /// Two notes of one epoch, neither of which extends the other. An honest cloud's log, audits and closings only
     /// grow, so one of its notes always extends the other.
     DivergingNotes(Box<SignedNote>, Box<SignedNote>),
-    /// Two votes on a lease with one key (lease, token, renewal) for different claims.
+    /// Two votes for different claims with the same lease, fencing token and renewal number.
     DoubleLeaseVote(Box<SignedVote>, Box<SignedVote>),
 }
 
@@ -188,7 +189,8 @@ impl Evidence {
 }
 
 impl Statement {
-    /// The log and index of this leaf. An honest cloud signs only one leaf for each such position.
+    /// The log and index of the leaf that this statement proves. An honest cloud signs only one leaf for each such
+    /// position.
     fn place(&self) -> (&crate::base::transparency::Origin, u64) {
         (&self.note.body.origin, self.index)
     }
@@ -205,8 +207,8 @@ impl Statement {
         if self.is_proven() { Ok(()) } else { refuse("the leaf is not in the log that its note signs".into()) }
     }
 
-    /// Whether this statement proves a vote from a forked branch, against exactly the branch head recorded with the
-    /// vote.
+    /// Whether this statement proves a vote from a forked branch, against exactly the size and root of that branch as
+    /// recorded with the vote.
     fn proves(&self, vote: &RecordedVote) -> bool {
         let body = &self.note.body;
         let head = |branch: &Branch| (branch.size, branch.root) == (body.size, body.root);
@@ -229,7 +231,8 @@ fn verify_double_vote(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     if first.tag != second.tag {
         return refuse("the votes are for different tags".into());
     }
-    // Honest clouds may see different envelopes, so only verdict and content count (PROTOCOL.md section 12, kind 1).
+    // Honest clouds may see different envelopes, so only the verdict and the content can make two votes contradictory
+    // (PROTOCOL.md section 12, kind 1).
     if first.verdict == second.verdict && first.content == second.content {
         return refuse("the votes do not contradict each other".into());
     }
@@ -283,7 +286,8 @@ fn verify_fork_at_index(a: &Statement, b: &Statement) -> Result<(), NotEvidence>
     verify_proofs(a, b)
 }
 
-/// Checks that two lease votes have one key and different claims or scopes (PROTOCOL.md section 12, kind 5).
+/// Checks that two lease votes have the same lease, fencing token and renewal number, but different claims or scopes
+/// (PROTOCOL.md section 12, kind 5).
 fn contradict(a: &SignedVote, b: &SignedVote) -> Result<(), NotEvidence> {
     let key = |signed: &SignedVote| {
         let claim = &signed.vote.claim;

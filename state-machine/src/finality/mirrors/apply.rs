@@ -13,7 +13,7 @@ use crate::finality::ledger::Fact;
 use crate::finality::ledger::{Ledger, Tx};
 use crate::finality::logs::{Log, Run, StoredNodes};
 
-/// Applies a mirror command. Returns the outcome of each chunk if it was an `Ingest`.
+/// Applies a mirror command. Returns the outcome of each chunk of log leaves if the command was an `Ingest`.
 pub(crate) fn apply(tx: &mut Tx<'_>, command: &Command) -> Answer<Option<Vec<ChunkOutcome>>> {
     let (chunks, bodies) = match command {
         Command::Introduce(opening) => return crate::finality::epochs::introduce(tx, opening).map(|()| None),
@@ -104,11 +104,12 @@ fn extend(tx: &mut Tx<'_>, chunk: &LogChunk) -> Result<ChunkOutcome, Broken> {
     Ok(if news { ChunkOutcome::Extended { size: end } } else { ChunkOutcome::Known })
 }
 
-/// Whether a note adds something under an older signer set than the mirror's note. It is refused (PROTOCOL.md
+/// Whether a note adds something under an older signer set than the mirror's note. Such a note is refused (PROTOCOL.md
 /// section 3), or retired keys could extend the log.
 ///
-/// A head that another cloud has audited is accepted all the same, or a Byzantine cloud could keep two honest ones apart by showing its
-/// new set to one of them. So is the rest of a closed epoch, and this cloud's own past, which the closings bound.
+/// A note whose size and root another cloud has audited is accepted all the same, or a Byzantine cloud could keep two
+/// honest ones apart by showing its new set to only one of them. Notes of a closed epoch and of this cloud's own
+/// earlier epochs are accepted too, because closings bound those logs.
 fn is_retired(ledger: &Ledger, log: &Log, note: &SignedNote) -> bool {
     let Some(known) = &log.note else { return false };
     ledger.serial_of(note) < ledger.serial_of(known)
@@ -129,8 +130,8 @@ fn leads_to_note(frontier: &Frontier, chunk: &LogChunk) -> bool {
     verify_consistency(frontier.size(), note.size, &frontier.root(), &note.root, &chunk.consistency)
 }
 
-/// Whether leaf 0, and no other leaf, is a valid opening of the epoch (PROTOCOL.md section 7). Otherwise a cloud could
-/// misstate which earlier leaves its epoch continues from.
+/// Whether the log's first leaf, and no other, is a valid record of the epoch's opening (PROTOCOL.md section 7).
+/// Otherwise a cloud could misstate which earlier leaves its epoch continues from.
 fn openings_fit(tx: &Tx<'_>, (cloud, epoch): &(CloudId, EpochId), have: u64, fresh: &[Leaf]) -> bool {
     fresh.iter().zip(have..).all(|(leaf, index)| match leaf {
         Leaf::Vote(_) | Leaf::Held { .. } => index > 0,
@@ -190,8 +191,8 @@ fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Handles a note once all of its leaves are mirrored: audits it unless its cloud was convicted in that epoch, and
-/// records the note's audits of other logs.
+/// Handles a note once all of its leaves are mirrored: audits the note unless its cloud was convicted in that epoch,
+/// and records the note's audits of other logs.
 fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let audited = log.note.replace(note.clone());
@@ -207,8 +208,8 @@ fn take_note(tx: &mut Tx<'_>, at: &(CloudId, EpochId), note: &SignedNote) -> Res
     take_audits(tx, &at.0, note)
 }
 
-/// Keeps a note that does not match the mirror and may belong to a fork. Once the fork is proven, the note's audits
-/// count, so that all honest clouds compute the same levels.
+/// Stores a note that does not match this cloud's mirror of its log and may belong to a fork. Once the fork is proven,
+/// the note's audits count, so that all honest clouds compute the same levels.
 pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(), Broken> {
     let at = (note.body.origin.cloud.clone(), note.body.origin.epoch);
     let Some(log) = tx.ledger.memory.logs.get(&at) else { return Ok(()) };
@@ -223,7 +224,8 @@ pub(crate) fn keep_forked_note(tx: &mut Tx<'_>, note: &SignedNote) -> Result<(),
     if frozen { take_audits(tx, &at.0, note) } else { Ok(()) }
 }
 
-/// After a conviction, records the audits in the kept notes of that epoch.
+/// After a conviction, records the audits in those stored notes of the convicted cloud's epoch that did not match the
+/// mirror.
 pub(crate) fn take_forked_notes(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let strays = tx.ledger.memory.logs.get(at).map_or(Vec::new(), |log| log.strays.clone());
     strays.iter().try_for_each(|note| take_audits(tx, &at.0, note))
@@ -248,15 +250,17 @@ fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), B
     Ok(())
 }
 
-/// Whether an audit of this size covers void leaves (PROTOCOL.md section 7), as it can after two clouds lost their
-/// state. Such an audit is ignored, or it would mask the auditor's later, shorter audit.
+/// Whether an audit of this size covers void leaves, which the log's next epoch did not keep (PROTOCOL.md section 7).
+/// That can happen after two clouds lost their state. Such an audit is ignored, or it would mask the auditor's later,
+/// shorter audit.
 fn is_void(tx: &Tx<'_>, at: &(CloudId, EpochId), size: u64) -> Result<bool, Broken> {
     let may_be = tx.ledger.memory.logs.get(at).is_some_and(|log| log.closed && size > log.size());
     Ok(may_be
         && crate::finality::epochs::adopted(tx.ledger, tx.records, &at.0, &at.1)?.is_some_and(|head| size > head.size))
 }
 
-/// Drops reported audits of a cloud's void leaves. Runs once leaf 0 of its next epoch shows which leaves are void.
+/// Drops other clouds' reported audits of a cloud's void leaves, which its next epoch did not keep. Runs once the first
+/// leaf of that epoch shows which leaves are void.
 pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), Broken> {
     let logs = tx.ledger.memory.logs.iter().filter(|(at, _)| at.0 == *cloud);
     let claims = logs.flat_map(|(at, log)| log.claims.iter().map(|(by, (size, _))| (at.clone(), by.clone(), *size)));
@@ -271,8 +275,8 @@ pub(crate) fn drop_void_claims(tx: &mut Tx<'_>, cloud: &CloudId) -> Result<(), B
     Ok(())
 }
 
-/// Re-evaluates unsettled events after another cloud audited a branch of a convicted cloud's log that is not mirrored
-/// here. Votes in that branch may change their levels.
+/// Schedules a new level computation for the affected events after another cloud audited a branch of a convicted
+/// cloud's log that is not mirrored here. Votes in that branch may change those events' levels.
 fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first: bool) -> Result<(), Broken> {
     if !tx.ledger.memory.frozen.contains(at) {
         return Ok(());
@@ -285,7 +289,8 @@ fn look_at_branch(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, first:
 }
 
 impl Tx<'_> {
-    /// Records that an event's body is missing. If the list is full, records the leaf to rescan from instead.
+    /// Records that this cloud lacks an event's body. If the list of such events is full, records instead the log
+    /// position from which to search again later.
     fn miss(&mut self, tag: Tag, at: &(CloudId, EpochId), index: u64) {
         let memory = &mut self.ledger.memory;
         if memory.missing.len() < MAX_MISSING {
@@ -303,7 +308,8 @@ impl Ledger {
     }
 }
 
-/// Rescans one chunk of leaves for missing bodies that did not fit into the list earlier, once it has room.
+/// Searches one chunk of a log's leaves for events whose bodies this cloud lacks, and that did not fit into the list
+/// `missing` earlier. It does nothing until that list has room.
 fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let next = tx.ledger.memory.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
     let Some((at, from)) = next.filter(|_| tx.ledger.lists_more_missing()) else { return Ok(()) };
@@ -331,8 +337,8 @@ fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Verifies other clouds' reported audits of a log against the leaves held here. One that contradicts them stays as a
-/// dispute.
+/// Verifies other clouds' reported audits of a log against the leaves held here. An audit that contradicts the leaves
+/// stays unverified, and is reported as a dispute.
 fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> {
     let log = &tx.ledger.memory.logs[at];
     let nodes = StoredNodes { records: tx.records, cloud: &at.0, epoch: &at.1 };
@@ -349,7 +355,8 @@ fn check_claims(tx: &mut Tx<'_>, at: &(CloudId, EpochId)) -> Result<(), Broken> 
     Ok(())
 }
 
-/// Advances the audit of a log by cloud `by`, and marks the newly covered events for re-evaluation.
+/// Records that cloud `by` has audited more of a log, and schedules a new level computation for the newly covered
+/// events.
 fn advance(tx: &mut Tx<'_>, at: &(CloudId, EpochId), by: &CloudId, head: (u64, Hash)) -> Result<(), Broken> {
     let log = tx.ledger.memory.logs.get_mut(at).expect("the caller found it");
     let before = log.audited(by);
@@ -393,7 +400,8 @@ fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> R
             proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
         }
         let mut pairs = proven.iter().flat_map(|first| proven.iter().map(move |second| (first, second)));
-        // A conviction freezes the epochs of the two votes in the evidence, so pick votes from the suspected epochs.
+        // A conviction ends the auditing of the epochs of the two votes in the evidence, so pick votes from the epochs
+        // in which the double vote was noticed.
         let lie = pairs.find(|((first, _), (second, _))| {
             second.epoch == of.2 && (first.epoch == of.1 || of.1 == of.2) && !first.says_the_same(second)
         });

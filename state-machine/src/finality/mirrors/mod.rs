@@ -13,10 +13,11 @@ use crate::finality::epochs::Opening;
 use crate::finality::events::PackedBody;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of leaves in one chunk, and the size in bytes at which a chunk is cut off.
+/// The maximum number of leaves in one chunk of a log that is sent to another cloud, and the size in bytes at which a
+/// chunk is cut off.
 pub const MAX_CHUNK_LEAVES: usize = 2048;
 pub const MAX_CHUNK_BYTES: usize = 4 << 20;
-/// The maximum number of chunks in one command, and of bodies in one chunk or list.
+/// The maximum number of log chunks in one command, and of event bodies in one chunk or list.
 pub const MAX_CHUNKS: usize = 8;
 pub const MAX_BODIES: usize = 2048;
 
@@ -34,31 +35,31 @@ pub struct LogChunk {
     /// The Merkle consistency proof from the end of these leaves to the note's size. It is empty if both sizes are
     /// equal.
     pub consistency: Vec<Hash>,
-    /// Bodies of the events among the leaves that were submitted at this log's own cloud.
+    /// The bodies of those events in `leaves` that were submitted to the cloud that owns this log.
     #[serde(deserialize_with = "crate::base::codec::list::<MAX_BODIES, _, _>")]
     pub bodies: Vec<PackedBody>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Adds log chunks and event bodies from other clouds. The proposing leader has verified the signatures of notes
-    /// and tenants. Every replica recomputes the Merkle roots itself.
+    /// Adds log chunks and event bodies from other clouds. The Raft leader has verified the signatures of notes and
+    /// tenants. Every replica recomputes the Merkle roots itself.
     Ingest { chunks: Vec<LogChunk>, bodies: Vec<PackedBody> },
     /// Learns an epoch of another cloud. Every replica verifies the root key's signature on the opening.
     Introduce(Opening),
 }
 
-/// The result of applying one chunk to a mirror.
+/// The result of applying one chunk of log leaves to a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChunkOutcome {
     /// The mirror now has this many leaves.
     Extended { size: u64 },
-    /// The chunk contained nothing new.
+    /// The chunk contained no leaf or note that the mirror lacked.
     Known,
     /// The chunk starts beyond the mirror's end; fetch from `have` instead.
     Gap { have: u64 },
-    /// The leaves do not hash to the note's root. The caller should drop the chunk and ask another cloud.
+    /// The chunk's leaves do not hash to the note's root. The caller should drop the chunk and ask another cloud.
     Mismatch,
-    /// The epoch is unknown, closed or not yet open for this cloud.
+    /// The chunk's epoch is unknown, closed or not yet open for this cloud.
     WrongEpoch,
 }

@@ -12,7 +12,8 @@ use crate::finality::logs::{Log, StoredNodes};
 /// The approximate size of a vote's leaf on the wire.
 const LEAF_BYTES: usize = 160;
 
-/// A head of `cloud`'s log that cloud `by` reports to have audited, but that contradicts the leaves stored here.
+/// A size and root of `cloud`'s log that cloud `by` reports to have audited, but that contradicts the leaves stored
+/// here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dispute {
     pub cloud: CloudId,
@@ -111,7 +112,8 @@ impl Ledger {
         self.memory.testimony.iter().take(limit).copied().collect()
     }
 
-    /// Convicted clouds' votes on these tags in their frozen epochs, as mirrored here, with inclusion proofs.
+    /// Convicted clouds' votes on the events with these tags, with inclusion proofs. Only mirrored votes from the
+    /// epochs in which those clouds equivocated are returned.
     pub fn testimony(&self, records: &dyn Records, tags: &[Tag]) -> Result<Vec<Statement>, Broken> {
         let mut statements = Vec::new();
         for tag in tags {
@@ -124,8 +126,8 @@ impl Ledger {
         Ok(statements)
     }
 
-    /// All known votes of convicted clouds on one tag, each proven under every note that covers it. A certificate needs
-    /// a proof for each head that its notes name.
+    /// All known votes of convicted clouds on the event with this tag, each proven under every note that covers it. A
+    /// certificate needs a proof for each log size and root that its notes name.
     pub fn full_testimony(&self, records: &dyn Records, tag: &Tag) -> Result<Vec<Statement>, Broken> {
         let mut statements = self.testimony(records, std::slice::from_ref(tag))?;
         let record = self.record(records, tag)?;
