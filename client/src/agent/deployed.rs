@@ -88,8 +88,8 @@ impl Deployed {
         }
     }
 
-    /// Adopts an image that this leader has deployed, and sends it to the clouds. Returns whether enough clouds
-    /// recorded the image that every later leader finds it.
+    /// Adopts an image that this leader has deployed, and sends it to the clouds. Returns whether the image is recorded
+    /// at enough clouds for every later leader to find it.
     pub async fn record(&self, grant: &Grant, image: String) -> bool {
         let sequence = lock(&self.known).latest.as_ref().map_or(0, |latest| latest.sequence).saturating_add(1);
         let deployment = Deployment::new(grant.claim.token, sequence, image, self.configured.clone());

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 /// The probe timeout. It is longer than the Bronze tier's latency limit, and shorter than one of the time slots in
 /// which uptime is measured.
 const LIMIT: Duration = Duration::from_secs(4);
-/// The timeout for checking that a container listens behind the container engine's port proxy: either the container
-/// accepts a direct connection, or the proxy closes the connection.
+/// How long a TCP probe waits for the container to accept a direct connection, or for the container engine's port proxy
+/// to close a connection because nothing listens behind it.
 const BEHIND_PROXY: Duration = Duration::from_millis(300);
 /// A service's TLS certificate is reported as expiring during the last sixth of its lifetime, but for at most this many
 /// seconds. ACME clients renew when a third is left.

@@ -34,8 +34,8 @@ impl RecordsMut for Draft<'_> {
 }
 
 impl Replica {
-    /// Returns the index of the Raft log's last entry, and the note that this cloud would sign at that index. A nonzero
-    /// `least` stops at that index instead; the result is `None` if the log ends before it.
+    /// Returns the index of the Raft log's last entry, and the note that this cloud would sign at that index. If
+    /// `least` is nonzero, returns the note at index `least` instead, or `None` if the log ends earlier.
     pub fn foresee(&self, least: u64) -> Result<Option<(u64, NoteBody)>, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();

@@ -175,7 +175,7 @@ pub async fn run(
     loop {
         let pending = tokio::select! {
             pending = queue.recv() => pending,
-            // A new leader starts the clock that timestamps its entries at once, even if nothing is proposed yet.
+            // A new leader starts its clock for entry timestamps at once, even if nothing is proposed yet.
             changed = leadership.changed() => {
                 if changed.is_err() {
                     return;

@@ -96,8 +96,8 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
         // Without a directory, a one-node group has no place for a checkpoint file, so it never purges its Raft log.
         (true, None) => return std::future::pending().await,
         (false, _) => {
-            // If this node is its cloud's only member, it is still replaying older memberships from its Raft log, and
-            // may need its checkpoint file.
+            // If the member list names only this node while the applied Raft membership differs, the node is still
+            // replaying its Raft log, and may need its checkpoint file.
             if !shared.is_alone() {
                 drop_checkpoint(shared);
             }

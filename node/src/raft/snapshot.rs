@@ -70,7 +70,7 @@ pub enum MemberRequest {
     Learner,
     /// A member with an empty Raft log asks for another member's lists of nodes, because its own lists may be outdated.
     Lists,
-    /// The leader asks whether a member has applied the Raft entry at `index`, and votes in elections.
+    /// The leader asks whether a member has applied the Raft entry at `index` and may vote in elections.
     CaughtUp { index: u64 },
 }
 
