@@ -15,7 +15,7 @@ use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
 use std::sync::Arc;
 
-/// The number of changes after which one command starts executing no further link. Later commands execute the rest.
+/// Once a command has executed this many changes, it starts no further link. Later commands execute the rest.
 const PAGE: usize = 4_096;
 /// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
 const MAX_RECENT: usize = 64;

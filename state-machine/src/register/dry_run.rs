@@ -45,7 +45,7 @@ impl DryRun {
         Ok(self.execute(records, changes)?.0)
     }
 
-    /// Like [`DryRun::refusals`], and also returns a view of the store as the accepted changes would leave them.
+    /// Like [`DryRun::refusals`], and also returns a view of the store as the accepted changes would leave it.
     pub fn execute<'a>(
         &self,
         records: &'a dyn Records,

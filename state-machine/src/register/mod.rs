@@ -105,7 +105,7 @@ pub const MAX_AGE: u64 = 10_000;
 pub const MAX_JUMP: u64 = 256;
 /// The maximum number of changes that may be pending in one cloud.
 pub const MAX_WAITING: u64 = 4_096;
-/// The longest time that a change waits for the event that carries a secret or a secret's value which the change names.
+/// The longest time that a change waits for the secrets and secret values that it names to reach this cloud.
 pub const MAX_WAIT_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
-/// How long a change waits for the cloud whose turn it is, to write a link, before the next cloud writes one.
+/// How long a change waits for the cloud whose turn it is to write a link, before the next cloud writes one.
 const TURN_MS: u64 = 500;
 /// The maximum number of consecutive links that a cloud writes without a quorum. A partitioned cloud would otherwise
 /// write forever.

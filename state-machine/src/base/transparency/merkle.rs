@@ -4,8 +4,8 @@ use crate::base::ids::Hash;
 use crate::base::records::Broken;
 use serde::{Deserialize, Serialize};
 
-/// Access to the stored hashes of a log's complete Merkle subtrees: `(level, index)` covers leaves `index << level ..
-/// (index + 1) << level`; level 0 is a leaf hash.
+/// Read access to the stored root hashes of a log's complete Merkle subtrees. The subtree at `(level, index)` covers
+/// leaves `index << level .. (index + 1) << level`; level 0 is a leaf hash.
 pub trait Nodes {
     fn node(&self, level: u8, index: u64) -> Result<Hash, Broken>;
 }

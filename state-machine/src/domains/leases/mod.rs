@@ -443,8 +443,9 @@ impl Tenure {
 
 impl Lease {
     /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15).
-    /// Agents that report themselves ready rank in the order of `election`, followed by all other candidates. A holder
-    /// that failed to renew ranks last, so no one waits for it.
+    /// Agents that report themselves ready rank in the order of `election`, followed by the other candidates; a
+    /// preferred holder that is not among those agents does not wait. A holder that failed to renew ranks last, so no
+    /// one waits for it.
     fn rank_delay(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);
