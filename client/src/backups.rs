@@ -23,9 +23,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A backup that a node is sending. The node gives up if nothing is read for 30 s.
 #[derive(Debug)]
-pub struct Download(reqwest::Response);
+pub struct Download(reqwest::Response, CloudId);
 
 impl Download {
+    /// The cloud whose node sends it.
+    pub fn cloud(&self) -> &CloudId {
+        &self.1
+    }
+
     /// Reads the next bytes of the backup; `None` at the end.
     pub async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
         let chunk = timeout(SILENCE, self.0.chunk()).await.map_err(|_| io::Error::other("the node stopped sending"))?;
@@ -69,9 +74,11 @@ impl Client {
                 call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
             }
             let (mut refusal, mut silence) = (None, None);
-            for node in self.order(route)?.into_iter().flat_map(|cloud| &cloud.nodes) {
+            for (cloud, node) in
+                self.order(route)?.into_iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)))
+            {
                 match self.transport().open_at(node.id.as_str(), &node.url, &call, OPEN_TIMEOUT).await {
-                    Ok(response) => return Ok(Download(response)),
+                    Ok(response) => return Ok(Download(response, cloud.name.clone())),
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }

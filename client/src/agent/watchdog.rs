@@ -110,8 +110,7 @@ pub async fn watch() -> Result<(), String> {
     }
     // Mark the tenure as ending, so that an agent that was only paused gives up the role when it resumes.
     if let Some(promoted) = &mut promoted {
-        // A failed write of the `promoted` file, as on a full disk, must not prevent the cleanup, so the error is
-        // ignored.
+        // On a full disk the write fails and leaves the file empty, which also makes the agent give up the role.
         let _ = promoted.ending();
     }
     let (hooks, mut last_logged) = (Hooks::default(), String::new());

@@ -10,6 +10,7 @@ use anyhow::Result;
 use futures::future::join_all;
 use reqwest::{Client, StatusCode};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::path::Path;
 use tercet_api::members::{LISTS_FILE, MemberLists};
 use tercet_api::status::Status;
@@ -31,6 +32,12 @@ pub(super) enum Report {
         openings: Vec<Opening>,
         lists: MemberLists,
     },
+}
+
+impl Report {
+    fn is_running(&self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
 }
 
 pub(super) const OUTDATED: &str = "the nodes have another authority than this folder's ca/client.pem, or refuse its admin.token, so \
@@ -67,15 +74,23 @@ impl Reports {
         leaders.map(|status| status.clouds.iter().any(|it| it.cloud == *cloud && it.connected)).max()
     }
 
-    /// Whether nodes answer, and none accepts this folder.
+    /// Whether two clouds refuse this folder, or some node does and none accepts it.
     pub fn is_folder_outdated(&self) -> bool {
-        self.any(|it| matches!(it, Report::OtherAuthority | Report::OtherToken))
-            && !self.any(|it| matches!(it, Report::Running { .. }))
+        let refuses = |it: &Report| matches!(it, Report::OtherAuthority | Report::OtherToken);
+        self.two_clouds(refuses) || (self.any(refuses) && !self.any(Report::is_running))
     }
 
     /// Whether certificates from this folder would cut a node off from the others.
     pub fn has_old_authorities(&self) -> bool {
-        self.is_folder_outdated() && !self.any(|it| matches!(it, Report::OtherToken | Report::Answering))
+        self.two_clouds(|it| matches!(it, Report::OtherAuthority))
+            || (self.is_folder_outdated() && !self.any(|it| matches!(it, Report::OtherToken | Report::Answering)))
+    }
+
+    /// Whether two clouds give such a report and have no node that accepts this folder. A lying cloud cannot outvote them.
+    fn two_clouds(&self, is: fn(&Report) -> bool) -> bool {
+        let accepts = |cloud| self.of(cloud).any(|(_, report)| report.is_running());
+        let clouds = self.0.iter().filter(|(cloud, _, report)| is(report) && !accepts(cloud)).map(|(cloud, ..)| cloud);
+        BTreeSet::from_iter(clouds).len() > 1
     }
 
     fn any(&self, is: fn(&Report) -> bool) -> bool {
@@ -157,4 +172,17 @@ async fn report(client: &Client, node: &NodeSection, token: Option<String>) -> R
 
 async fn get<T: DeserializeOwned>(client: &Client, url: &str, token: &str) -> Option<T> {
     client.get(url).bearer_auth(token).send().await.ok()?.error_for_status().ok()?.json().await.ok()
+}
+
+#[cfg(test)]
+#[test]
+fn two_clouds_that_refuse_the_authority_outweigh_the_third() {
+    let reports = |all: [Report; 3]| {
+        let named = ["aws", "azure", "gcp"].into_iter().zip(all);
+        Reports(
+            named.map(|(name, it)| (name.parse().unwrap(), NodeId::new(format!("{name}-1")).unwrap(), it)).collect(),
+        )
+    };
+    assert!(reports([Report::Answering, Report::OtherAuthority, Report::OtherAuthority]).has_old_authorities());
+    assert!(!reports([Report::Answering, Report::Answering, Report::OtherAuthority]).has_old_authorities());
 }

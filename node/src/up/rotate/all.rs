@@ -3,7 +3,7 @@
 use super::{Answer, Rotate, Rotation, Step, Subject, ask};
 use crate::config::{ClusterFile, NodeSection};
 use crate::env::Entropy;
-use crate::keys::load_signing_key;
+use crate::keys::{files, load_signing_key, write_private};
 use crate::up::create::ROOTS;
 use crate::up::hello::https_client;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -34,7 +34,11 @@ impl Run<'_> {
             self.rotation.take(step, entropy)?;
         }
         // Also shows that every node answers, before anything is created.
-        let was_unfinished = self.deliver(step, &roots).await? && !is_resumed;
+        self.deliver(step, &roots).await?;
+        // Only this file tells that the last step was interrupted. A node that could claim so could prevent every rotation.
+        let name = if self.args.subject == Subject::Tls { "tls" } else { "token" };
+        let finishing = self.file.root().join(format!("rotate-{name}.finishing"));
+        let was_unfinished = finishing.exists() && !is_resumed;
         let mut is_done = was_unfinished;
         while !is_done {
             if step == self.rotation.clients_follow() {
@@ -42,10 +46,14 @@ impl Run<'_> {
             }
             step = step.next();
             say!("Step `{}` {}.", step.name(), self.rotation.describe(step).0);
+            is_done = step == Step::Finish;
+            if is_done {
+                write_private(&finishing, b"")?;
+            }
             self.rotation.take(step, entropy)?;
             self.deliver(step, &roots).await?;
-            is_done = step == Step::Finish;
         }
+        files::remove(&finishing)?;
         let mut done = match was_unfinished {
             true => "Completed an earlier rotation, and began no new one.".to_owned(),
             false => "The rotation is complete; back up the cluster folder again.".to_owned(),
@@ -90,16 +98,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Brings every node to `step`, and returns whether any needed that.
-    async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<bool> {
-        let (mut was_needed, mut failures) = (false, String::new());
+    /// Brings every node to `step`.
+    async fn deliver(&self, step: Step, roots: &BTreeMap<&CloudId, SigningKey>) -> Result<()> {
+        let mut failures = String::new();
         for (cloud, node) in self.nodes.iter().filter(|(_, node)| !self.args.skip.contains(node.id.get_ref())) {
             match self.deliver_to(step, cloud, node, &roots[cloud]).await {
                 Ok(false) => {}
-                Ok(true) => {
-                    was_needed = true;
-                    say!("  {}  updated", node.id.get_ref());
-                }
+                Ok(true) => say!("  {}  updated", node.id.get_ref()),
                 Err(why) => failures += &format!("\n  {}  {}", node.id.get_ref(), escape(&format!("{why:#}"))),
             }
         }
@@ -108,7 +113,7 @@ impl Run<'_> {
             "the rotation has stopped, and the cluster keeps working. Correct these nodes and repeat the command, or pass --skip \
              NODE for one that is down:\n{failures}"
         );
-        Ok(was_needed)
+        Ok(())
     }
 
     async fn deliver_to(&self, step: Step, cloud: &CloudId, node: &NodeSection, root_key: &SigningKey) -> Result<bool> {

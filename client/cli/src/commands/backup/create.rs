@@ -65,16 +65,26 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
     (options.policy, options.allow_stale) = (command.policy, command.allow_stale);
     let copied = async {
         let download = client.download_backup_with(&globals.reading(), author.as_ref(), &options).await?;
+        let sender = download.cloud().clone();
         let input = Blocking { download, runtime: Handle::current(), chunk: Cursor::default() };
         let has_policy = options.policy.is_some();
         let outcome = tokio::task::spawn_blocking(move || match has_policy {
             true => copy_encrypted(input, file, is_json),
             false => copy(input, file, passphrase.as_ref(), is_json),
         });
-        outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| match error {
-            Failed::Write(error) => unwritable(error),
-            Failed::Read(error) => Failure::new(OTHER, format!("the backup failed: {error}; run the command again")),
-        })
+        let copied =
+            outcome.await.map_err(|_| Failure::new(OTHER, "the backup failed unexpectedly"))?.map_err(|error| {
+                match error {
+                    Failed::Write(error) => unwritable(error),
+                    Failed::Read(error) => {
+                        Failure::new(OTHER, format!("the backup failed: {error}; run the command again"))
+                    }
+                }
+            })?;
+        match copied.receipt.header.cloud == sender {
+            true => Ok(copied),
+            false => Err(Failure::new(REFUSED, format!("cloud {sender} sent a backup that names another cloud"))),
+        }
     };
     let Copied { receipt, bytes, summary } = tokio::select! {
         copied = copied => copied?,
@@ -205,7 +215,11 @@ fn copy_encrypted(input: impl Read, mut out: File, is_json: bool) -> Result<Copi
         (envelope::Reader::new(input).map_err(Failed::Read)?, Progress::new(None, is_json));
     let mut bytes = 0;
     loop {
-        match reader.read().map_err(Failed::Read)? {
+        let part = reader.read().map_err(Failed::Read)?;
+        if bytes == 0 && !matches!(&part, Part::Ciphertext(start) if start.starts_with(tercet_backup::age::MAGIC)) {
+            return Err(Failed::Read(tercet_backup::Error::Invalid("the node sent no `age` file".into())));
+        }
+        match part {
             Part::Ciphertext(part) => {
                 out.write_all(&part).map_err(Failed::Write)?;
                 bytes += part.len() as u64;
