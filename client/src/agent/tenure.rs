@@ -117,10 +117,8 @@ impl Promoted {
 
     fn set(&mut self, token: &str) -> std::io::Result<()> {
         self.0.rewind()?;
-        // Truncate only after writing: a crash in between would otherwise leave an empty `promoted` file, which means
-        // that no tenure needs cleanup.
+        self.0.set_len(0)?;
         self.0.write_all(token.as_bytes())?;
-        self.0.set_len(token.len() as u64)?;
         self.0.sync_all()
     }
 }

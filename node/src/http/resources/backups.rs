@@ -181,7 +181,7 @@ pub async fn record(
 /// Streams a new backup of this cloud, with all secrets. Only the leader answers, and without `policy` only to cluster administrators.
 ///
 /// The status is sent first, so a backup that fails midway has status 200 too. Check it with `tercet backup verify`. With
-/// `policy`, the body is an envelope around the encrypted backup, which `tercet backup create --policy` checks and removes.
+/// `policy`, the body is an envelope around the encrypted backup, which `tercet backup create` checks and removes.
 #[utoipa::path(
     get, path = "/v1/backups/stream", tag = "backups",
     params(StreamSearch, (

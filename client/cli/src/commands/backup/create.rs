@@ -216,7 +216,8 @@ fn copy_encrypted(input: impl Read, mut out: File, is_json: bool) -> Result<Copi
     let mut bytes = 0;
     loop {
         let part = reader.read().map_err(Failed::Read)?;
-        if bytes == 0 && !matches!(&part, Part::Ciphertext(start) if start.starts_with(tercet_backup::age::MAGIC)) {
+        if bytes == 0 && !matches!(&part, Part::Ciphertext(start) if tercet_backup::is_age(&start[..]).unwrap_or(false))
+        {
             return Err(Failed::Read(tercet_backup::Error::Invalid("the node sent no `age` file".into())));
         }
         match part {
