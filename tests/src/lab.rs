@@ -46,7 +46,7 @@ impl Lab {
         if needed.iter().any(|program| tercet_needs::Need::LabPrograms.lacks(program)) {
             return None;
         }
-        let (programs, _slot) = (programs::folder(), slots::large());
+        let (programs, _slot) = (programs::folder(), slots::lab());
         let folder = tempfile::Builder::new().prefix("tercet-lab-").tempdir().unwrap();
         // A shell is the first process, because it reaps orphans. The test inherits `TERCET_SKIPS`, so its skips are recorded.
         let status = unshare()

@@ -41,6 +41,13 @@ pub fn large() -> Slot {
     Slot { _held: files }
 }
 
+/// Tests in network namespaces mostly wait for minutes, so one of them at a time runs beside the other clusters.
+pub fn lab() -> Slot {
+    let file = file("lab");
+    file.lock().expect("a lock on a file of our own");
+    Slot { _held: vec![file] }
+}
+
 /// Whoever measures does so alone; `None` while another one does.
 pub fn measuring() -> Option<Slot> {
     let file = file("measuring");
