@@ -1,75 +1,70 @@
-//! Keys, certificates and revocation lists of a maker that exists only in these tests.
+//! Certificates and revocation lists of a vendor that exists only in these tests. All are valid from 2020.
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CustomExtension, DnType, IsCa, Issuer,
-    KeyIdMethod, KeyPair, RevokedCertParams, SignatureAlgorithm, date_time_ymd,
-};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair};
+use crate::der::{self, boolean, extension, integer, sequence, tagged, year};
+use crate::keys::Key;
+
+/// 1 January 2030, when a leaf expires. An authority lasts until 2045.
+pub const LEAF_END_MS: u64 = 1_893_456_000_000;
 
 pub struct Party {
-    pub key: KeyPair,
+    pub key: Key,
     pub der: Vec<u8>,
-    pub pem: String,
-    params: CertificateParams,
+    /// The common name, which is also the serial number.
+    name: &'static str,
 }
 
 impl Party {
-    pub fn root(name: &str, algorithm: &'static SignatureAlgorithm) -> Self {
-        let (key, params) = (KeyPair::generate_for(algorithm).unwrap(), params(name));
-        let certificate = params.self_signed(&key).unwrap();
-        Self { key, der: certificate.der().to_vec(), pem: certificate.pem(), params }
+    pub fn root(name: &'static str, key: Key) -> Self {
+        let mut root = Self { key, der: Vec::new(), name };
+        root.der = root.certify(name, &root.key, true, &[]);
+        root
     }
 
-    pub fn authority(&self, name: &str) -> Self {
-        self.issue(params(name))
+    pub fn authority(&self, name: &'static str) -> Self {
+        self.authority_with(name, self.key.derive(name))
     }
 
-    pub fn leaf(&self, name: &str, extensions: Vec<CustomExtension>) -> Self {
-        let mut params = params(name);
-        (params.is_ca, params.custom_extensions) = (IsCa::ExplicitNoCa, extensions);
-        self.issue(params)
+    pub fn authority_with(&self, name: &'static str, key: Key) -> Self {
+        Self { der: self.certify(name, &key, true, &[]), key, name }
     }
 
-    /// Valid from 2020 to the beginning of `end_year`.
-    pub fn revoking(&self, revoked: &[&Self], end_year: i32) -> Vec<u8> {
-        let entry = |party: &&Self| RevokedCertParams {
-            serial_number: party.params.serial_number.clone().unwrap(),
-            revocation_time: date_time_ymd(2020, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(end_year, 1, 1),
-            crl_number: 1.into(),
-            issuing_distribution_point: None,
-            revoked_certs: revoked.iter().map(entry).collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        list.signed_by(&Issuer::from_params(&self.params, &self.key)).unwrap().der().to_vec()
+    pub fn leaf(&self, name: &'static str, extensions: &[Vec<u8>]) -> Self {
+        let key = self.key.derive(name);
+        Self { der: self.certify(name, &key, false, extensions), key, name }
     }
 
-    /// R and S, big-endian.
-    pub fn sign(&self, message: &[u8]) -> Vec<u8> {
-        let random = SystemRandom::new();
-        let key = [&ECDSA_P256_SHA256_FIXED_SIGNING, &ECDSA_P384_SHA384_FIXED_SIGNING]
-            .into_iter()
-            .find_map(|algorithm| EcdsaKeyPair::from_pkcs8(algorithm, self.key.serialized_der(), &random).ok());
-        key.unwrap().sign(&random, message).unwrap().as_ref().to_vec()
+    /// A revocation list that is valid until the start of `end_year`.
+    pub fn revoking(&self, revoked: &[&Self], end_year: u16) -> Vec<u8> {
+        let entries: Vec<u8> =
+            revoked.iter().flat_map(|party| sequence(&[&integer(party.name.as_bytes()), &year(2020)])).collect();
+        self.key.signed(&sequence(&[
+            &integer(&[1]),
+            &self.key.algorithm(),
+            &der::name(self.name),
+            &year(2020),
+            &year(end_year),
+            &if entries.is_empty() { entries } else { sequence(&[&entries]) },
+            &tagged(0xa0, &sequence(&[&extension("2.5.29.20", &integer(&[1]))])),
+        ]))
     }
 
-    fn issue(&self, params: CertificateParams) -> Self {
-        let key = KeyPair::generate_for(self.key.algorithm()).unwrap();
-        let certificate = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).unwrap();
-        Self { key, der: certificate.der().to_vec(), pem: certificate.pem(), params }
+    fn certify(&self, name: &str, key: &Key, is_authority: bool, extensions: &[Vec<u8>]) -> Vec<u8> {
+        let (constraints, end_year) =
+            if is_authority { (sequence(&[&boolean(true)]), 2045) } else { (sequence(&[]), 2030) };
+        self.key.signed(&sequence(&[
+            &tagged(0xa0, &integer(&[2])),
+            &integer(name.as_bytes()),
+            &self.key.algorithm(),
+            &der::name(self.name),
+            &sequence(&[&year(2020), &year(end_year)]),
+            &der::name(name),
+            &key.info(),
+            &tagged(0xa3, &sequence(&[&extension("2.5.29.19", &constraints), &extensions.concat()])),
+        ]))
     }
 }
 
-fn params(name: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.serial_number = Some(name.as_bytes().to_vec().into());
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params
+/// The certificates of the parties, in PEM.
+pub fn chain(parties: &[&Party]) -> String {
+    parties.iter().map(|party| der::pem("CERTIFICATE", &party.der)).collect()
 }

@@ -1,19 +1,19 @@
-use crate::{NONCE, judge, refused, root};
+use crate::{NONCE, amd, arm, azure, intel, judge, refused, root};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
-use tercet_survey::hardware::{MAX_FILE_BYTES, MAX_FILES, Vendor, test_evidence};
+use tercet_survey::hardware::{MAX_FILE_BYTES, MAX_FILES, Root, Vendor, test_evidence};
 
-const SETS: [&[&str]; 3] = [
-    &["snp_vlek_report.bin", "snp_vlek.der", "snp_milan_ask_ark_asvk.pem"],
-    &["tdx_quote.bin", "tdx_quote_collateral.json"],
-    &["cca_token_02.cbor"],
-];
+on_samples!(
+    files_are_understood_in_any_order_and_as_tools_and_editors_leave_them,
+    a_file_that_is_cut_short_is_refused,
+    a_binary_report_that_was_sent_as_text_is_said_to_be_changed_in_transit,
+    random_damage_never_leads_to_another_verdict,
+);
 
-#[test]
-fn files_are_understood_in_any_order_and_as_tools_and_editors_leave_them() {
-    let roots = [root(&[&shared!("attestation/cca_ta_02_ok.json")])];
-    each_file(|file, others| {
-        let verdict = Ok(judge(&[&[file], others].concat(), &roots).unwrap());
-        assert_eq!(judge(&[others, &[file, file]].concat(), &roots), verdict);
+fn files_are_understood_in_any_order_and_as_tools_and_editors_leave_them(samples: &Samples) {
+    let roots = &samples.roots;
+    samples.each_file(|file, others| {
+        let verdict = Ok(judge(&[&[file], others].concat(), roots).unwrap());
+        assert_eq!(judge(&[others, &[file, file]].concat(), roots), verdict);
         let lines = file.chunks(30).map(hex::encode_upper).collect::<Vec<_>>().join("\n");
         let texts = [
             lines,
@@ -28,43 +28,39 @@ fn files_are_understood_in_any_order_and_as_tools_and_editors_leave_them() {
             let forms =
                 [wide(&windows, u16::to_le_bytes), wide(&windows, u16::to_be_bytes), wide(&text, u16::to_le_bytes)];
             for form in forms.into_iter().chain([windows.into_bytes(), text.into_bytes()]) {
-                assert_eq!(judge(&[others, &[&form]].concat(), &roots), verdict);
+                assert_eq!(judge(&[others, &[&form]].concat(), roots), verdict);
             }
         }
     });
 }
 
-#[test]
-fn a_file_that_is_cut_short_is_refused() {
-    let roots = [root(&[&shared!("attestation/cca_ta_02_ok.json")])];
-    each_file(|file, others| {
+fn a_file_that_is_cut_short_is_refused(samples: &Samples) {
+    let roots = &samples.roots;
+    samples.each_file(|file, others| {
         // The very end of a file may be padding, or the rest of PEM's last line.
         for length in (0..file.len() - 80).step_by(file.len() / 150) {
-            refused(judge(&[others, &[&file[..length]]].concat(), &roots), "");
+            refused(judge(&[others, &[&file[..length]]].concat(), roots), "");
         }
     });
 }
 
-#[test]
-fn a_binary_report_that_was_sent_as_text_is_said_to_be_changed_in_transit() {
-    for name in ["snp_vlek_report.bin", "snp_vlek.der", "azure_genoa_hcl.bin"] {
-        let file = shared!(&format!("attestation/{name}"));
+fn a_binary_report_that_was_sent_as_text_is_said_to_be_changed_in_transit(samples: &Samples) {
+    for file in &samples.binary {
         let as_utf8: String = file.iter().copied().map(char::from).collect();
         refused(judge(&[as_utf8.as_bytes()], &[]), "changed in transit");
     }
 }
 
-#[test]
-fn random_damage_never_leads_to_another_verdict() {
-    let roots = [root(&[&shared!("attestation/cca_ta_02_ok.json")])];
+fn random_damage_never_leads_to_another_verdict(samples: &Samples) {
+    let roots = &samples.roots;
     let mut random = fastrand::Rng::with_seed(26);
-    each_file(|file, others| {
-        let verdict = judge(&[others, &[file]].concat(), &roots);
+    samples.each_file(|file, others| {
+        let verdict = judge(&[others, &[file]].concat(), roots);
         for _ in 0..150 {
             let (mut damaged, at) = (file.to_vec(), random.usize(..file.len() - 2));
             let new: Vec<u8> = (0..random.usize(..3)).map(|_| file[random.usize(..file.len())]).collect();
             damaged.splice(at..at + random.usize(..3), new);
-            let result = judge(&[others, &[&damaged]].concat(), &roots);
+            let result = judge(&[others, &[&damaged]].concat(), roots);
             if result != verdict {
                 refused(result, "");
             }
@@ -117,15 +113,42 @@ fn no_dependency_changes_how_json_is_written() {
     assert_eq!(json.to_string(), r#"{"a":0,"b":1.5}"#);
 }
 
-/// Calls `check` with each real file and the others of its set.
-fn each_file(mut check: impl FnMut(&[u8], &[&[u8]])) {
-    for names in SETS {
-        let mut files = Vec::new();
-        for name in names {
-            files.push(shared!(&format!("attestation/{name}")));
+struct Samples {
+    roots: Vec<Root>,
+    /// The files of an AMD, an Intel and an Arm device.
+    sets: [Vec<Vec<u8>>; 3],
+    /// An SEV-SNP report, a certificate and an HCL report.
+    binary: [Vec<u8>; 3],
+}
+
+impl Samples {
+    fn generated() -> Self {
+        Self::of(
+            amd::Samples::generated(),
+            intel::Samples::generated(),
+            arm::Samples::generated(),
+            azure::Samples::generated(),
+        )
+    }
+
+    fn real() -> Option<Self> {
+        Some(Self::of(amd::Samples::real()?, intel::Samples::real()?, arm::Samples::real()?, azure::Samples::real()?))
+    }
+
+    fn of(amd: amd::Samples, intel: intel::Samples, arm: arm::Samples, azure: azure::Samples) -> Self {
+        Self {
+            roots: [amd.roots, intel.roots, vec![root(&[&arm.anchors])]].concat(),
+            binary: [amd.vlek_files[0].clone(), amd.vlek_files[1].clone(), azure.hcl],
+            sets: [amd.vlek_files.into(), vec![intel.quote, intel.collateral], vec![arm.token]],
         }
-        for file in &files {
-            check(file, &files.iter().filter(|other| *other != file).map(Vec::as_slice).collect::<Vec<_>>());
+    }
+
+    /// Calls `check` with each file and the others of its set.
+    fn each_file(&self, mut check: impl FnMut(&[u8], &[&[u8]])) {
+        for files in &self.sets {
+            for file in files {
+                check(file, &files.iter().filter(|other| *other != file).map(Vec::as_slice).collect::<Vec<_>>());
+            }
         }
     }
 }

@@ -1,12 +1,21 @@
-//! Real evidence shows that the formats are read rightly. Evidence made here under own roots shows each refusal that needs a good
-//! signature over a bad fact. The real files lie outside the repository, and their tests say so where they are absent.
+//! Every check runs on evidence and databases that these tests generate, with the same bytes in every run. Checks that take
+//! `Samples` also run on real files from outside the repository, where those are present. Only the real files show that the
+//! built-in roots are right, and that the generators and the verifier do not share a misreading of a format.
 
-/// The content of a public test file, or the end of the test.
-macro_rules! shared {
-    ($name:expr) => {
-        match crate::read_shared($name) {
-            Some(bytes) => bytes,
-            None => return,
+/// Makes a test of each check on the module's generated `Samples`, and one test of all checks on its real ones.
+macro_rules! on_samples {
+    ($($check:ident),+ $(,)?) => {
+        mod generated {
+            $(#[test]
+            fn $check() {
+                super::$check(&super::Samples::generated());
+            })+
+        }
+
+        #[test]
+        fn real_files_pass_the_same_checks() {
+            let Some(samples) = Samples::real() else { return };
+            $($check(&samples);)+
         }
     };
 }
@@ -16,8 +25,11 @@ mod amd;
 mod arm;
 mod authority;
 mod azure;
+mod der;
 mod files;
 mod intel;
+mod keys;
+mod mmdb;
 mod trial;
 
 use std::fmt::Debug;
@@ -27,7 +39,8 @@ use tercet_survey::hardware::{Policy, Root, Verdict, verify};
 const NOW_MS: u64 = 1_751_328_000_000;
 const NONCE: [u8; 32] = [7; 32];
 
-fn read_shared(name: &str) -> Option<Vec<u8>> {
+/// Reads a real file, or records a skip.
+fn shared(name: &str) -> Option<Vec<u8>> {
     tercet_needs::shared(name).map(|path| std::fs::read(path).unwrap())
 }
 
@@ -61,4 +74,11 @@ fn flipped(bytes: &[u8], at: usize) -> Vec<u8> {
 fn replaced(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     let at = bytes.windows(old.len()).position(|window| window == old).unwrap();
     [&bytes[..at], new, &bytes[at + old.len()..]].concat()
+}
+
+/// Writes each field at its offset.
+fn write(bytes: &mut [u8], fields: &[(usize, &[u8])]) {
+    for &(at, field) in fields {
+        bytes[at..][..field.len()].copy_from_slice(field);
+    }
 }
