@@ -19,6 +19,8 @@ use std::sync::Arc;
 const PAGE: usize = 4_096;
 /// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
 const MAX_RECENT: usize = 64;
+/// The rules version from which the results in a link must be those of one of its ancestors.
+const BRANCH_RESULTS_SINCE: u32 = 9;
 
 /// Wraps the key-value store and saves the previous value of each row that is written, so that a link can be rolled
 /// back.
@@ -135,6 +137,32 @@ impl Register {
             self.execute(tx, place, &link, kinds, facts, changed)?;
         }
         Ok(())
+    }
+
+    /// The results of the highest link that this cloud has executed among `place` and its ancestors, or the empty
+    /// results if that link is too old. After a fork, the last executed link may be on another branch than `place`.
+    pub(super) fn results_on_branch(&self, tx: &Tx<'_>, mut place: Place) -> Result<Results, Broken> {
+        if rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
+            return Ok(self.head().results);
+        }
+        while self.recent.front().is_some_and(|oldest| place.number >= oldest.place.number) {
+            if let Some(executed) = self.recent.iter().rev().find(|executed| executed.place == place) {
+                return Ok(executed.results);
+            }
+            let Some(written) = LINKS.get(tx.records, &key_of_link(&place))? else { break };
+            place = written.link.parent;
+        }
+        Ok(Results::default())
+    }
+
+    /// Whether the results in a link are empty, or belong to an ancestor of the link whose results this cloud still has
+    /// (PROTOCOL.md section 18). Results from another branch, or false ones, would stop every cloud that executes the link.
+    pub(super) fn names_an_ancestor(&self, tx: &Tx<'_>, link: &Link) -> Result<bool, Broken> {
+        if link.results.height == 0 || rules::learnt(tx.records)? < BRANCH_RESULTS_SINCE {
+            return Ok(true);
+        }
+        Ok(link.results.height <= self.results_on_branch(tx, link.parent)?.height
+            && self.recent.iter().any(|executed| executed.results == link.results))
     }
 
     /// Whether this cloud can execute a link now. The cloud stops at an unknown rules version or a differing result

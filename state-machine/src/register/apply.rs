@@ -390,6 +390,7 @@ impl Register {
             && is_near
             && link.sealed <= self.sealed
             && self.agrees(link) == Some(true)
+            && self.names_an_ancestor(tx, link)?
             && self.is_whole(tx, kinds, link, false)?)
     }
 

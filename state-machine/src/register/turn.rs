@@ -154,7 +154,7 @@ impl Register {
             changes: turn.changes.clone(),
             height: height + 1,
             parent: turn.tip,
-            results: self.head().results,
+            results: self.results_on_branch(tx, turn.tip)?,
             rules,
             sealed: self.sealed,
             time: at.max(time),

@@ -10,6 +10,7 @@ mod cluster;
 mod credentials;
 mod erasure;
 mod followed;
+mod forks;
 mod grants;
 mod isolation;
 mod limits;
@@ -535,6 +536,7 @@ proptest! {
     #[test]
     fn honest_clouds_have_one_table_although_one_cloud_runs_twice(steps in prop::collection::vec(step(4), 1..60)) {
         let mut register = Register::default();
+        NAMES.iter().for_each(|label| cluster::learn(&mut register, label, register::RULES));
         register.clouds.twin("gcp");
         run(&mut register, &steps);
         register.settle(&["aws", "azure"]);
