@@ -1,6 +1,6 @@
 //! Backups: downloading one, and the record of the latest. The crate `tercet-backup` reads and verifies the bytes.
 
-use crate::client::{Client, Patience, Route};
+use crate::client::{Client, Patience, Route, denies_token};
 use crate::error::Error;
 use crate::http::{Call, Failure, cause};
 use crate::objects::Author;
@@ -73,7 +73,7 @@ impl Client {
                 let request = BackupRequest::new(WallMillis(now.as_millis() as u64), |hash| author.signature(hash));
                 call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
             }
-            let (mut refusal, mut silence) = (None, None);
+            let (mut refusal, mut silence, mut denial) = (None, None, None);
             for (cloud, node) in
                 self.order(route)?.into_iter().flat_map(|cloud| cloud.nodes.iter().map(move |node| (cloud, node)))
             {
@@ -82,10 +82,19 @@ impl Client {
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }
+                    // As in `send_for`, a refusal of the token needs a second cloud.
+                    Err(Failure::Refused { problem, .. })
+                        if denies_token(&problem) && denial.as_ref().is_none_or(|(by, _)| *by == cloud.name) =>
+                    {
+                        denial = Some((cloud.name.clone(), problem));
+                    }
                     Err(Failure::Refused { problem, .. }) if !problem.retryable => return Err(Error::Refused(problem)),
                     Err(Failure::Refused { problem, .. }) => refusal = Some(format!("{}: {problem}", node.id)),
                     Err(Failure::Unsent(why) | Failure::Lost(why)) => silence = Some(format!("{}: {why}", node.id)),
                 }
+            }
+            if let Some((_, problem)) = denial.filter(|_| refusal.is_none()) {
+                return Err(Error::Refused(problem));
             }
             let limit = patience.nobody_listens.filter(|_| refusal.is_none()).or(patience.total);
             if !patience.again || limit.is_some_and(|limit| begun.elapsed() + RETRY_PAUSE >= limit) {

@@ -236,19 +236,25 @@ impl Client {
         let mut call = std::borrow::Cow::Borrowed(call);
         loop {
             let (mut pause, clouds, mut met_cut_off) = (None, self.clouds(), false);
-            let mut last = None;
+            let (mut last, mut denial) = (None, None);
+            let refused = |mut refusal: Box<Problem>, lost: bool| {
+                if lost && call.method != Method::GET {
+                    follows_a_lost_attempt(&mut refusal);
+                }
+                Error::Refused(refusal)
+            };
             let mut turns: VecDeque<_> =
                 self.order(route)?.into_iter().map(|cloud| (cloud, cloud.nodes_in_order())).collect();
             while let Some((cloud, mut queue)) = turns.pop_front() {
                 let asked = Instant::now();
                 match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
                     Ok(answer) => return Ok(answer),
-                    Err(Ok((mut refusal, lost))) => {
-                        if (unknown || lost) && call.method != Method::GET {
-                            follows_a_lost_attempt(&mut refusal);
-                        }
-                        return Err(Error::Refused(refusal));
+                    // A cloud that lies or lags may refuse a valid token, so a second cloud is asked.
+                    Err(Ok((refusal, lost))) if denial.is_none() && denies_token(&refusal) => {
+                        unknown |= lost;
+                        denial = Some(refusal);
                     }
+                    Err(Ok((refusal, lost))) => return Err(refused(refusal, unknown || lost)),
                     Err(Err(miss)) => {
                         tracing::debug!(cloud = %cloud.name, why = %miss.why, "no answer");
                         if !queue.is_empty() {
@@ -271,6 +277,10 @@ impl Client {
                 if deadline.is_some_and(|deadline| Instant::now() + ATTEMPT_MIN >= deadline) {
                     break;
                 }
+            }
+            // A retryable refusal from another cloud means that the token may be valid.
+            if let Some(denial) = denial.filter(|_| last.as_ref().is_none_or(|(_, miss)| miss.problem.is_none())) {
+                return Err(refused(denial, unknown));
             }
             // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
             if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
@@ -468,6 +478,11 @@ impl Cloud {
     fn index_of(&self, node: &str) -> Option<usize> {
         self.nodes.iter().position(|other| other.id.as_str() == node)
     }
+}
+
+/// Whether a node refused the token before it did any work.
+pub(crate) fn denies_token(problem: &Problem) -> bool {
+    problem.code == "unauthenticated" && problem.outcome != Outcome::Unknown
 }
 
 /// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.
@@ -669,6 +684,26 @@ pub(crate) mod tests {
                 let call = Call::new(method, &["v1"]);
                 let error = client_of_played(ports).send(&Route::Any, &call).await.unwrap_err();
                 assert_eq!((error.code(), error.outcome()), (Some("unknown_tenant"), outcome), "{error}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn one_cloud_that_refuses_the_token_ends_no_call_and_no_backup() {
+        let denies = node(Duration::ZERO, Some((401, r#"{"code":"unauthenticated","outcome":"none"}"#))).await;
+        let serves = node(Duration::ZERO, Some((200, "{}"))).await;
+        let hangs_up = node(Duration::ZERO, None).await;
+        // gcp is asked first, then aws.
+        for (aws, azure, code) in [
+            (serves, denies, None),
+            (hangs_up, serves, None),
+            (denies, serves, Some("unauthenticated")),
+            (hangs_up, hangs_up, Some("unauthenticated")),
+        ] {
+            let client = || client_of_played([&[aws], &[azure], &[denies, denies]]);
+            let sent = client().send(&Route::Any, &Call::get(&["v1"])).await.err();
+            for error in [sent, client().download_backup(&Route::Any, None).await.err()] {
+                assert_eq!(error.as_ref().map(Error::code), code.map(Some), "{error:?}");
             }
         }
     }

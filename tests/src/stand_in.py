@@ -1,7 +1,7 @@
 """Stands in for one node of a test cluster, and lies in the way that the file `lie` names. It serves only reads.
 
 A lie of two lines, a regular expression and its replacement, applies to each request's path and each answer's body."""
-import http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
+import hashlib, http.client, http.server, json, pathlib, re, ssl, sys, urllib.parse
 
 data, node, url = pathlib.Path(sys.argv[1]), sys.argv[2], urllib.parse.urlsplit(sys.argv[3])
 
@@ -30,6 +30,28 @@ def tamper(answer, lie):
     return answer
 
 
+def framed(*frames):
+    """A backup stream with these frames and correct checksums."""
+    stream = b"tercet backup 1\n\0"
+    checksum = hashlib.sha256(stream).digest()
+    for frame in frames:
+        frame = len(frame).to_bytes(4, "big") + frame
+        checksum = hashlib.sha256(checksum + frame).digest()
+        stream += frame + checksum
+    return stream
+
+
+def forged_backup(stream, lie):
+    frames, at = [], len(framed())
+    while at < len(stream):
+        size = int.from_bytes(stream[at:at + 4], "big")
+        frames.append(stream[at + 4:at + 4 + size])
+        at += 36 + size
+    if lie == "backup-not-encrypted":
+        return framed(frames[0][:1] + b"plain text", frames[-1])
+    return framed(*frames[:-1], frames[-1].replace(b'"aws"', b'"gcp"'))
+
+
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         real = http.client.HTTPSConnection(url.netloc, context=ssl.create_default_context(cafile=data / "ca/client.pem"))
@@ -39,6 +61,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         real.request("GET", replaced(self.path.encode()).decode(), headers={"Authorization": self.headers["Authorization"]})
         answer = real.getresponse()
         body, media_type = replaced(answer.read()), answer.headers["Content-Type"]
+        if lie.startswith("backup-") and "/backups/stream" in self.path and answer.status == 200:
+            body = forged_backup(body, lie)
         if media_type == "application/json":
             body = json.dumps(tamper(json.loads(body), lie)).encode()
         self.send_response(answer.status)

@@ -5,7 +5,7 @@
 
 use super::Context;
 use super::error::Problem;
-use super::resources::health::renewal_waits;
+use super::resources::health::may_lack_objects;
 use super::rights::{Caller, Demand, Shows};
 use super::serve::Guest;
 use super::tokens;
@@ -63,17 +63,27 @@ pub async fn require_token(State(context): State<Arc<Context>>, request: Request
     let is_final = is_write && tokens::cluster_token(&admission.context, &admission.token).is_some();
     parts.extensions.insert(caller);
     let request = Request::from_parts(parts, body);
-    if is_final { next.run(request).await } else { admission.serve(request, next).await }
+    let context = admission.context.clone();
+    let response = if is_final { next.run(request).await } else { admission.serve(request, next).await };
+    match response.extensions().get() {
+        Some(Code::UnknownQueue | Code::UnknownLease | Code::UnknownTenant) => {
+            knows_objects(&context).map_or_else(IntoResponse::into_response, |()| response)
+        }
+        _ => response,
+    }
+}
+
+/// Fails with a retryable problem while a renewed cloud fetches the register, so that clients ask another cloud.
+fn knows_objects(context: &Context) -> Result<(), Problem> {
+    let why = context.api.replica.read(|view| may_lack_objects(&view, &context.cloud))?;
+    why.map_or(Ok(()), |why| Err(Problem::new(Code::NoLeader, why)))
 }
 
 impl Admission {
     fn check(&self) -> Result<Caller, Problem> {
         let caller = tokens::authenticate(&self.context, &self.token)?;
-        if caller.is_err()
-            && let Some(why) = self.context.api.replica.read(|view| renewal_waits(&view))?
-        {
-            // The token may be valid, so the client should ask another cloud.
-            return Err(Problem::new(Code::NoLeader, why));
+        if caller.is_err() {
+            knows_objects(&self.context)?;
         }
         let caller = caller.map_err(|detail| Problem::new(Code::Unauthenticated, detail))?;
         caller.check(&self.demand)?;

@@ -56,6 +56,11 @@ impl Register {
         Ok((place == since).then_some(changed))
     }
 
+    /// Whether this cloud has executed no link yet, or has heard of a higher one than it has executed.
+    pub fn may_be_behind(&self) -> bool {
+        self.recent.is_empty() || self.index.heard.keys().next_back() > Some(&self.head().place.number)
+    }
+
     /// The last executed link.
     pub fn last_link(&self, records: &dyn Records) -> Result<Option<Link>, Broken> {
         link_at(records, &self.head().place)

@@ -87,4 +87,9 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
         check(reply.text().contains("was renewed") && reply.json()["retryable"] == true, || reply.text())
     });
     ask("azure-1").unwrap().problem(401, "unauthenticated");
+    for path in ["queues/default/orders", "tenants/default/leases/primary", "tenants/shop/events/first"] {
+        let url = |node| format!("https://{}/v1/{path}", address(&machines.config, node, "client_addr"));
+        api.get(&url("aws-1")).send().problem(503, "no_leader");
+        assert_eq!(api.get(&url("azure-1")).send().status, 404, "{path}");
+    }
 }

@@ -168,7 +168,10 @@ fn a_post_goes_through_the_http_proxy_and_trusts_the_ca_file() {
     let config = receiver("far", "webhook", "http://hooks.invalid/far")
         + &private("wary")
         + &private("private")
-        + "ca_file = 'ca/client.pem'";
+        + "ca_file = 'joined.pem'";
+    // Two files from a Windows editor, concatenated.
+    let marked = |name| format!("\u{feff}{}", std::fs::read_to_string(cluster.data_dir().join(name)).unwrap());
+    std::fs::write(cluster.data_dir().join("joined.pem"), marked("ca/peer.pem") + &marked("ca/client.pem")).unwrap();
     std::fs::write(cluster.data_dir().join("notifications.toml"), config).unwrap();
     cluster.cli().run(&["alert", "test", "far"]).ok();
     assert_eq!(proxy.posts("", "POST http://hooks.invalid/far").len(), 3);

@@ -42,6 +42,26 @@ fn one_cloud_makes_no_command_and_no_page_show_a_false_holder() {
 }
 
 #[test]
+fn a_backup_that_is_not_encrypted_or_names_another_cloud_is_not_saved() {
+    let cluster = Cluster::small();
+    let [policy, backup] = ["policy.toml", "backup.age"].map(|name| cluster.scratch().join(name).display().to_string());
+    let recipient = "age1zxffaklf8w2jm0z87yxn4vrjzuw4s9x4qcleuyh56dsu7hjuc4jsr5vjhe";
+    let declared = format!("[[backup-policy]]\nname = 'nightly'\naccount = 'timer'\nrecipients = ['{recipient}']");
+    std::fs::write(&policy, declared).unwrap();
+    cluster.cli().run(&["account", "create", "timer"]).ok();
+    cluster.cli().run(&["apply", "-f", &policy]).ok();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    for (lie, says) in [("backup-not-encrypted", "no `age` file"), ("backup-of-gcp", "names another cloud")] {
+        liar.tell(lie);
+        eventually("the backup is refused", LIMIT, || {
+            let done = liar.cli.run(&["backup", "create", &backup, "--policy", "nightly", "--cloud", "aws"]);
+            assert!(done.code != 0 && !std::path::Path::new(&backup).exists(), "{lie}");
+            check(done.stderr.contains(says), || done.stderr.clone())
+        });
+    }
+}
+
+#[test]
 fn one_cloud_forces_no_handover() {
     let cluster = Cluster::small();
     let cli = cluster.cli();

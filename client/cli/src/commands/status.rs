@@ -388,6 +388,8 @@ mod tests {
         aws.nodes.push(NodeLine { ready: false, ..aws.nodes[0].clone() });
         let line = cloud_line(&aws, &[]);
         assert!(line.contains("DEGRADED") && line.contains("1/2 nodes"), "{line}");
+        let verdict = cluster(vec![aws, cloud("azure", true), cloud("gcp", true)]).verdict([], None);
+        assert_eq!(verdict.to_string(), "degraded: a node of cloud aws is not ready");
     }
 
     #[test]

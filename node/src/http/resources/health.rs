@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_api::health::{Check, Health, HealthWithVerdict, Live, Ready, Stale};
-use tercet_core::ids::NodeId;
+use tercet_core::ids::{CloudId, NodeId};
 use tercet_core::records::Broken;
 use tokio::time::timeout;
 
@@ -72,12 +72,20 @@ pub fn waits_for(replica: &Replica) -> Option<String> {
 }
 
 /// Returns the reason why a renewed cloud cannot serve yet. Without the register it would refuse every account.
-pub(in crate::http) fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
+fn renewal_waits(view: &View<'_>) -> Result<Option<&'static str>, Broken> {
     if view.state.is_recovering() {
         return Ok(Some(CLOUD_WAITS));
     }
     let has_no_register = view.state.register().head().results.height == 0;
     Ok((has_no_register && view.state.lacks_history(view.records)?).then_some(HISTORY_WAITS))
+}
+
+/// Returns the reason why a renewed cloud may not know an account or an object that exists.
+pub(in crate::http) fn may_lack_objects(view: &View<'_>, cloud: &CloudId) -> Result<Option<&'static str>, Broken> {
+    let is_behind = view.state.opening(cloud).is_some_and(|opening| opening.number > 0)
+        && view.state.register().may_be_behind()
+        && (view.state.lacks_history(view.records)? || !view.state.missing_bodies(1).is_empty());
+    Ok(renewal_waits(view)?.or(is_behind.then_some(HISTORY_WAITS)))
 }
 
 fn leader_waits(replica: &Replica) -> String {
