@@ -89,7 +89,8 @@ fn a_renewed_cloud_that_knows_no_accounts_yet_sends_clients_to_another_cloud() {
     ask("azure-1").unwrap().problem(401, "unauthenticated");
     for path in ["queues/default/orders", "tenants/default/leases/primary", "tenants/shop/events/first"] {
         let url = |node| format!("https://{}/v1/{path}", address(&machines.config, node, "client_addr"));
-        api.get(&url("aws-1")).send().problem(503, "no_leader");
+        let reply = api.get(&url("aws-1")).send();
+        assert!(reply.status == 503 && reply.json()["retryable"] == true, "{path}: {}", reply.text());
         assert_eq!(api.get(&url("azure-1")).send().status, 404, "{path}");
     }
 }
