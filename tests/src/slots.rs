@@ -34,18 +34,12 @@ pub fn small() -> Slot {
 
 /// A cluster of nine nodes takes the whole machine.
 pub fn large() -> Slot {
-    let files: Vec<File> = (0..SLOTS).map(open).collect();
-    for file in &files {
-        file.lock().expect("a lock on a file of our own");
-    }
-    Slot { _held: files }
+    lock_all((0..SLOTS).map(open).collect())
 }
 
 /// Tests in network namespaces mostly wait for minutes, so one of them at a time runs beside the other clusters.
 pub fn lab() -> Slot {
-    let file = file("lab");
-    file.lock().expect("a lock on a file of our own");
-    Slot { _held: vec![file] }
+    lock_all(vec![file("lab")])
 }
 
 /// Whoever measures does so alone; `None` while another one does.
@@ -65,6 +59,14 @@ pub fn port() -> u16 {
         }
     }
     panic!("no port in {PORTS:?} is free");
+}
+
+/// Waits for each lock in turn.
+fn lock_all(files: Vec<File>) -> Slot {
+    for file in &files {
+        file.lock().expect("a lock on a file of our own");
+    }
+    Slot { _held: files }
 }
 
 fn open(slot: usize) -> File {
