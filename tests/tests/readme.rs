@@ -1,5 +1,8 @@
 //! Tests of the manual: its examples run as typed, and the pages, headings and source files that it names exist.
 
+#[path = "readme/reference.rs"]
+mod reference;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
