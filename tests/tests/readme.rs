@@ -11,12 +11,11 @@ use tercet_tests::process::Process;
 use tercet_tests::{Cluster, programs};
 
 /// Guides whose examples run in this order on one cluster.
-const GUIDES: [&str; 13] = [
+const GUIDES: [&str; 12] = [
     "docs/events.md",
     "docs/roles.md",
     "docs/tenants.md",
     "docs/objects.md",
-    "docs/files.md",
     "docs/services.md",
     "docs/secrets.md",
     "docs/devices.md",
@@ -85,18 +84,23 @@ fn the_examples_of_the_guides_run_as_typed() {
 }
 
 #[test]
-fn the_guide_to_billing_files_runs_as_typed() {
-    run(&script(&["docs/billing-files.md"]), &["798,800", "2.60 USD", "billed cost 11.6819307578 USD", "1.997 USD"]);
-}
-
-#[test]
-fn the_billing_guide_runs_as_typed() {
-    let expected = ["7,988", "counted up to cut", "may go on", "3 of 8", "margin   33.4 %", "draft", "total 0.03 USD"];
-    let (plan, taxed) = ("code, draft: 0.03 -> 25.96 USD", "tax 19 % on 15.0");
-    run(
-        &script(&["docs/billing.md", "docs/invoices.md"]),
-        &[&expected[..2], &[plan], &expected[2..], &[taxed]].concat(),
-    );
+fn the_billing_guides_run_as_typed() {
+    let expected = [
+        "7,988",
+        "counted up to cut",
+        "code, draft: 0.03 -> 25.96 USD",
+        "may go on",
+        "3 of 8",
+        "margin   33.4 %",
+        "draft",
+        "total 0.03 USD",
+        "invoice.html: invoice code-",
+        ", 0.03 USD",
+        "tax 19 % on 15.0",
+        "billed cost 11.6819307578 USD",
+        "0.015976 USD",
+    ];
+    run(&script(&["docs/billing.md", "docs/invoices.md"]), &expected);
 }
 
 #[test]
@@ -123,7 +127,7 @@ fn the_tutorial_runs_as_typed_through_the_loss_of_a_cloud() {
 #[test]
 fn the_examples_of_the_audit_log_run_as_typed() {
     let expected = ["POSITION", "order-1", "order-2", "resume with --from", "\"id\":\"order-3\""];
-    run(&script(&["docs/audit-log.md"]), &expected);
+    run(&script(&["docs/audit.md"]), &expected);
 }
 
 #[test]
