@@ -45,7 +45,7 @@ pub mod state;
 
 pub use base::{
     attributes, canonical, cloudevents, codec, consent, content, decision, declared, genesis, ids, limits, quote,
-    records, rejection, secrecy, signature, text, time, transparency, wire,
+    records, rejection, rules, secrecy, signature, text, time, transparency, wire,
 };
 pub use domains::*;
 pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read};

@@ -136,7 +136,7 @@ planted! {
     DeclaredKeysReplaced, Node, "node/src/http/resources/tenants.rs", "a token alone replaces the keys of a declared tenant at one cloud";
     PassNotBound, Core, "state-machine/src/register/roots.rs", "a root pass is signed without its cloud's name";
     MinorityAnswersForItself, Simulation, "node/src/http/resources/traffic.rs", "a node leaves out the clouds that it does not hear itself";
-    OverwritesZoneAlone, Node, "node/src/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
+    OverwritesZoneAlone, Node, "node/src/domains/traffic/dns/confirm.rs", "a cloud overwrites a higher serial although no other cloud confirms its zones";
 
     // ---- queues ----
     QueueLoopsGoOn, Core, "state-machine/src/queues/route.rs", "a request that comes back to a cloud is passed on again";
@@ -190,7 +190,7 @@ planted! {
     VolumesMove, Node, "state-machine/src/domains/services/volumes.rs", "a replica with a volume moves like any other";
     DeviceBelievesOneCloud, Core, "state-machine/src/domains/services/agreement.rs", "a device acts on one cloud's assignment";
     DeviceForgetsHeight, Core, "state-machine/src/domains/services/agreement.rs", "a liar and a lagging cloud can roll a device back";
-    RolloutIsIgnored, Node, "node/src/assignments.rs", "devices get a new version as soon as it is declared";
+    RolloutIsIgnored, Node, "node/src/domains/services/assignments.rs", "devices get a new version as soon as it is declared";
     SnapshotOmitsDeletions, Node, "node/src/raft/sessions.rs", "a snapshot does not tell of rows that were deleted after it sent them";
     // ---- secrets ----
     ShareOpenedForMac, Node, "node/src/http/resources/secrets.rs", "a cloud opens its share for a MAC, which another cloud can forge";
@@ -226,7 +226,7 @@ planted! {
     ForeignTierUsable, Core, "state-machine/src/register/tiers.rs", "a tenant puts a service on another customer's tier, and reads its price";
     ChangeStoredUnjudged, Node, "node/src/http/resources/objects/admit.rs", "a change is stored before its author's rights are checked";
     LaggingCloudRefuses, Node, "node/src/http/resources/objects/admit.rs", "a cloud that has not heard of a grant refuses a change for good";
-    ClaimedAddressVerified, Node, "node/src/device_addresses.rs", "the address that a device claims counts as an administrator's";
+    ClaimedAddressVerified, Node, "node/src/domains/services/device_addresses.rs", "the address that a device claims counts as an administrator's";
     // ---- erasure ----
     ErasedEventsReturn, Core, "state-machine/src/finality/events/erased.rs", "an erased event takes a resubmission or a late copy";
     ErasesBeforeSealed, Core, "state-machine/src/erasure/waiting.rs", "an event is erased while the order can still be rolled back";

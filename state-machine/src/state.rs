@@ -5,7 +5,7 @@ use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, HolderId, LeaseId, RequestId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut, Row};
 use crate::base::rejection::{Rejection, reply};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::command::Command;
 use crate::command::{Entry, Reply};
@@ -33,7 +33,7 @@ pub const MAX_REMEMBERED_EVENTS: usize = 8;
 type Replies = VecDeque<(RequestId, Result<Reply, Rejection>)>;
 
 /// The row that holds the ledger's in-memory state and the reply cache. Each flush rewrites it.
-const IN_MEMORY: Table<(InMemory, Replies)> = Table::new(b'h');
+const IN_MEMORY: Table<(InMemory, Replies)> = Table::new(Prefix::InMemory);
 
 impl Record for (InMemory, Replies) {}
 

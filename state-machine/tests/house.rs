@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use tercet_core::records::{BODIES, EVENTS, LEDGER};
 
 const FLOORS: [&str; 7] = ["base", "domains", "finality", "register", "queues", "audit", "billing"];
 /// How many parts may know each other: events, mirrors, evidence, epochs, their backlog and the ledger that they share.
@@ -34,37 +33,47 @@ fn parts() -> Sources {
     parts
 }
 
-/// The parts that a text names: `crate::floor::part`, `crate::floor::{part, part}`, `crate::part`.
-fn named(text: &str) -> BTreeSet<String> {
-    let word =
-        |text: &str| text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default().to_owned();
-    let mut named = BTreeSet::new();
-    for path in text.split("crate::").skip(1) {
-        let first = word(path);
-        let Some(rest) = path.strip_prefix(&first).and_then(|rest| rest.strip_prefix("::")) else { continue };
-        if !FLOORS.contains(&first.as_str()) {
-            named.insert(first);
-            continue;
+/// The identifier with which a text starts.
+fn word(text: &str) -> &str {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
+}
+
+/// The text from the start of each item of the group `{a, b::{c, d}}`, or the whole text if it starts with no group.
+fn items(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return vec![text];
+    }
+    let (mut items, mut depth) = (Vec::new(), 0);
+    for (at, c) in text.char_indices() {
+        depth += i32::from(c == '{') - i32::from(c == '}');
+        match (depth, c) {
+            (0, _) => break,
+            (1, '{' | ',') => items.push(text[at + 1..].trim_start()),
+            _ => {}
         }
-        let Some(group) = rest.strip_prefix('{') else {
-            named.insert(format!("{first}/{}", word(rest)));
-            continue;
-        };
-        let mut depth = 0;
-        let outermost = group.chars().take_while(|c| {
-            depth += i32::from(*c == '{') - i32::from(*c == '}');
-            depth >= 0
-        });
-        let mut depth = 0;
-        let items: String = outermost
-            .filter(|c| {
-                depth += i32::from(*c == '{') - i32::from(*c == '}');
-                depth == 0 && *c != '}'
-            })
-            .collect();
-        named.extend(items.split(',').map(|item| format!("{first}/{}", word(item.trim()))));
+    }
+    items.retain(|item| !word(item).is_empty());
+    items
+}
+
+/// The parts and floors that a text names in paths from the crate's root, with or without groups.
+fn named(text: &str) -> BTreeSet<String> {
+    let mut named = BTreeSet::new();
+    for path in text.split("crate::").skip(1).flat_map(items) {
+        let first = word(path);
+        match path[first.len()..].strip_prefix("::").filter(|_| FLOORS.contains(&first)) {
+            Some(rest) => named.extend(items(rest).into_iter().map(|item| format!("{first}/{}", word(item)))),
+            // Every floor may use the macro for planted bugs.
+            None => named.extend((first != "mutant").then(|| first.to_owned())),
+        }
     }
     named
+}
+
+#[test]
+fn every_form_of_import_is_seen() {
+    let text = "use crate::{audit, base::{ids::{A, B}, time}, state::State,\n}; use crate::queues; use crate::mutant;";
+    assert_eq!(Vec::from_iter(named(text)), ["audit", "base/ids", "base/time", "queues", "state"]);
 }
 
 #[test]
@@ -101,16 +110,30 @@ fn few_parts_know_each_other_in_a_circle() {
     assert!(largest.len() <= MOST_IN_A_CIRCLE, "{largest:?}");
 }
 
+/// The compiler checks that the prefixes differ. This test checks that each is used once, and none is the node's.
 #[test]
 fn no_two_tables_have_the_same_first_byte() {
-    let mut taken: Vec<u8> = [&LEDGER[..], &[BODIES, EVENTS]].concat();
-    for text in parts().into_values() {
-        let tables = text.split("Table::new(b'").skip(1).filter(|rest| rest.as_bytes()[1] == b'\'');
-        taken.extend(tables.filter(|rest| !rest.starts_with('x')).map(|rest| rest.as_bytes()[0]));
+    let parts = parts();
+    let variants = parts["base/prefix"].lines().filter(|line| line.starts_with("    ") && !line.contains("//"));
+    let mut listed = Vec::new();
+    for line in variants.map(str::trim) {
+        let (name, byte) = line.split_once(" = ").unwrap_or_else(|| panic!("{line} must state its byte"));
+        let is_allowed = byte.starts_with("b'") && !byte.contains('\\') || byte.starts_with("0x") && byte < "0xff";
+        assert!(is_allowed && !byte.contains("0xF"), "{name} needs a byte from 0x80 to 0xfe, in lower case");
+        listed.push(name);
     }
-    let all = taken.len();
-    taken.sort_unstable();
-    taken.dedup();
-    assert_eq!(taken.len(), all, "{:?}", String::from_utf8_lossy(&taken));
-    assert!(all > LEDGER.len() + 2 + 5, "the sources are read wrongly: there are more tables");
+    // These rows are not in a `Table`; `finality/logs.rs` builds their keys.
+    let mut used = vec!["Events", "Bodies", "EventLists", "Leaves", "MerkleNodes"];
+    used.extend(parts.values().flat_map(|text| text.split("Table::new(Prefix::").skip(1).map(word)));
+    listed.sort_unstable();
+    used.sort_unstable();
+    assert_eq!(used, listed);
+}
+
+#[test]
+fn only_one_file_gives_rules_versions_their_numbers() {
+    for (part, text) in parts().into_iter().filter(|(part, _)| part != "base/rules" && part != "base/declared") {
+        let has_number = text.split("SINCE: u32 = ").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+        assert!(!has_number, "{part} must take its rules version from base/rules.rs");
+    }
 }

@@ -11,7 +11,7 @@ use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, read_spe
 use crate::base::ids::{Tag, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{DAY_MS, WallMillis};
 use crate::register::{self, objects::Object, values::ERASED_SINCE};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ const MIN_KEEP_MS: u64 = 1_000;
 const MAX_KEEP_MS: u64 = 100 * 365 * DAY_MS;
 
 /// The markers of erased events, keyed by the event's tag.
-pub(crate) const MARKERS: Table<StoredMarker> = Table::new(b'3');
+pub(crate) const MARKERS: Table<StoredMarker> = Table::new(Prefix::ErasureMarkers);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -33,7 +33,7 @@ pub mod schedule;
 pub mod snapshot;
 
 /// The version of the register rules that introduced the audit log and billing.
-pub const SINCE: u32 = 7;
+pub const SINCE: u32 = crate::base::rules::AUDIT_SINCE;
 
 /// Whether the register could still roll this cut back because of a Byzantine cloud, which is possible until the cut's
 /// link is sealed (docs/ordering.md, "Byzantine and renewed clouds").

@@ -4,7 +4,7 @@ use super::cut::{self, Cut};
 use super::tree::Tree;
 use crate::base::ids::{Hash, Tag};
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::leaf_hash;
 use crate::register;
@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 
 /// The audit log's entries and their Merkle tree, by position.
 pub(super) const ENTRIES: Tree =
-    Tree { table: Table::new(b'L'), width: 2, hash_leaf: |words| Entry::of(words).leaf_hash() };
+    Tree { table: Table::new(Prefix::AuditEntries), width: 2, hash_leaf: |words| Entry::of(words).leaf_hash() };
 /// The Merkle tree of the hashes of fully stored cuts. Cut n is at index n - 1.
-pub(super) const CUT_HASHES: Tree = Tree { table: Table::new(b'0'), width: 1, hash_leaf: |words| words[0] };
+pub(super) const CUT_HASHES: Tree = Tree { table: Table::new(Prefix::CutTree), width: 1, hash_leaf: |words| words[0] };
 /// Each event's position in the audit log, by tag. A rollback leaves stale rows, so readers must check that the entry
 /// at that position has the tag.
-pub(super) const POSITIONS: Table<Position> = Table::new(b'X');
+pub(super) const POSITIONS: Table<Position> = Table::new(Prefix::AuditPositions);
 /// The fully stored cuts, by number. Rows beyond [`Progress::listed`] are left over from a rollback.
-pub(super) const CUTS: Table<StoredCut> = Table::new(b'1');
+pub(super) const CUTS: Table<StoredCut> = Table::new(Prefix::Cuts);
 /// A single row that records how much of the audit log is stored. It exists once auditing has started.
-pub(super) const PROGRESS: Table<Progress> = Table::new(b'2');
+pub(super) const PROGRESS: Table<Progress> = Table::new(Prefix::AuditProgress);
 
 /// One confirmed event in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

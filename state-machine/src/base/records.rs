@@ -2,6 +2,7 @@
 //! that the node flushes.
 
 use crate::base::ids::Tag;
+use crate::base::prefix::Prefix;
 #[allow(clippy::disallowed_types, reason = "only for what is found by its tag, and never gone through in order")]
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
@@ -23,13 +24,13 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// The storage key prefixes of the logs' leaves, their Merkle hashes, and the tenants' event lists. These rows are
 /// written in key order, and never change once they are full.
-pub const LEDGER: [u8; 3] = *b"lns";
+pub const LEDGER: [u8; 3] = [Prefix::Leaves as u8, Prefix::MerkleNodes as u8, Prefix::EventLists as u8];
 
 /// The key prefix of event bodies. Each new body's key sorts after all earlier ones.
-pub const BODIES: u8 = b'b';
+pub const BODIES: u8 = Prefix::Bodies as u8;
 
 /// The key prefix of event records. The rest of the key is a tag (a hash), so these rows are never scanned in order.
-pub const EVENTS: u8 = b'e';
+pub const EVENTS: u8 = Prefix::Events as u8;
 
 /// A fast hasher for tags and for keys that end with one. A Byzantine cloud could choose colliding tags, so all bytes
 /// are mixed with a random per-process seed. The seed affects only the speed of lookups.

@@ -4,6 +4,7 @@
 
 use crate::base::codec::{self, CodecError};
 use crate::base::ids::TenantId;
+pub(crate) use crate::base::prefix::Prefix;
 use crate::base::records::{Broken, Records, RecordsMut, Row};
 use serde::{Serialize, de::DeserializeOwned};
 use std::marker::PhantomData;
@@ -25,16 +26,15 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
     }
 }
 
-/// A table of records whose keys start with one prefix byte. No two tables share a prefix (`tests/house.rs` checks
-/// this).
+/// A table of records whose keys start with one [`Prefix`]. No two tables share a prefix (`tests/house.rs` checks this).
 pub(crate) struct Table<R> {
     byte: u8,
     records: PhantomData<fn() -> R>,
 }
 
 impl<R: Record> Table<R> {
-    pub const fn new(byte: u8) -> Self {
-        Self { byte, records: PhantomData }
+    pub const fn new(prefix: Prefix) -> Self {
+        Self { byte: prefix as u8, records: PhantomData }
     }
 
     pub fn get(&self, records: &dyn Records, key: &[u8]) -> Result<Option<R>, Broken> {
@@ -178,9 +178,14 @@ mod tests {
         }
     }
 
+    /// A table with the highest prefix that a table may have.
+    fn last_table<R>() -> Table<R> {
+        Table { byte: 0xfe, records: PhantomData }
+    }
+
     #[test]
     fn removed_records_leave_no_rows_and_old_tombstones_do_not_count() {
-        let (table, mut records) = (Table::<Before>::new(b'x'), MemoryRecords::default());
+        let (table, mut records) = (last_table::<Before>(), MemoryRecords::default());
         (0..1000_u32).for_each(|weight| table.put(&mut records, &weight.to_be_bytes(), &Before { weight }));
         (10..20_u32).for_each(|key| records.put(table.key(&key.to_be_bytes()), Vec::new()));
         assert_eq!(table.get(&records, &10_u32.to_be_bytes()), Ok(None));
@@ -195,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_record_with_a_new_field_reads_what_was_stored_before() {
-        let (before, after) = (Table::<Before>::new(b'x'), Table::<After>::new(b'x'));
+        let (before, after) = (last_table::<Before>(), last_table::<After>());
         let (mut records, shop) = (MemoryRecords::default(), TenantId::new("shop").unwrap());
         before.put(&mut records, &named(&shop, "a"), &Before { weight: 7 });
         after.put(&mut records, &named(&shop, "b"), &After { weight: 8, place: "here".into() });

@@ -7,7 +7,7 @@ use super::money::Quantity;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Frontier, leaf_hash};
 use crate::base::wire::Writer;
@@ -20,16 +20,16 @@ use std::ops::{Range, RangeInclusive};
 pub const MAX_COUNTERS: u32 = 10_000;
 
 /// The usage counters, keyed by the event's month, customer, meter, day, invoice month, and the hash of the dimensions.
-const COUNTERS: Table<Stored> = Table::new(b'f');
+const COUNTERS: Table<Stored> = Table::new(Prefix::Counters);
 /// The monthly usage totals, keyed by the event's month, customer and meter.
-const TOTALS: Table<Total> = Table::new(b'V');
+const TOTALS: Table<Total> = Table::new(Prefix::MonthlyTotals);
 /// An index of the months whose usage goes on each invoice, keyed by invoice month, customer and the event's month.
-const INVOICED: Table<Month> = Table::new(b'6');
+const INVOICED: Table<Month> = Table::new(Prefix::InvoicedMonths);
 /// The value that a counter had before a cut added to it, keyed by the counter's key and that cut's number.
-const EARLIER: Table<Earlier> = Table::new(b'%');
+const EARLIER: Table<Earlier> = Table::new(Prefix::EarlierCounters);
 /// The malformed events, stored under two keys: (0, position, meter) for the full list, and, if the customer is known,
 /// (1, month, customer, position, meter).
-const MALFORMED: Table<Malformed> = Table::new(b'7');
+const MALFORMED: Table<Malformed> = Table::new(Prefix::MalformedUsage);
 
 /// The usage of one customer, meter and day that has the same dimensions and goes on the same invoice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,16 +5,16 @@ use super::calendar::Month;
 use crate::audit::bundle::{LedgerRow, ledger_leaf, steps};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::{Frontier, Nodes, inclusion_proof};
 use crate::base::wire::{Writer, hmac_sha256};
 use serde::{Deserialize, Serialize};
 
-const LEDGER: Table<Ledger> = Table::new(b'9');
+const LEDGER: Table<Ledger> = Table::new(Prefix::InvoiceLedger);
 /// The closed invoices, keyed by month and customer.
-const INVOICES: Table<Stored> = Table::new(b'W');
+const INVOICES: Table<Stored> = Table::new(Prefix::Invoices);
 /// The hashes of the ledger tree's complete subtrees, keyed by level and index.
-const NODES: Table<Node> = Table::new(b'Z');
+const NODES: Table<Node> = Table::new(Prefix::InvoiceTree);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Ledger {

@@ -32,6 +32,4 @@ pub use objects::{NOW, settings, spec_at, specs_at};
 pub use parties::{Charge, Party};
 pub use progress::{MeterProgress, Progress, Roots, is_used, progress, roots};
 
-/// The version of the register rules from which a correction rates its month again, new terms start on the next day,
-/// and invoices have parties, tax and fees.
-const CORRECTIONS_SINCE: u32 = 9;
+use crate::base::rules::CORRECTIONS_SINCE;

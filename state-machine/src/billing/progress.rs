@@ -4,17 +4,17 @@ use super::calendar::Month;
 use super::meter::METER;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Frontier, empty_root};
 use crate::{audit, register};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(super) const PROGRESS: Table<Progress> = Table::new(b'F');
+pub(super) const PROGRESS: Table<Progress> = Table::new(Prefix::MeteringProgress);
 /// The usage and ledger roots after each cut that changed them. The key is the bitwise complement of the cut's number,
 /// so that a forward scan finds the latest cut first.
-pub(super) const ROOTS: Table<Roots> = Table::new(b'$');
+pub(super) const ROOTS: Table<Roots> = Table::new(Prefix::BillingRoots);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -5,13 +5,13 @@ use crate::base::declared::{Declared, Needs, ObjectId};
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::Answer;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
 /// The version of the register's rules that introduced backups.
-pub const SINCE: u32 = 8;
+pub const SINCE: u32 = crate::base::rules::RESTORED_SINCE;
 
 pub const BACKUP_POLICY: &str = "backup-policy";
 pub const MAX_POLICIES: usize = 16;
@@ -32,7 +32,7 @@ pub struct PolicySpec {
 
 impl Declared for PolicySpec {
     const KIND: &'static str = BACKUP_POLICY;
-    const SINCE: u32 = 9;
+    const SINCE: u32 = crate::base::rules::BACKUP_POLICIES_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         HolderId::new(&id.name).map_err(|_| "use only lowercase letters, digits and '-' in its name")?;
@@ -60,7 +60,7 @@ pub fn recipient(text: &str) -> Result<[u8; 32], String> {
 }
 
 /// By the policy's name; the empty key has the latest of all.
-const LATEST: Table<Backup> = Table::new(b'*');
+const LATEST: Table<Backup> = Table::new(Prefix::LatestBackup);
 
 impl Record for Backup {}
 

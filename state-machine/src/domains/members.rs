@@ -11,14 +11,14 @@ use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::signer_set::SignerSet;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::wire::{Writer, domain};
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The register rules that introduced member lists.
-pub const SINCE: u32 = 8;
+pub const SINCE: u32 = crate::base::rules::MEMBERS_SINCE;
 /// The most nodes of one list, including the removed ones.
 pub const MAX_LISTED_NODES: usize = 500;
 /// The most versions of a list in one epoch.
@@ -26,7 +26,7 @@ pub const MAX_SERIAL: u32 = 2_000;
 /// The maximum length of an address: a host name, a colon and a port.
 const MAX_ADDRESS_BYTES: usize = 260;
 
-const CHANGE: Table<Change> = Table::new(b'5');
+const CHANGE: Table<Change> = Table::new(Prefix::MembershipChange);
 
 /// One node of a [`MemberList`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,7 +38,7 @@ impl FromIterator<ObjectId> for SetSpec {
 
 impl Declared for SetSpec {
     const KIND: &'static str = SET;
-    const SINCE: u32 = 6;
+    const SINCE: u32 = crate::base::rules::SETS_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let (tenant, name) = match id.name.contains('/') {

@@ -30,7 +30,7 @@ use crate::base::declared::ObjectId;
 use crate::base::ids::{Tag, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::domains::scope::Facts;
 use crate::domains::secrets::SECRET;
 use crate::finality::ledger::Tx;
@@ -46,7 +46,7 @@ pub const SINCE: u32 = values::ERASED_SINCE;
 pub const MAX_PAGE: usize = 256;
 
 /// Erasure counters, by tenant. The row with the empty key holds the cloud's serial, and exists once erasure is in use.
-const COUNTS: Table<Counts> = Table::new(b'@');
+const COUNTS: Table<Counts> = Table::new(Prefix::ErasureCounts);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Counts {

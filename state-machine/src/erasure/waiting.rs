@@ -6,7 +6,8 @@ use crate::audit::erasure::{self, Cause, Order};
 use crate::base::declared::{ObjectId, read_spec};
 use crate::base::ids::{EventKey, Tag, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table, named};
+use crate::base::rules::QUARANTINED_SINCE;
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::transparency;
 use crate::domains::secrets::SECRET;
 use crate::domains::services::kind::ROLLOUT;
@@ -18,14 +19,11 @@ use crate::queues::{QueueName, Queues};
 use crate::register::{self, SYSTEM, values};
 use serde::{Deserialize, Serialize};
 
-/// The rules version from which a QUARANTINED event can be erased.
-const QUARANTINED_SINCE: u32 = 9;
-
 /// The waiting events that the leader looks at under one lock. Each of them may have its body read.
 const PAGE: usize = 64;
 
 /// The events that wait to be erased, by tenant and tag.
-pub(super) const WAITING: Table<Waiting> = Table::new(b'4');
+pub(super) const WAITING: Table<Waiting> = Table::new(Prefix::WaitingErasures);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Waiting {

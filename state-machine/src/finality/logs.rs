@@ -2,7 +2,8 @@
 //! events. It does not interpret leaves; `events/` and `mirrors/` do.
 
 use crate::base::ids::{CloudId, EpochId, Hash, Tag, TenantId};
-use crate::base::records::{Broken, EVENTS, Records, RecordsMut};
+use crate::base::prefix::Prefix;
+use crate::base::records::{BODIES, Broken, EVENTS, Records, RecordsMut};
 use crate::base::transparency::{Audit, Frontier, Leaf, Nodes, SignedNote, leaf_hash, node_hash, root_at};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -284,10 +285,10 @@ pub(crate) fn listed(
 pub(crate) mod keys {
     use super::*;
 
-    fn log(table: u8, cloud: &CloudId, epoch: &EpochId) -> Vec<u8> {
+    fn log(table: Prefix, cloud: &CloudId, epoch: &EpochId) -> Vec<u8> {
         let name = cloud.as_bytes();
         let mut key = Vec::with_capacity(name.len() + 28);
-        key.push(table);
+        key.push(table as u8);
         key.push(name.len() as u8);
         key.extend_from_slice(name);
         key.extend_from_slice(&epoch.0);
@@ -296,14 +297,14 @@ pub(crate) mod keys {
 
     /// The key of one tile (a row of up to 16) of a log's leaves. In the row, each leaf follows its 4-byte length.
     pub fn leaves(cloud: &CloudId, epoch: &EpochId, tile: u64) -> Vec<u8> {
-        let mut key = log(b'l', cloud, epoch);
+        let mut key = log(Prefix::Leaves, cloud, epoch);
         key.extend_from_slice(&tile.to_be_bytes());
         key
     }
 
     /// The key of one tile (a row of up to 16 hashes) at one level of a log's Merkle tree.
     pub fn hashes(cloud: &CloudId, epoch: &EpochId, level: u8, tile: u64) -> Vec<u8> {
-        let mut key = log(b'n', cloud, epoch);
+        let mut key = log(Prefix::MerkleNodes, cloud, epoch);
         key.push(level);
         key.extend_from_slice(&tile.to_be_bytes());
         key
@@ -320,7 +321,7 @@ pub(crate) mod keys {
     /// contents. Bodies are thus written in ascending key order, which saves the storage engine from sorting them.
     pub fn body(seq: u64, at: usize) -> Vec<u8> {
         let mut key = Vec::with_capacity(10);
-        key.push(b'b');
+        key.push(BODIES);
         key.extend_from_slice(&seq.to_be_bytes());
         key.push(u8::try_from(at).expect("an event has few contents"));
         key
@@ -329,7 +330,7 @@ pub(crate) mod keys {
     /// The key of the row of a tenant's event list that covers position `seq`. See [`list`].
     pub fn listed(tenant: &TenantId, seq: u64) -> Vec<u8> {
         let name = tenant.as_bytes();
-        [b"s".as_slice(), &[name.len() as u8], name, &(seq / TILE).to_be_bytes()].concat()
+        [&[Prefix::EventLists as u8, name.len() as u8], name, &(seq / TILE).to_be_bytes()].concat()
     }
 }
 

@@ -8,7 +8,7 @@ use super::MAX_TIME_MS;
 use super::line::{Held, Stage};
 use super::work::Work;
 use crate::base::genesis::CLOUDS;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ const MIN_GAP_MS: u64 = 100;
 pub(super) const MAX_POSTPONED: usize = 131_072;
 
 /// The queue clock. Its single row exists once [`Step::Upgrade`](super::Step::Upgrade) has been applied.
-pub(super) const CLOCK: Table<Clock> = Table::new(b'K');
+pub(super) const CLOCK: Table<Clock> = Table::new(Prefix::QueueClock);
 
 impl Record for Clock {}
 

@@ -15,7 +15,7 @@ use crate::base::content::Content;
 use crate::base::genesis::{CLOUDS, CloudSet};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +28,10 @@ const RELAY_MS: u64 = 500;
 /// A retry backoff up to this long is not replicated, because it ends before another cloud could become the home.
 pub(super) const LOCAL_BACKOFF_MS: u64 = 1_000;
 
-pub(super) const JOURNAL: Table<Journal> = Table::new(b'I');
-const PAGES: Table<Page> = Table::new(b'J');
+pub(super) const JOURNAL: Table<Journal> = Table::new(Prefix::JournalPositions);
+const PAGES: Table<Page> = Table::new(Prefix::JournalPages);
 /// The last journal page that was trimmed. The row does not exist before the first trim.
-const TRIMMED: Table<Mark> = Table::new(b'P');
+const TRIMMED: Table<Mark> = Table::new(Prefix::JournalTrimmed);
 /// The most pages that one command deletes.
 const MAX_TRIMMED: u64 = 1_024;
 

@@ -5,6 +5,7 @@ use crate::base::declared::{Declared, Needs, ObjectId, Writers, read_spec};
 use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::CloudId;
 use crate::base::records::{Broken, Records};
+use crate::base::rules::{QUEUES_SINCE, QUORUM_TARGETS_SINCE};
 use crate::base::time::DAY_MS;
 use crate::register::object;
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,6 @@ use std::collections::BTreeSet;
 
 pub const QUEUE: &str = "queue";
 pub const HOME: &str = "home";
-/// The version of the register's rules that introduced the `queue` and `home` kinds.
-const SINCE: u32 = 4;
-/// The version of the register's rules that allowed `targets` on a `global-quorum` queue.
-const QUORUM_TARGETS_SINCE: u32 = 5;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -126,7 +123,7 @@ impl Declaration {
 
 impl Declared for QueueSpec {
     const KIND: &'static str = QUEUE;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = QUEUES_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let QueueName { tenant, .. } = id.name.parse()?;
@@ -176,7 +173,7 @@ impl Declared for QueueSpec {
 
 impl Declared for HomeSpec {
     const KIND: &'static str = HOME;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = QUEUES_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let QueueName { tenant, .. } = id.name.parse()?;

@@ -12,7 +12,7 @@ use super::tables::ENDED;
 use super::{MAX_BATCH, MAX_QUEUES, MAX_TIME_MS, QUEUE};
 use crate::base::declared::{Declared, Needs, ObjectId, read_spec};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::Millis;
 use crate::finality::ledger::Tx;
 use crate::register::{self, values::ERASED_SINCE};
@@ -22,7 +22,7 @@ pub const QUEUE_RETENTION: &str = "queue-retention";
 const MIN_IDS_MS: u64 = 1_000;
 
 /// The stamps of tombstones, by queue and message key.
-const STAMPS: Table<Stamp> = Table::new(b'#');
+const STAMPS: Table<Stamp> = Table::new(Prefix::QueueSweeps);
 
 /// The moment at which a sweep first saw a tombstone.
 #[derive(Serialize, Deserialize)]

@@ -7,15 +7,15 @@ use crate::base::content::Content;
 use crate::base::genesis::CloudSet;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 
-pub(super) const LINES: Table<(QueueName, Counters)> = Table::new(b'Q');
+pub(super) const LINES: Table<(QueueName, Counters)> = Table::new(Prefix::Queues);
 /// The metadata and the contents of held messages, by queue and slot.
-pub(super) const HELD: Table<Held> = Table::new(b'H');
-pub(super) const CONTENTS: Table<Content> = Table::new(b'B');
+pub(super) const HELD: Table<Held> = Table::new(Prefix::Messages);
+pub(super) const CONTENTS: Table<Content> = Table::new(Prefix::Payloads);
 /// The tombstones of ended messages, by queue and message key.
-pub(super) const ENDED: Table<Ended> = Table::new(b'E');
+pub(super) const ENDED: Table<Ended> = Table::new(Prefix::FinishedMessages);
 
 /// Starting a scan costs about as much as this many lookups.
 const MIN_SCANNED: usize = 32;

@@ -6,7 +6,7 @@ use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::{Hash, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,10 +30,10 @@ pub const ADMINISTRATORS: &str = "administrators";
 pub const CLUSTER: &str = "cluster";
 
 /// The current accounts, by name.
-const ACCOUNTS: Table<Account> = Table::new(b'u');
+const ACCOUNTS: Table<Account> = Table::new(Prefix::Accounts);
 /// The current or last owner of each public key and token hash. A credential is valid only while its owner lists it.
-pub(super) const CREDENTIALS: Table<AccountId> = Table::new(b'y');
-const ADMINISTRATORS_ROW: Table<Administrators> = Table::new(b'm');
+pub(super) const CREDENTIALS: Table<AccountId> = Table::new(Prefix::Credentials);
+const ADMINISTRATORS_ROW: Table<Administrators> = Table::new(Prefix::Administrators);
 
 impl Record for Account {}
 impl Record for AccountId {}

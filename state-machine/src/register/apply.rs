@@ -14,7 +14,7 @@ use crate::base::genesis::CloudSet;
 use crate::base::ids::{CloudId, EventKey, Hash, Tag, TenantId};
 use crate::base::records::{Broken, ByTag, Records, Row};
 use crate::base::rejection::Answer;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use crate::base::transparency::Verdict;
 use crate::domains::scope::Facts;
@@ -31,7 +31,7 @@ const VOTE_DELAY_MS: u64 = 2_000;
 /// The number of executed links whose votes are still tracked, so that they can become sealed.
 const MAX_WATCHED: usize = 16;
 
-const REGISTER_ROW: Table<Register> = Table::new(b'g');
+const REGISTER_ROW: Table<Register> = Table::new(Prefix::RegisterProgress);
 
 impl Record for Register {}
 

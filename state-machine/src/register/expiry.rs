@@ -8,16 +8,15 @@ use super::change::{self, Change};
 use super::{CHANGES, MAX_WAIT_MS, SYSTEM, rules};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
+use crate::base::rules::EXPIRY_SINCE;
 use crate::base::time::Millis;
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
 
-const SINCE: u32 = 9;
-
 impl Register {
     /// Drops the changes that have waited too long for a secret. Returns the time at which the next one expires.
     pub(super) fn expire(&mut self, tx: &Tx<'_>) -> Result<Option<Millis>, Broken> {
-        if self.waiting.is_empty() || rules::learnt(tx.records)? < SINCE {
+        if self.waiting.is_empty() || rules::learnt(tx.records)? < EXPIRY_SINCE {
             return Ok(None);
         }
         let complete: BTreeSet<Hash> = self.listable(tx)?.into_iter().map(|(change, _)| *change).collect();
@@ -41,7 +40,7 @@ impl Register {
 /// Whether this cloud dropped a change because its secrets did not arrive in time, as opposed to never having received
 /// the change. The caller has checked that the change is neither waiting nor executed.
 pub(super) fn has_expired(tx: &Tx<'_>, change: &Hash) -> Result<bool, Broken> {
-    if rules::learnt(tx.records)? < SINCE || mutant!(ExpiredChangeBlocksLink) {
+    if rules::learnt(tx.records)? < EXPIRY_SINCE || mutant!(ExpiredChangeBlocksLink) {
         return Ok(false);
     }
     Ok(content(tx, SYSTEM, &change::key(CHANGES, change), None)?.is_some_and(|(held, _)| Change::read(&held).is_ok()))

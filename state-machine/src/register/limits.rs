@@ -6,12 +6,12 @@ use super::{Kinds, objects};
 use crate::base::declared::{Edit, ObjectId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The number of objects, by `KIND/TENANT`, or by `KIND/` for the whole cluster.
-const COUNTS: Table<Count> = Table::new(b'O');
+const COUNTS: Table<Count> = Table::new(Prefix::ObjectCounts);
 
 #[derive(Serialize, Deserialize)]
 struct Count(u64);

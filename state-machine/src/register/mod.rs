@@ -42,6 +42,7 @@ pub mod tokens;
 mod turn;
 pub mod values;
 
+pub use crate::base::rules::RULES;
 pub use apply::Register;
 pub use dry_run::DryRun;
 pub(crate) use limits::Limit;
@@ -61,6 +62,7 @@ use crate::base::content::TenantSecret;
 use crate::base::declared::{Declarer, Edit, Needs, ObjectId, Objects, Others};
 use crate::base::ids::{FedId, Hash, TenantId};
 use crate::base::rejection::Answer;
+use crate::base::rules::VALIDATED_SINCE;
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
 use crate::domains::tenants::{Confirm, Tenant};
@@ -77,22 +79,6 @@ pub const LINKS: &str = "system-links";
 pub const REGISTER: &str = "/register";
 pub const MOTIONS: &str = "/motions";
 
-/// The highest version of the register's rules that this program knows. Any code change that alters the result of
-/// executing a link needs a new version. Each link names its version, and a program stops before a link whose version
-/// it does not know. The versions added:
-///
-/// - 2: devices, tiers, services and placements.
-/// - 3: motions, and the clouds' observations and decisions about services and traffic.
-/// - 4: queues and their homes.
-/// - 5: stricter validation of credentials, delegated rights, limits and DNS names; targets of global-quorum queues.
-/// - 6: rollouts, secrets, ports and resource limits of services; constraints of tiers; routing policies.
-/// - 7: the audit log, snapshots and anchors; billing and pricing.
-/// - 8: signer sets, membership changes, erasure and retention.
-/// - 9: refusing unbound tokens, agents that sign, secrets in shares, and limits on waiting changes; release commands
-///   and further DNS records; corrections of invoices, tax and fees.
-pub const RULES: u32 = 9;
-/// The first rules version under which changes are checked by `Declared::validate`.
-pub(crate) const VALIDATED_SINCE: u32 = 5;
 /// The maximum number of changes in one link. `MAX_LINK_BYTES` limits their total size, unless there is only one.
 pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;

@@ -14,7 +14,7 @@ use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{CloudId, Hash};
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use crate::base::wire::sha256;
 use crate::finality::events::{self, Level};
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 /// The author that histories show for a motion. It is only a label: an account of that name gets no rights from it.
 pub const BY: &str = "the-clouds";
 /// The rules version that introduced motions.
-pub const SINCE: u32 = 3;
+pub const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
 /// The maximum age of a motion that a cloud votes for (PROTOCOL.md section 18, "A motion"). Without it, one cloud's
 /// observation from last week and another's from today would count as agreement.
 pub const LIFE_MS: u64 = 300_000;
@@ -45,7 +45,7 @@ const MAX_PROPOSALS: usize = 8;
 
 /// An index of motions by the hash of their operation, newest first. Motions for [`ADOPTED`] kinds are also indexed by
 /// kind and proposing cloud.
-const HEARD: Table<Heard> = Table::new(b'M');
+const HEARD: Table<Heard> = Table::new(Prefix::Motions);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -7,25 +7,25 @@ use crate::base::declared::ObjectId;
 use crate::base::ids::{CloudId, Hash};
 use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Rejection;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{Millis, WallMillis};
 use crate::base::wire::{Writer, domain};
 use serde::{Deserialize, Serialize};
 
 /// The latest version of each object. A deleted object keeps a tombstone, so that its version numbers continue.
-pub(super) const OBJECTS: Table<Object> = Table::new(b'o');
+pub(super) const OBJECTS: Table<Object> = Table::new(Prefix::Objects);
 /// The earlier versions of objects, by object and version number.
-pub(super) const VERSIONS: Table<Object> = Table::new(b'p');
+pub(super) const VERSIONS: Table<Object> = Table::new(Prefix::ObjectVersions);
 /// The reverse index of dependencies between objects. The key is an object's id followed by the id of one of its
 /// dependents.
-pub(super) const NEEDED: Table<ObjectId> = Table::new(b'd');
+pub(super) const NEEDED: Table<ObjectId> = Table::new(Prefix::References);
 /// The outcome of each executed or refused change, by change id.
-pub(super) const OUTCOMES: Table<Outcome> = Table::new(b'c');
+pub(super) const OUTCOMES: Table<Outcome> = Table::new(Prefix::Outcomes);
 /// Links, by number and hash.
-pub(super) const LINKS: Table<Written> = Table::new(b'r');
+pub(super) const LINKS: Table<Written> = Table::new(Prefix::Links);
 /// The undo record of each executed link, by height, for a rollback after a Byzantine fork. The record is deleted once
 /// its link is sealed.
-pub(super) const UNDO: Table<Undo> = Table::new(b'z');
+pub(super) const UNDO: Table<Undo> = Table::new(Prefix::Undo);
 
 /// A version of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{FedId, TenantId};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code};
+use crate::base::rules::BOUNDED_SINCE;
 use crate::domains::agents::AGENT;
 use crate::domains::services::ServiceDefinition;
 use crate::domains::services::kind::{ATTESTATION, DEVICE, ENROLMENT, SERVICE};
@@ -22,9 +23,6 @@ use crate::domains::traffic::{CHALLENGE, ROUTE, grants};
 use std::collections::BTreeSet;
 
 const ADMINISTRATOR: &str = "a cluster administrator";
-/// The rules version from which a non-administrator's free text (`why`, token names) is limited in size. Every account
-/// may change itself and changes are kept forever, so any account could otherwise fill the disks.
-const BOUNDED_SINCE: u32 = 9;
 const DEPLOYED_FIELDS: &str = "image, command, env, release and restart";
 const MAX_WHY_BYTES: usize = 4_096;
 const MAX_TOKEN_NAME_BYTES: usize = 255;

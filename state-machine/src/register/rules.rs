@@ -18,19 +18,20 @@ use crate::base::content::Content;
 use crate::base::declared::{Needs, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::rules::SERVICES_SINCE;
+use crate::base::table::{Prefix, Record, Table};
 use crate::domains::traffic::records_since;
 use crate::finality::ledger::Tx;
 use serde::{Deserialize, Serialize};
 
 /// The rules version that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
-pub(super) const LEAST: u32 = 2;
+pub(super) const LEAST: u32 = SERVICES_SINCE;
 /// The highest rules version that a cloud may name in a link without having adopted it by a `Learn` entry. The cloud
 /// must adopt a later version before it accepts a change that needs that version, because an older program may have put
 /// the change into a link of older rules, which refuse it.
-const UNASKED: u32 = 3;
+const UNASKED: u32 = motion::SINCE;
 
-const LEARNT: Table<Learnt> = Table::new(b'G');
+const LEARNT: Table<Learnt> = Table::new(Prefix::Rules);
 /// The key of the row that holds the highest rules version of any executed link. The row exists from version 5 on.
 const EXECUTED: &[u8] = b"executed";
 

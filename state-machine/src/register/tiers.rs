@@ -7,10 +7,10 @@ use super::objects::{OBJECTS, key};
 use crate::base::declared::ObjectId;
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
+use crate::base::rules::CUSTOMER_TIERS_SINCE;
 use crate::domains::services::kind::TIER;
 use std::collections::BTreeSet;
 
-const SINCE: u32 = 9;
 /// The object kind of customers. It is repeated here because billing, which defines it, is a layer above the register.
 const CUSTOMER: &str = "customer";
 
@@ -47,7 +47,7 @@ pub(super) fn is_hidden(
     tenant: Option<&TenantId>,
     rules: u32,
 ) -> Result<bool, Broken> {
-    if needed.kind != TIER || rules < SINCE || mutant!(ForeignTierUsable) {
+    if needed.kind != TIER || rules < CUSTOMER_TIERS_SINCE || mutant!(ForeignTierUsable) {
         return Ok(false);
     }
     let users = TierUsers::of(records, needed)?;

@@ -19,7 +19,7 @@ const BOUND_PREFIX: &str = "tercet-bound.";
 pub(super) const REPLACEMENTS: u32 = 0;
 /// The rules version that introduced the kind [`AUTHENTICATION`], and let an account store a public key for each of its
 /// 64 tokens without counting those keys as tokens.
-pub(super) const SINCE: u32 = 9;
+pub(super) const SINCE: u32 = crate::base::rules::AUTHENTICATION_SINCE;
 
 /// The kind of the cluster's settings for tokens. Its one object is named [`CLUSTER`](super::accounts::CLUSTER).
 pub const AUTHENTICATION: &str = "authentication";

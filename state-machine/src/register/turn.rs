@@ -9,6 +9,7 @@ use super::order::{Known, tip};
 use super::{Kinds, MAX_CHANGES, MAX_JUMP, MAX_LINK_BYTES, VALIDATED_SINCE, accounts, rules, values};
 use crate::base::ids::Hash;
 use crate::base::records::Broken;
+use crate::base::rules::RESTORED_SINCE;
 use crate::base::time::{Millis, WallMillis};
 use crate::finality::ledger::Tx;
 use std::collections::BTreeSet;
@@ -21,8 +22,6 @@ const MAX_IN_A_ROW: u32 = 4;
 /// Caps the exponential backoff after clouds wrote competing links at the same time: at 4 s for the first cloud in
 /// turn, and 12 s for the last.
 const MAX_DOUBLINGS: u32 = 3;
-/// The rules version from which a renewed cloud writes no links until it has recovered its history.
-const RESTORED_SINCE: u32 = 8;
 
 /// The next link that this cloud would write.
 pub(super) struct Turn {

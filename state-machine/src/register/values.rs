@@ -13,7 +13,8 @@ use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::table::{Record, Table};
+pub(crate) use crate::base::rules::ERASED_SINCE;
+use crate::base::table::{Prefix, Record, Table};
 use crate::domains::secrets::{SECRET, SINCE, SaltedValue, SecretSpec};
 use crate::finality::ledger::{Ledger, Tx};
 use serde::{Deserialize, Serialize};
@@ -21,11 +22,8 @@ use serde::{Deserialize, Serialize};
 /// The prefix of the source of an event that holds a secret's value. `TENANT/NAME` follows.
 const SOURCE: &str = "/secret-values/";
 
-/// The rules version from which deleting a secret erases its values.
-pub(crate) const ERASED_SINCE: u32 = 8;
-
 /// The event keys of the secret values that a change names, by change id. A change that names none has no row.
-const NAMED: Table<Named> = Table::new(b'S');
+const NAMED: Table<Named> = Table::new(Prefix::SecretValues);
 
 #[derive(Serialize, Deserialize)]
 struct Named(Vec<EventKey>);

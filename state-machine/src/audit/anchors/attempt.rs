@@ -7,7 +7,7 @@ use crate::audit::snapshot;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub const MAX_OPEN: usize = 16;
 
 /// This cloud's anchoring attempts, keyed by method and then by descending snapshot number.
-const ATTEMPTS: Table<Attempt> = Table::new(b'A');
+const ATTEMPTS: Table<Attempt> = Table::new(Prefix::AnchorAttempts);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

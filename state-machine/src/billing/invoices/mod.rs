@@ -16,7 +16,7 @@ use super::{counters, customers_with_usage, progress};
 use crate::base::declared::ObjectId;
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::register;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 pub const MAX_LINES: usize = 5_000;
 
 /// The state that is carried from one invoice to the next, keyed by customer.
-const ACCOUNTS: Table<Account> = Table::new(b'8');
+const ACCOUNTS: Table<Account> = Table::new(Prefix::CustomerAccounts);
 
 /// The state that closed months carry over to a customer's next invoice, such as unpriced usage and used allowances.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

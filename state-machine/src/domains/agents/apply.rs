@@ -7,12 +7,12 @@ use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table, named};
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-const AGENTS: Table<AgentRecord> = Table::new(b'a');
-const MARKS: Table<SignedMark> = Table::new(b'&');
+const AGENTS: Table<AgentRecord> = Table::new(Prefix::Agents);
+const MARKS: Table<SignedMark> = Table::new(Prefix::ReportCounters);
 
 /// The counters of an agent's latest signed report. They are kept apart from those of reports with a MAC, which any cloud can forge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

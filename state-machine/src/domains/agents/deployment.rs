@@ -5,12 +5,12 @@ use super::AgentSecret;
 use crate::base::ids::{FedId, Hash, HolderId, LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::signature::{PublicKey, Signature, SigningKey};
-use crate::base::table::{Record, Table, named};
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::wire::{Writer, domain, hmac_sha256, hmac_sha256_verifies};
 use serde::{Deserialize, Serialize};
 
-const DEPLOYMENTS: Table<Deployment> = Table::new(b'Y');
-const SIGNATURES: Table<DeploymentSignature> = Table::new(b'^');
+const DEPLOYMENTS: Table<Deployment> = Table::new(Prefix::Deployments);
+const SIGNATURES: Table<DeploymentSignature> = Table::new(Prefix::DeploymentSignatures);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -53,7 +53,7 @@ impl DeploymentSignature {
 
 impl Deployment {
     /// The version of the register's rules from which nodes can store a deployment.
-    pub const SINCE: u32 = 6;
+    pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
     pub const MAX_IMAGE_BYTES: usize = 255;
 
     pub fn new(token: u64, sequence: u64, image: String, replaces: String) -> Self {

@@ -2,14 +2,12 @@
 //! names the cloud that it is for, so the cloud that receives it cannot replay it at another.
 
 use crate::base::ids::{CloudId, FedId};
+pub use crate::base::rules::KEYS_SINCE;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain, sha256};
 use std::fmt;
 use std::str::FromStr;
-
-/// The version of the register's rules that introduced agents' signing keys.
-pub const KEYS_SINCE: u32 = 9;
 
 /// A POST request of an agent or a device to one cloud.
 #[derive(Debug, Clone, Copy)]

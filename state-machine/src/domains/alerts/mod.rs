@@ -4,6 +4,7 @@
 pub use crate::base::severity::Severity;
 
 use crate::base::declared::{Declared, MAX_NAME_BYTES, Needs, ObjectId, Writers};
+use crate::base::rules::MOTIONS_SINCE;
 use crate::base::time::WallMillis;
 use crate::base::wire::sha256;
 use serde::{Deserialize, Serialize};
@@ -12,8 +13,6 @@ pub const ALERT: &str = "alert";
 pub const ACKNOWLEDGEMENT: &str = "acknowledgement";
 pub const SILENCE: &str = "silence";
 
-/// The version of the register's rules that brought these kinds.
-const SINCE: u32 = 3;
 /// Room in a name for what is wrong.
 const MAX_WHAT_BYTES: usize = 16;
 
@@ -73,7 +72,7 @@ fn needs(id: &ObjectId, writers: Writers) -> Result<Needs, String> {
 
 impl Declared for AlertSpec {
     const KIND: &'static str = ALERT;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = MOTIONS_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         needs(id, Writers::Clouds)
@@ -82,7 +81,7 @@ impl Declared for AlertSpec {
 
 impl Declared for AcknowledgementSpec {
     const KIND: &'static str = ACKNOWLEDGEMENT;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = MOTIONS_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         needs(id, Writers::Operators)
@@ -91,7 +90,7 @@ impl Declared for AcknowledgementSpec {
 
 impl Declared for SilenceSpec {
     const KIND: &'static str = SILENCE;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = MOTIONS_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         needs(id, Writers::Operators)

@@ -8,15 +8,15 @@ use super::{
 use crate::base::ids::{LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::table::{Record, Table, named};
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Scope;
 
-const LEASES: Table<Lease> = Table::new(b'k');
+const LEASES: Table<Lease> = Table::new(Prefix::Roles);
 /// Removed leases. Their last votes are kept, so that a re-created lease never reuses a fencing token.
-const REMOVED: Table<Lease> = Table::new(b'q');
+const REMOVED: Table<Lease> = Table::new(Prefix::DeletedRoles);
 /// Each lease's history, as a ring buffer keyed by the history row's number modulo `MAX_HISTORY`.
-const CHANGES: Table<Change> = Table::new(b'j');
+const CHANGES: Table<Change> = Table::new(Prefix::RoleHistory);
 
 impl Record for Lease {}
 impl Record for Change {}

@@ -6,12 +6,12 @@ use crate::base::canonical::canonicalise;
 use crate::base::content::Content;
 use crate::base::ids::{EventKey, LeaseId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table, named};
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::base::time::WallMillis;
 
 /// For each role, the tenant whose events record the role's holders. This is not a field of [`Lease`](super::Lease),
 /// because nodes of different versions exchange that type.
-const LEDGERS: Table<TenantId> = Table::new(b'i');
+const LEDGERS: Table<TenantId> = Table::new(Prefix::RoleLedgers);
 
 impl Record for TenantId {}
 

@@ -17,6 +17,7 @@ mod ledger;
 mod waits;
 
 pub use crate::base::limits::MAX_LEASES;
+pub use crate::base::rules::ABANDON_SINCE;
 pub(crate) use apply::{all, apply, drop_votes, find, history};
 pub use bytes::{CLAIM_BYTES, MAX_GRANT_BYTES};
 pub use campaign::{Campaign, Look, Plan, Unusable};
@@ -298,8 +299,6 @@ pub enum Command {
     Abandon(Release, WallMillis),
 }
 
-/// The rules version that came with [`Command::Abandon`].
-pub const ABANDON_SINCE: u32 = 9;
 /// The reason in the history of a role that was released because its holder had died.
 pub const ABANDONED: &str = "the program did not renew it in time";
 

@@ -31,7 +31,7 @@ const SALT_BYTES: usize = 32;
 /// unencrypted values have the same layout.
 const ENCRYPTED: &[u8; 16] = b"tercet/encrypted";
 /// The version of the register's rules that introduced secrets.
-pub(crate) const SINCE: u32 = 6;
+pub(crate) const SINCE: u32 = crate::base::rules::SECRETS_SINCE;
 
 /// The spec of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

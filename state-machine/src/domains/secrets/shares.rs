@@ -8,6 +8,7 @@ use crate::base::declared::{Declared, Needs, ObjectId, Objects};
 use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::rejection::{Answer, Code, Rejection};
+pub use crate::base::rules::SHARED_SINCE;
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::wire::{Writer, domain};
 use serde::de::DeserializeOwned;
@@ -17,8 +18,6 @@ use std::collections::BTreeMap;
 /// The object kinds of the clouds' sealing keys and of reshared values.
 pub const SEALING_KEY: &str = "sealing-key";
 pub const RESHARE: &str = "reshare";
-/// The version of the register's rules that introduced secret sharing.
-pub const SHARED_SINCE: u32 = 9;
 /// The most keys of one cloud that are in use at once. Each unfinished rotation adds one.
 pub const MAX_SEALING_KEYS: usize = 8;
 /// The highest serial of a cloud's key.

@@ -174,9 +174,6 @@ pub(super) const STATES: &[(&str, &str, u16, &str)] = &[
     ("CN", "CN-SOUTH", WHOLE, "GD Guangdong, GX Guangxi, GZ Guizhou, HI Hainan, YN Yunnan"),
 ];
 
-/// The rules version from which the register accepts [`LATER_STATES`].
-pub(super) const LATER_SINCE: u32 = 5;
-
 /// More states, by country. Each is in the default region of its country, so a stored survey that names one gives the same result
 /// as under earlier rules, which ignored it.
 pub(super) const LATER_STATES: &[(&str, &str)] = &[

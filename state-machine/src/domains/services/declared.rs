@@ -23,7 +23,7 @@ pub const MAX_DEVICES: usize = 2 * MAX_REPLICAS as usize;
 const MAX_TEXT_BYTES: usize = 255;
 
 /// The version of the register's rules that brought these kinds.
-pub(super) const SINCE: u32 = 2;
+pub(super) const SINCE: u32 = crate::base::rules::SERVICES_SINCE;
 
 /// The spec of a device: a machine that can run services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

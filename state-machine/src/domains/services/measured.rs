@@ -11,7 +11,7 @@ use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
 use reported::Requests;
@@ -38,9 +38,9 @@ const KEPT_SCORES: usize = 100;
 const MINUTE_SLOTS: u64 = MINUTE_MS / SLOT_MS;
 const DAY_SLOTS: u64 = DAY_MS / SLOT_MS;
 
-const MINUTES: Table<MinuteRow> = Table::new(b'N');
-const DAYS: Table<DayRow> = Table::new(b'D');
-const COURSES: Table<Course> = Table::new(b'C');
+const MINUTES: Table<MinuteRow> = Table::new(Prefix::ProbeMinutes);
+const DAYS: Table<DayRow> = Table::new(Prefix::ProbeDays);
+const COURSES: Table<Course> = Table::new(Prefix::ServiceHistory);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

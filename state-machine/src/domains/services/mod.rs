@@ -55,11 +55,6 @@ mod survey;
 mod tier;
 mod volumes;
 
-/// The register rules that brought rollouts, ports, resource limits and secrets.
-pub const ROLLOUTS_SINCE: u32 = 6;
-/// The register rules that brought release commands, pinned volumes, liveness checks and deployers.
-pub const RELEASES_SINCE: u32 = 9;
-
 /// The kinds of objects that this domain brings.
 pub mod kind {
     pub const ATTESTATION: &str = "attestation";
@@ -78,6 +73,7 @@ pub mod kind {
 }
 
 pub use crate::base::address::{Probe, Range};
+pub use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE};
 pub use crate::base::severity::Severity;
 pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
 pub use checks::{check_address, check_variable};

@@ -1,10 +1,11 @@
 //! Power regions: areas that can lose power together. A state that two regions share counts as equal to both, so placement never
 //! relies on a guess. A user's table overrides the built-in data.
 
-use super::atlas::{ALONE, GRIDS, LATER_SINCE, LATER_STATES, STATES};
+use super::atlas::{ALONE, GRIDS, LATER_STATES, STATES};
 use super::countries::{Country, fold};
 use crate::base::ids::InvalidId;
 use crate::base::quote::shown;
+use crate::base::rules::LATER_STATES_SINCE;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -246,7 +247,7 @@ fn state_of(country: Country, state: Option<&str>) -> Result<State, UnknownPlace
     if let Some((_, states)) = LATER_STATES.iter().find(|(of, _)| *of == code)
         && let Some(code) = spellings(country, &wanted).find_map(|wanted| code_in(states, wanted))
     {
-        return Ok(State { key: fold(code), known: state_of(country, None)?.known, since: LATER_SINCE });
+        return Ok(State { key: fold(code), known: state_of(country, None)?.known, since: LATER_STATES_SINCE });
     }
     let example = rows().find_map(|(.., states)| states.split_once(' ')).map_or("", |(code, _)| code);
     Err(UnknownPlace::State { country, state: state.unwrap_or_default().chars().take(80).collect(), example })

@@ -5,12 +5,12 @@ use super::device::DeviceId;
 use super::revision::ReplicaStatus;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The register rules of the first program that can apply a [`StatusReport`].
-pub const SINCE: u32 = 6;
+pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
 /// The maximum number of replicas in one report.
 pub const MAX_REPORTED_REPLICAS: usize = 256;
 /// The maximum length of an error text. A longer one is cut in the middle.
@@ -20,7 +20,7 @@ const MAX_ALL_ERRORS_BYTES: usize = 64 << 10;
 
 /// The latest report of each device. The counters of signed reports have a separate row for each key, so that an
 /// unsigned report with a forged `boot` cannot block signed ones.
-const REPORTS: Table<StatusReport> = Table::new(b'R');
+const REPORTS: Table<StatusReport> = Table::new(Prefix::ReplicaStatuses);
 
 /// The state of a device's container engine and replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

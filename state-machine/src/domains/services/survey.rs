@@ -20,7 +20,7 @@ pub const ATTESTATION_LIFE_MS: u64 = 30 * DAY_MS;
 /// The name of the cluster's only custom table of power regions.
 pub const OWN_GRID: &str = "own";
 /// The version of the register's rules that brought these kinds.
-pub(super) const SINCE: u32 = 3;
+pub(super) const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;
 const MAX_FILES: usize = 8;
 
 /// The verified facts about the device of the same name.

@@ -12,11 +12,11 @@ use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, Rejection};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-const TENANTS: Table<Tenant> = Table::new(b't');
+const TENANTS: Table<Tenant> = Table::new(Prefix::Tenants);
 
 /// How a cloud comes to its vote on a tenant's events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,6 +18,8 @@ pub use outage::{Health, OutageSpec, Probed, Subject, TRIES, Timing};
 pub(crate) use validate::records_since;
 pub use weights::{Adjustment, MAX_HALVINGS, Samples, WeightSpec};
 
+use crate::base::rules::{POLICIES_SINCE, RECORDS_SINCE};
+
 pub const ZONE: &str = "zone";
 pub const ENDPOINT: &str = "endpoint";
 pub const ROUTE: &str = "route";
@@ -26,8 +28,4 @@ pub const WEIGHT: &str = "weight";
 pub const CHALLENGE: &str = "challenge";
 
 /// The version of the register's rules that brought these kinds.
-const SINCE: u32 = 3;
-/// The register rules that introduced route policies, weights, and grants of zones.
-const POLICIES_SINCE: u32 = 6;
-/// The register rules that introduced MX, CAA, NS and wildcard records, and challenges.
-const RECORDS_SINCE: u32 = 9;
+const SINCE: u32 = crate::base::rules::MOTIONS_SINCE;

@@ -7,6 +7,7 @@ mod restore;
 mod signers;
 
 pub use crate::base::opening::{Closing, MAX_EPOCHS, MAX_NODES_PER_CLOUD, Opening, OpeningError};
+pub use crate::base::rules::SIGNER_SETS_SINCE;
 pub use crate::base::signer_set::{MAX_SIGNER_SETS, SignerSet};
 pub(crate) use apply::{admits, adopted, apply, introduce, open_leaf_fits, stands};
 pub use recovery::Recovery;
@@ -16,9 +17,6 @@ pub(crate) use restore::restore;
 pub(crate) use signers::load_signer_sets;
 
 use serde::{Deserialize, Serialize};
-
-/// The version of the register rules that introduced signer sets.
-pub const SIGNER_SETS_SINCE: u32 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

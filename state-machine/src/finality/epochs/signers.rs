@@ -3,13 +3,13 @@
 use super::{MAX_SIGNER_SETS, Opening, SignerSet};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Rejection};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::SignedNote;
 use crate::base::{genesis::CLOUDS, ids::CloudId};
 use crate::finality::ledger::{Fact, Ledger, Tx};
 
 /// All signer sets, keyed by the order in which this cloud learned them.
-const SETS: Table<SignerSet> = Table::new(b'x');
+const SETS: Table<SignerSet> = Table::new(Prefix::SignerSets);
 
 impl Record for SignerSet {}
 

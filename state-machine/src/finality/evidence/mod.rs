@@ -8,19 +8,19 @@ pub(crate) use apply::{apply, compare, convict, touch_below_final, touch_unsettl
 
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, Hash};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::transparency::{Leaf, SignedNote, Vote, leaf_hash, root_from_inclusion};
 use crate::domains::leases::SignedVote;
 use crate::finality::epochs::Opening;
 use crate::finality::events::{Branch, RecordedVote};
 use serde::{Deserialize, Serialize};
 
-pub(crate) const EVIDENCE: Table<Evidence> = Table::new(b'v');
+pub(crate) const EVIDENCE: Table<Evidence> = Table::new(Prefix::Evidence);
 
 impl Record for Evidence {}
 
 /// Proofs of votes from unmirrored branches of forked logs, keyed by the event's tag.
-const SHOWN: Table<Shown> = Table::new(b'w');
+const SHOWN: Table<Shown> = Table::new(Prefix::ShownVotes);
 
 /// Proofs of convicted clouds' votes from branches of forked logs that this cloud does not mirror. They are stored
 /// because no mirror can rebuild them.

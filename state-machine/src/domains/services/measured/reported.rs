@@ -6,13 +6,13 @@ use super::{DAY_MS, KEPT_DAYS, KEPT_MINUTES, MINUTE_MS, key};
 use crate::base::ids::HolderId;
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The register rules whose programs can read [`Command::Report`](super::Command::Report).
-pub const SINCE: u32 = 6;
+pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
 /// The most requests of one source in one minute.
 pub const MAX_REQUESTS: u64 = 1_000_000_000;
 /// The most latency buckets of one report.
@@ -20,8 +20,8 @@ pub const MAX_BUCKETS: usize = 64;
 /// The most sources of one service in one minute.
 pub const MAX_SOURCES: usize = 64;
 
-const MINUTES: Table<MinuteRow> = Table::new(b'T');
-const DAYS: Table<DayRow> = Table::new(b'U');
+const MINUTES: Table<MinuteRow> = Table::new(Prefix::RequestMinutes);
+const DAYS: Table<DayRow> = Table::new(Prefix::RequestDays);
 
 /// Requests that a service has served.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
