@@ -17,7 +17,7 @@ impl Client {
         self.send(route, &optional(call, "after", after)).await?.json()
     }
 
-    /// The certificate of the motion that made a snapshot.
+    /// The certificate of the proposal that made a snapshot.
     pub async fn snapshot_certificate(&self, route: &Route, number: u64) -> Result<Bytes, Error> {
         let call = Call::get(&["v1", "audit", "snapshots", &number.to_string(), "certificate"]);
         Ok(self.send(route, &call).await?.body)

@@ -116,6 +116,8 @@ pub struct CloudStatus {
     pub weight: Option<u64>,
     pub lives_without: Option<bool>,
     pub safe_if_it_lies: Option<bool>,
+    /// Whether the cloud is convicted. JSON has it as `convicted`, and under its former name `flagged`.
+    #[serde(flatten, serialize_with = "convicted")]
     pub flagged: bool,
     /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
     pub mirrors: Vec<MirrorStatus>,
@@ -123,6 +125,10 @@ pub struct CloudStatus {
     pub tenants: Option<u64>,
     pub counts: BTreeMap<String, u64>,
     pub nodes: Vec<NodeLine>,
+}
+
+fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("convicted", is_convicted), ("flagged", is_convicted)])
 }
 
 #[derive(Debug, Clone, Serialize)]

@@ -96,6 +96,12 @@ pub fn verify(bytes: &[u8], trust: &TrustBundle) -> Result<Checked, VerifyError>
     }
 }
 
+/// Whether a file holds a certificate or evidence in either form, which may be damaged.
+#[doc(hidden)]
+pub fn is_proof(file: &[u8]) -> bool {
+    is_binary(file) || Kind::ALL.into_iter().any(|kind| armor::read(kind.label(), file).is_some())
+}
+
 pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     Kind::of_binary(bytes).is_some()
 }

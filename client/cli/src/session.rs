@@ -3,6 +3,7 @@
 use crate::exit::Failure;
 use crate::output::Format;
 use clap::Args;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,7 +20,7 @@ pub const DEFAULT_WAIT: Duration = Duration::from_secs(60);
 /// The shortest time in which a node can answer.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The largest file that is read into memory, in bytes.
-const MAX_FILE_BYTES: u64 = 16 << 20;
+pub const MAX_FILE_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Clone, Args)]
 pub struct Globals {
@@ -171,15 +172,32 @@ pub fn read_at_most(path: &Path, max_bytes: u64) -> Result<Vec<u8>, Failure> {
 pub fn read_checked(
     path: &Path,
     max_bytes: u64,
+    check: impl FnMut(&[u8]) -> Result<(), String>,
+) -> Result<Vec<u8>, Failure> {
+    read_from(open(path)?, path, max_bytes, check)
+}
+
+/// Opens a file, or stdin if it is called `-`.
+pub fn open(path: &Path) -> Result<Box<dyn Read>, Failure> {
+    match path == Path::new("-") {
+        true => Ok(Box::new(std::io::stdin())),
+        false => Ok(Box::new(std::fs::File::open(path).map_err(|error| unreadable(path, &error))?)),
+    }
+}
+
+pub fn unreadable(path: &Path, error: &dyn std::error::Error) -> Failure {
+    Failure::usage(format!("cannot read {}: {error}", path.display()))
+}
+
+/// Like `read_checked`, for a file that is open already.
+pub fn read_from(
+    input: impl Read,
+    path: &Path,
+    max_bytes: u64,
     mut check: impl FnMut(&[u8]) -> Result<(), String>,
 ) -> Result<Vec<u8>, Failure> {
-    use std::io::Read;
     const BLOCK_BYTES: u64 = 1 << 16;
-    let why = |error: std::io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
-    let input: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(std::io::stdin().lock()),
-        false => Box::new(std::fs::File::open(path).map_err(why)?),
-    };
+    let why = |error: std::io::Error| unreadable(path, &error);
     let (mut input, mut bytes) = (input.take(max_bytes + 1), Vec::new());
     loop {
         let read = input.by_ref().take(BLOCK_BYTES).read_to_end(&mut bytes).map_err(why)?;

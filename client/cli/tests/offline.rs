@@ -364,3 +364,88 @@ fn trust_can_be_pinned_to_a_federation() {
     let bad = write(folder.path(), "trust.json", b"{}");
     run(folder.path(), &["verify", &file, "--trust", &bad], USAGE);
 }
+
+#[test]
+fn the_help_fits_on_one_screen() {
+    let folder = tempfile::tempdir().unwrap();
+    for flag in ["--help", "-h"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tercet"));
+        let out = text(&command.arg(flag).current_dir(folder.path()).env("COLUMNS", "100").output().unwrap().stdout);
+        assert!(out.lines().count() <= 40 && out.lines().all(|line| line.chars().count() <= 100), "{out}");
+        for part in ["Leader election:    role, agent, guard", "--context", "Examples:", "Exit codes:"] {
+            assert!(out.contains(part), "{part}: {out}");
+        }
+        assert!(!out.contains("lease"), "{out}");
+    }
+}
+
+#[test]
+fn a_grant_verifies_as_a_file_and_under_both_nouns() {
+    let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
+    let vector = &vector_list("leases.json", "grants")[0];
+    let grant = vector["text"].as_str().unwrap();
+    let file = write(folder.path(), "grant", format!("> {}\n> {}\n", &grant[..20], &grant[20..]).as_bytes());
+    let json = |args: &[&str]| -> serde_json::Value {
+        serde_json::from_str(&run(folder.path(), &[args, &["--trust", &trust, "-o", "json"]].concat(), OK).0).unwrap()
+    };
+    let mut shown = json(&["role", "verify", grant]);
+    assert_eq!(json(&["verify", &file]), shown);
+    assert_eq!(shown.as_object_mut().unwrap().remove("role").unwrap(), vector["lease"]);
+    assert_eq!(json(&["lease", "verify", grant]), shown);
+    let cut = write(folder.path(), "cut", &grant.as_bytes()[..100]);
+    let (_, err) = run(folder.path(), &["verify", &cut, "--trust", &trust], REFUSED);
+    assert!(err.contains("REFUSED grant"), "{err}");
+}
+
+#[test]
+fn verify_takes_an_audit_bundle() {
+    let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
+    let vector = &vector_list("bundles.json", "bundles")[0];
+    let file = write(folder.path(), "proof", &hex::decode(vector["bytes"].as_str().unwrap()).unwrap());
+    let shown = run(folder.path(), &["verify", &file, "--trust", &trust], OK);
+    assert_eq!(shown, run(folder.path(), &["audit", "verify", &file, "--trust", &trust], OK));
+}
+
+#[test]
+fn verify_takes_an_attestation_but_not_with_a_trust_bundle() {
+    use tercet_survey::hardware::{Vendor, test_evidence, test_root};
+    let folder = tempfile::tempdir().unwrap();
+    let root = write(folder.path(), "root", &test_root(&[1; 32]));
+    let file = write(folder.path(), "report", &test_evidence(&[1; 32], Vendor::Amd, "nyc-1", &[0; 32]));
+    let shown = run(folder.path(), &["verify", &file, "--root", &root], OK);
+    assert_eq!(shown, run(folder.path(), &["device", "verify", &file, "--root", &root], OK));
+    let (_, err) = run(folder.path(), &["verify", &file], REFUSED);
+    assert!(err.contains("the attestation is refused"), "{err}");
+    let (_, err) = run(folder.path(), &["verify", &file, "--root", &root, "--trust", &trust()], REFUSED);
+    assert!(err.contains("no cluster signs"), "{err}");
+}
+
+#[test]
+fn verify_judges_a_backup_as_backup_verify_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let header = tercet_backup::Header::new("aws".parse().unwrap(), tercet_core::time::WallMillis(0));
+    let mut cut = Vec::new();
+    tercet_backup::Writer::new(&mut cut, &header, None).unwrap();
+    for (bytes, code, cause) in [(&cut[..], REFUSED, "truncated"), (b"age-encryption.org/v1\n", USAGE, "age -d")] {
+        let file = write(folder.path(), "copy", bytes);
+        let shown = run(folder.path(), &["verify", &file], code);
+        assert!(shown.1.contains(cause), "{shown:?}");
+        assert_eq!(shown, run(folder.path(), &["backup", "verify", &file], code));
+    }
+}
+
+#[test]
+fn verify_says_why_it_does_not_recognise_a_file() {
+    let (folder, trust) = (tempfile::tempdir().unwrap(), trust());
+    let empty = write(folder.path(), "empty", b"");
+    let hello = write(folder.path(), "hello", b"hello");
+    for (file, cause) in
+        [(&empty, "is empty"), (&trust, "this is a trust bundle"), (&hello, "a role's grant, a backup")]
+    {
+        let (out, err) = run(folder.path(), &["verify", file, "--trust", &trust], REFUSED);
+        assert!(out.is_empty() && err.contains(cause), "{err}");
+        assert!(run(folder.path(), &["verify", file], USAGE).1.contains(cause), "{file}");
+    }
+    let (_, err) = run(folder.path(), &["verify", &hello, &empty, "--trust", &trust], USAGE);
+    assert!(err.contains("pass one file"), "{err}");
+}

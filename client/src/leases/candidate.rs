@@ -195,10 +195,10 @@ impl Candidate {
     fn not_won(&self, found: Option<Waiting>) -> Error {
         let lease = &self.lease;
         Error::NoQuorum(match found {
-            None => format!("the clouds did not say in time whether lease {lease} is free"),
-            Some(Waiting::Turn) => format!("lease {lease} was not free in time"),
-            Some(Waiting::Frozen) => format!("lease {lease} is frozen"),
-            Some(Waiting::Clouds(why)) => format!("too few clouds vote on lease {lease}: {why}"),
+            None => format!("the clouds did not say in time whether role {lease} is free"),
+            Some(Waiting::Turn) => format!("role {lease} was not free in time"),
+            Some(Waiting::Frozen) => format!("role {lease} is frozen"),
+            Some(Waiting::Clouds(why)) => format!("too few clouds vote on role {lease}: {why}"),
         })
     }
 
@@ -260,7 +260,7 @@ async fn spec(client: &Client, trust: &TrustBundle, tenant: &TenantId, lease: &L
     let ask = |cloud| client.lease(cloud, tenant, lease, None, patience);
     let mut asked: FuturesUnordered<_> = client.clouds().iter().map(|cloud| ask(&cloud.name)).collect();
     let mut said: Vec<(CloudId, Spec)> = Vec::new();
-    let mut why = Error::NoQuorum("too few clouds agree on the scope and duration of this lease".into());
+    let mut why = Error::NoQuorum("too few clouds agree on the scope and lease of this role".into());
     while let Some(answer) = asked.next().await {
         match answer {
             Ok(view) => {
@@ -506,6 +506,6 @@ mod tests {
         let (begun, patience) = (Instant::now(), Duration::from_secs(3));
         let error = candidate.acquire(Some(patience)).await.err().expect("nobody voted");
         assert_eq!(begun.elapsed().as_secs(), patience.as_secs());
-        assert!(error.to_string().contains("too few clouds vote on lease primary"), "{error}");
+        assert!(error.to_string().contains("too few clouds vote on role primary"), "{error}");
     }
 }

@@ -18,7 +18,7 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub enum NotAdmitted {
     #[error(transparent)]
     NotGranted(#[from] NotGranted),
-    #[error("the grant is for lease {lease} of tenant {tenant}; this resource is guarded by {expected}")]
+    #[error("the grant is for role {lease} of tenant {tenant}; this resource is guarded by {expected}")]
     OtherLease { tenant: TenantId, lease: LeaseId, expected: LeaseId },
     #[error("the grant has scope {scope}, but this resource is guarded by scope {expected}")]
     OtherScope { scope: String, expected: Scope },

@@ -1,6 +1,6 @@
 //! The command tree: one directory per noun, one file per verb. To add a noun, create a directory with a `Command` enum
-//! (its doc comment is the help text) and a `run` function, and add a `mod` line here. `build.rs` discovers the
-//! directories.
+//! (its doc comment is the help text) and a `run` function, add a `mod` line here, and name it in a group in
+//! `help.rs`. `build.rs` discovers the directories.
 
 mod account;
 mod adopt;
@@ -78,7 +78,7 @@ pub struct Cli {
 impl Cli {
     /// All commands, as help, manual pages and completions show them.
     pub fn polished() -> clap::Command {
-        help::polished(Self::command())
+        help::grouped(help::polished(Self::command()))
     }
 
     pub fn read() -> Result<Self, clap::Error> {
@@ -114,7 +114,7 @@ enum Command {
     Schema(schema::Schema),
     /// Show your account and its permissions
     Whoami(whoami::Whoami),
-    /// Verify a certificate or evidence offline
+    /// Verify a certificate, evidence, an audit bundle, a grant, a backup or an attestation offline
     Verify(verify::Verify),
     /// Show the status of every cloud and node
     Status(status::Status),

@@ -186,7 +186,7 @@ fn cloud_line(cloud: &CloudStatus, clouds: &[CloudStatus]) -> String {
         text.push_str(&format!("  audited by {}", audits.join(", ")));
     }
     if cloud.flagged {
-        text.push_str(&format!("  {}", paint(Colour::Red, "LIED: see `tercet evidence list`")));
+        text.push_str(&format!("  {}", paint(Colour::Red, "CONVICTED: see `tercet evidence list`")));
     }
     text.trim_end().to_owned()
 }

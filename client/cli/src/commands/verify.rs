@@ -1,16 +1,21 @@
-//! `tercet verify`: checks a certificate or evidence against a trust bundle, without a network or a cluster.
+//! `tercet verify`: recognises a file by its content and verifies it, without a network or a cluster.
 
+use super::audit::{self, consistency};
+use super::device::hardware;
+use super::{backup, role};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
-use crate::session::{Globals, read_file};
+use crate::session::{Globals, MAX_FILE_BYTES, open, read_file, read_from, unreadable};
 use clap::Args;
 use serde_json::json;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use tercet::client::Route;
 use tercet::events::level_name;
 use tercet::exports::Proof;
-use tercet::verify::{Checked, CheckedEvidence, VerifyError, read_trust, to_text};
+use tercet::verify::{Checked, CheckedEvidence, VerifyError, is_proof, read_trust, to_text};
 use tercet::{Client, Context};
+use tercet_backup::{is_age, is_backup};
 use tercet_core::audit::bundle::Bundle;
 use tercet_core::certificate::{TrustBundle, Verified};
 use tercet_core::ids::{CloudId, FedId};
@@ -18,36 +23,102 @@ use tercet_core::register::{CHANGES, MOTIONS};
 
 /// The note that tells the user what an offline check cannot detect.
 const REVIEW_NOTE: &str =
-    "REVIEW cannot be seen offline: only the clouds know whether one of the signers was later caught lying";
+    "REVIEW cannot be seen offline: only the clouds know whether one of the signers was later convicted";
+/// The length of the start of a file by which a backup is recognised.
+const HEAD_BYTES: u64 = 64;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tercet verify order-17.cert --trust trust.json
   tercet verify order-17.cert --trust trust.json --fed-id 3f1c... -o json
   tercet verify evidence.bin --trust trust.json
+  tercet verify aws.backup --passphrase-file backup.passphrase
+  tercet verify report.bin vcek.der chain.pem
+
+The file is recognised by its content: a certificate, evidence, an audit bundle, a role's grant, a backup or a device's attestation.
+A backup must be of the trust bundle's federation, if there is a trust bundle. An attestation needs none.
+For more checks of an audit bundle, see `tercet audit verify`.
 
 Exit codes: 0 verified; 3 refused or damaged, with the reason; 2 a file cannot be read or the trust bundle is invalid.")]
 pub struct Verify {
-    /// A certificate or evidence, binary or as text (also inside the plain text of an e-mail); - reads stdin
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    /// The file, or all files of an attestation; - reads stdin. A certificate or evidence may be inside the plain text of an e-mail
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
     /// The trust bundle: the cluster's public keys [default: the context's]
     #[arg(long, value_name = "BUNDLE")]
     trust: Option<PathBuf>,
     /// Refuse a trust bundle with another federation id than this one
     #[arg(long, value_name = "HEX", value_parser = parse_fed)]
     fed_id: Option<FedId>,
+    /// The file with the passphrase of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    attestation: hardware::Options,
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    let trust = trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref())?;
-    let bytes = read_file(&command.file)?;
-    if Bundle::is_one(&bytes) {
-        return super::audit::verify::check(globals, &bytes, &trust, &Default::default());
+    // A backup or an attestation can be verified without a trust bundle, unless the user named one.
+    let trust = match trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref()) {
+        Err(failure) if command.trust.is_some() || globals.context.is_some() => return Err(failure),
+        trust => trust,
+    };
+    let is_for_attestation = command.files.len() > 1 || command.attestation != hardware::Options::default();
+    // The file is opened only once, because it may be a pipe. A backup is streamed, because it may not fit in memory.
+    let (path, mut head) = (&command.files[0], Vec::new());
+    let mut rest = open(path)?;
+    rest.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| unreadable(path, &error))?;
+    let input = head.as_slice().chain(rest);
+    if !is_for_attestation && (is_backup(&head[..]).unwrap_or(false) || is_age(&head[..]).unwrap_or(false)) {
+        // A backup carries its own keys, so only its federation id ties it to the trust bundle.
+        let federation = trust.ok().map(|trust| trust.genesis.fed_id()).or(command.fed_id);
+        return backup::verify::check(globals, input, path, command.passphrase_file.as_deref(), federation);
     }
-    match tercet::verify::verify(&bytes, &trust).map_err(refuse)? {
-        Checked::Certificate(verified) => show_certificate(globals, &verified, &trust),
-        Checked::Evidence(evidence) => show_evidence(globals, &evidence, &trust),
+    let bytes = read_from(input, path, MAX_FILE_BYTES, |_| Ok(()))?;
+    let text = tercet_core::text::decode(&bytes).unwrap_or_default();
+    match () {
+        () if is_for_attestation => attestation(globals, command, &bytes),
+        () if Bundle::is_one(&bytes) => audit::verify::check(globals, &bytes, &trust?, &Default::default()),
+        () if is_proof(&bytes) => proof(globals, &bytes, &trust?),
+        () if role::verify::is_grant(&text) => role::verify::check(globals, &text, &trust?, "role"),
+        () if hardware::is_attestation(&bytes) => attestation(globals, command, &bytes),
+        () => Err(Failure::new(trust.map_or_else(|failure| failure.code, |_| REFUSED), unknown(&bytes))),
+    }
+}
+
+fn proof(globals: &Globals, bytes: &[u8], trust: &TrustBundle) -> Result<(), Failure> {
+    match tercet::verify::verify(bytes, trust).map_err(refuse)? {
+        Checked::Certificate(verified) => show_certificate(globals, &verified, trust),
+        Checked::Evidence(evidence) => show_evidence(globals, &evidence, trust),
+    }
+}
+
+fn attestation(globals: &Globals, command: &Verify, first: &[u8]) -> Result<(), Failure> {
+    let files = [vec![first.to_vec()], hardware::read(&command.files[1..])?].concat();
+    if !files.iter().any(|file| hardware::is_attestation(file)) {
+        return Err(Failure::usage(
+            "several files, --root and --at are only for a device's attestation; pass one file",
+        ));
+    }
+    // With these options, success must mean that the cluster signed the file.
+    if command.trust.is_some() || command.fed_id.is_some() {
+        let why = "this is a device's attestation, which no cluster signs; leave out --trust and --fed-id";
+        return Err(Failure::new(REFUSED, why));
+    }
+    hardware::verify(globals, &command.files, &files, &command.attestation)
+}
+
+/// Says why a file is not one that this command verifies.
+fn unknown(bytes: &[u8]) -> &'static str {
+    match () {
+        () if bytes.is_empty() => "the file is empty; fetch it again",
+        () if read_trust(bytes, None).is_ok() => "this is a trust bundle; pass it as --trust, with the file to verify",
+        () if consistency::Proof::decode(bytes).is_some() => {
+            "this is a saved proof, which needs the bundle that you kept; run `tercet audit verify --since BUNDLE --proof FILE`"
+        }
+        () => {
+            "this is neither a certificate nor evidence, an audit bundle, a role's grant, a backup or a device's attestation"
+        }
     }
 }
 
@@ -104,7 +175,7 @@ fn refuse(error: VerifyError) -> Failure {
 
 fn show_certificate(globals: &Globals, verified: &Verified, trust: &TrustBundle) -> Result<(), Failure> {
     let (content, envelope) = (&verified.content, &verified.envelope);
-    // For a change or a motion, the payload is shown too, since it is the point of the certificate.
+    // For a change or a proposal, the payload is shown too, since it is the point of the certificate.
     let is_change = content.tenant.is_reserved() && [CHANGES, MOTIONS].contains(&content.key.source());
     let change = is_change.then(|| serde_json::from_slice::<serde_json::Value>(&content.payload).ok()).flatten();
     if globals.is_json() {
@@ -169,7 +240,7 @@ fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBun
         "double-vote" => "it signed two different votes for one event",
         "fork-at-size" => "it signed two different logs of one size",
         "diverging-notes" => "it signed two checkpoints, neither of which extends the other",
-        "double-lease-vote" => "it signed two different votes for one token of a lease",
+        "double-lease-vote" => "it signed two different votes for one token of a role",
         _ => "it signed two different votes at one position in its log",
     };
     output::print(&output::fields(&[

@@ -113,7 +113,7 @@ fn now() -> String {
 fn colour(level: &str) -> Colour {
     match level {
         "FINAL" | "SEALED" => Colour::Green,
-        "QUARANTINED" | "CONFLICT" | "LIED" | "SPLIT BRAIN" => Colour::Red,
+        "QUARANTINED" | "CONFLICT" | "CONVICTED" | "SPLIT BRAIN" => Colour::Red,
         "PENDING" | "REVIEW" | "REJECTED" | "RESET" => Colour::Yellow,
         _ => Colour::Dim,
     }
@@ -143,11 +143,11 @@ fn line(name: &str, data: &Value, all: bool) -> Option<Line> {
             new("CONFLICT", id, format!("{tenant}: two contents are FINAL, an operator decides"))
         }
         "level-changed" if is_set("review") => {
-            new("REVIEW", id, format!("{tenant}: {} rests on a cloud that lied", text("level")))
+            new("REVIEW", id, format!("{tenant}: {} rests on a convicted cloud", text("level")))
         }
         "level-changed" => new(&text("level"), id, tenant),
         "voted" if data["verdict"] != "confirm" => new("REJECTED", id, format!("{tenant}, by this cloud's operator")),
-        "convicted" => new("LIED", text("cloud"), "it is proven: see `tercet evidence list`".into()),
+        "convicted" => new("CONVICTED", text("cloud"), "it is proven: see `tercet evidence list`".into()),
         "epoch-introduced" => new("epoch", text("cloud"), "has a new epoch".into()),
         "signers-changed" => new("keys", text("cloud"), "has a new signer set".into()),
         "epoch-closed" => new("epoch", text("cloud"), "its old epoch is closed".into()),

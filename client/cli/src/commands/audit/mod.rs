@@ -1,7 +1,7 @@
 //! `tercet audit`: the audit log, its snapshots and their proofs.
 
 mod anchor;
-mod consistency;
+pub mod consistency;
 pub mod export;
 mod full;
 mod list;

@@ -3,7 +3,7 @@
 mod create;
 mod not_a_copy;
 mod progress;
-mod verify;
+pub mod verify;
 
 use crate::exit::Failure;
 use crate::output::{self, grouped};

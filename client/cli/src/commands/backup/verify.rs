@@ -2,9 +2,8 @@
 
 use super::progress::Progress;
 use crate::exit::{Failure, REFUSED};
-use crate::session::Globals;
+use crate::session::{Globals, open, unreadable};
 use clap::Args;
-use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tercet_backup::{Error, Reader};
@@ -30,15 +29,20 @@ pub struct Verify {
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    let (passphrase, name) = (super::passphrase(command.passphrase_file.as_deref())?, command.file.display());
+    check(globals, open(&command.file)?, &command.file, command.passphrase_file.as_deref(), command.federation)
+}
+
+/// Verifies the backup in `input`, which was opened from `file`, and prints its summary.
+pub fn check(
+    globals: &Globals,
+    input: impl Read,
+    file: &Path,
+    passphrase_file: Option<&Path>,
+    federation: Option<FedId>,
+) -> Result<(), Failure> {
+    let (passphrase, name) = (super::passphrase(passphrase_file)?, file.display());
+    let length = file.metadata().ok().filter(|it| it.is_file() && file != Path::new("-")).map(|it| it.len());
     let verify = || {
-        let (input, length): (Box<dyn Read>, _) = if command.file == Path::new("-") {
-            (Box::new(std::io::stdin().lock()), None)
-        } else {
-            let file = File::open(&command.file)?;
-            let metadata = file.metadata()?;
-            (Box::new(file), metadata.is_file().then_some(metadata.len()))
-        };
         let mut progress = Progress::new(length, globals.is_json());
         let mut reader = Reader::new(input, passphrase.as_ref())?;
         while reader.next_rows()?.is_some() {
@@ -47,14 +51,14 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         reader.finish()
     };
     let summary = verify().map_err(|error| match error {
-        Error::Io(_) | Error::Encrypted | Error::Age => Failure::usage(format!("cannot read {name}: {error}")),
+        Error::Io(_) | Error::Encrypted | Error::Age => unreadable(file, &error),
         _ => Failure::new(REFUSED, format!("{name} cannot be restored: {error}")),
     })?;
-    if let Some(wanted) = command.federation.filter(|wanted| *wanted != summary.fed_id) {
+    if let Some(wanted) = federation.filter(|wanted| *wanted != summary.fed_id) {
         let text = format!("{name} is a backup of federation {}, not of {wanted}", summary.fed_id);
         return Err(Failure::new(REFUSED, text));
     }
-    super::show(globals, &command.file, &summary)?;
+    super::show(globals, file, &summary)?;
     if !globals.is_json() {
         crate::output::print("\nThe backup is complete and intact.")?;
     }

@@ -85,11 +85,17 @@ This command contacts no cloud, and does not check the challenge.")]
 pub struct Verify {
     /// Report, quote or token, with its certificates or collateral, in any order
     #[arg(value_name = "FILE", required = true)]
-    files: Vec<PathBuf>,
-    /// A root to trust in addition to those of AMD and Intel; can be repeated
+    pub files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct Options {
+    /// A root to trust for an attestation, in addition to those of AMD and Intel; can be repeated
     #[arg(long, value_name = "FILE")]
     root: Vec<PathBuf>,
-    /// Verify as of this date or time [default: now]
+    /// Verify an attestation as of this date or time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<WallMillis>,
 }
@@ -137,13 +143,18 @@ pub async fn pin(globals: &Globals, command: &Pin) -> Result<(), Failure> {
     cluster.put(&command.change, [(ObjectId::new(HARDWARE_ROOT, root.name), json!(spec))]).await
 }
 
-pub fn verify(globals: &Globals, command: &Verify) -> Result<(), Failure> {
+/// Whether the verifier can parse this file. Its error for a file that it cannot parse starts with the file's size.
+pub fn is_attestation(file: &[u8]) -> bool {
+    let verdict = hardware::verify(&[file.to_vec()], &Policy { roots: &[], now_ms: 0, nonce: None });
+    !verdict.is_err_and(|why| why.starts_with("the file of "))
+}
+
+pub fn verify(globals: &Globals, paths: &[PathBuf], files: &[Vec<u8>], command: &Options) -> Result<(), Failure> {
     let root = Root { name: "--root".into(), files: read(&command.root)?, test: false, least_tcb: None };
     let roots = Some(root).filter(|root| !root.files.is_empty());
     let policy = Policy { roots: roots.as_slice(), now_ms: command.at.unwrap_or_else(clock::now).0, nonce: None };
-    let files = read(&command.files)?;
-    let verdict = hardware::verify(&files, &policy).map_err(|why| {
-        let why = with_file_name(why, &command.files, &files);
+    let verdict = hardware::verify(files, &policy).map_err(|why| {
+        let why = with_file_name(why, paths, files);
         // Verification skips a root that it cannot read, which may be the real cause.
         let root =
             roots.as_ref().and_then(|root| Some(with_file_name(root.check().err()?, &command.root, &root.files)));
@@ -176,7 +187,7 @@ fn with_file_name(why: String, paths: &[PathBuf], files: &[Vec<u8>]) -> String {
     }
 }
 
-fn read(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, Failure> {
+pub fn read(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, Failure> {
     paths.iter().map(|path| read_file(path)).collect()
 }
 

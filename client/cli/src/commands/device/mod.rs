@@ -4,7 +4,7 @@ mod detect;
 mod drain;
 mod enrol;
 mod explain;
-mod hardware;
+pub mod hardware;
 mod ipinfo;
 mod list;
 mod lookup;
@@ -51,6 +51,8 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Drain(command) => drain::run(globals, &command).await,
         Command::Attest(command) => hardware::attest(globals, &command).await,
         Command::Pin(command) => hardware::pin(globals, &command).await,
-        Command::Verify(command) => hardware::verify(globals, &command),
+        Command::Verify(command) => {
+            hardware::verify(globals, &command.files, &hardware::read(&command.files)?, &command.options)
+        }
     }
 }

@@ -90,8 +90,8 @@ pub fn votes(votes: &[VoteView]) -> String {
     let rows = votes.iter().map(|vote| {
         let audited: Vec<&str> = vote.audited_by.iter().map(CloudId::as_str).collect();
         let audited = if audited.is_empty() { "none yet".into() } else { audited.join(", ") };
-        let lied = vote.extra.get("convicted").is_some_and(|convicted| *convicted == true);
-        let cloud = format!("{}{}", vote.cloud, if lied { " (lied)" } else { "" });
+        let is_convicted = vote.extra.get("convicted").is_some_and(|convicted| *convicted == true);
+        let cloud = format!("{}{}", vote.cloud, if is_convicted { " (convicted)" } else { "" });
         vec![cloud, vote.verdict.clone(), vote.index.to_string(), audited]
     });
     output::table(&["cloud", "vote", "leaf", "audited by"], rows)

@@ -19,8 +19,8 @@ pub async fn run(globals: &Globals) -> Result<(), Failure> {
         return output::json(&json!({ "evidence": evidence }));
     }
     if evidence.is_empty() {
-        tercet::tell!("no cloud is known to have lied");
+        tercet::tell!("no cloud is convicted");
     }
     let rows = evidence.into_iter().map(|found| vec![found.id, found.cloud, found.kind]);
-    output::print(&output::table(&["id", "cloud that lied", "lie"], rows))
+    output::print(&output::table(&["id", "convicted cloud", "lie"], rows))
 }

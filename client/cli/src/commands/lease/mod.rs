@@ -1,20 +1,21 @@
-//! `tercet lease`: the signed grants behind roles.
+//! `tercet lease`: the former name of `tercet role verify`. It is hidden from the help.
 
-mod verify;
-
+use super::role::verify;
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::Subcommand;
 
 /// Verify the signed grants that prove who holds a role
 #[derive(Debug, Subcommand)]
+#[command(hide = true)]
 pub enum Command {
     /// Verify a grant offline
+    #[command(
+        after_help = "Examples:\n  tercet lease verify GRANT\n\nThis is the former name of `tercet role verify`."
+    )]
     Verify(verify::Verify),
 }
 
-pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
-    match command {
-        Command::Verify(command) => verify::run(globals, &command),
-    }
+pub async fn run(globals: &Globals, Command::Verify(command): Command) -> Result<(), Failure> {
+    verify::run(globals, &command, "lease")
 }

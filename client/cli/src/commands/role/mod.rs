@@ -1,4 +1,4 @@
-//! `tercet role`: leader election. The API calls a role a lease.
+//! `tercet role`: leader election.
 
 mod change;
 mod create;
@@ -6,6 +6,7 @@ mod history;
 mod list;
 mod run;
 mod show;
+pub mod verify;
 
 pub use run::{stopped, stopping};
 
@@ -39,6 +40,8 @@ pub enum Command {
     Prefer(change::Prefer),
     /// Hand a role over to an agent that is ready and caught up
     Handover(change::Handover),
+    /// Verify a grant offline
+    Verify(verify::Verify),
 }
 
 pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
@@ -52,6 +55,7 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Thaw(command) => change::thaw(globals, &command).await,
         Command::Prefer(command) => change::prefer(globals, &command).await,
         Command::Handover(command) => change::handover(globals, &command).await,
+        Command::Verify(command) => verify::run(globals, &command, "role"),
     }
 }
 

@@ -1,5 +1,6 @@
-//! `tercet lease verify`: verifies a grant offline, from public keys.
+//! `tercet role verify`: verifies a grant offline, from public keys.
 
+use crate::commands::verify::trust_bundle;
 use crate::exit::{Failure, REFUSED};
 use crate::output;
 use crate::session::{Globals, read_file};
@@ -7,16 +8,17 @@ use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tercet::clock;
-use tercet::verify::{read_grant, read_trust};
+use tercet::verify::read_grant;
+use tercet_core::certificate::TrustBundle;
 use tercet_core::text;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  tercet lease verify \"$TERCET_GRANT\"
-  echo \"$TERCET_GRANT\" | tercet lease verify - --trust trust.json -o json
+  tercet role verify \"$TERCET_GRANT\"
+  echo \"$TERCET_GRANT\" | tercet role verify - --trust trust.json -o json
 
 Exits with code 0 if the grant is valid, or with code 3 and the reason if it is not. A valid grant proves who was granted the \
-lease and with which fencing token. It does not prove that the holder still has it, so a resource must reject tokens lower \
+role and with which fencing token. It does not prove that the holder still has it, so a resource must reject tokens lower \
 than the highest it has seen.")]
 pub struct Verify {
     /// The grant's text; - is stdin
@@ -27,15 +29,8 @@ pub struct Verify {
     trust: Option<PathBuf>,
 }
 
-pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    let bundle = match &command.trust {
-        Some(path) => path.clone(),
-        None => globals
-            .context()?
-            .trust
-            .ok_or_else(|| Failure::usage("the context names no trust bundle; pass --trust BUNDLE"))?,
-    };
-    let trust = read_trust(&read_file(&bundle)?, None).map_err(|error| Failure::usage(error.to_string()))?;
+pub fn run(globals: &Globals, command: &Verify, noun: &'static str) -> Result<(), Failure> {
+    let trust = trust_bundle(globals, command.trust.as_deref(), None)?;
     let text = match command.grant.as_str() {
         "-" => {
             let piped = read_file(Path::new("-"))?;
@@ -43,12 +38,25 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
         }
         text => text.to_owned(),
     };
+    check(globals, &text, &trust, noun)
+}
+
+/// Whether the text starts like a grant, which may be wrapped or quoted as `read_grant` allows.
+pub fn is_grant(text: &str) -> bool {
+    // The base64 of a grant's first 24 bytes, which belong to its domain string.
+    const START: &str = "AAAAFXRlcmNldC92MS9sZWFzZS1ncmFu";
+    text.chars().filter(|char| !char.is_whitespace() && *char != '>').take(START.len()).eq(START.chars())
+}
+
+/// Verifies a grant and prints it. `noun` labels the role's name.
+pub fn check(globals: &Globals, text: &str, trust: &TrustBundle, noun: &'static str) -> Result<(), Failure> {
     let refused = |error: tercet_core::leases::NotGranted| Failure::new(REFUSED, format!("REFUSED grant: {error}"));
-    let granted = read_grant(&text).and_then(|grant| grant.verify(&trust.genesis, &trust.openings));
+    let granted = read_grant(text).and_then(|grant| grant.verify(&trust.genesis, &trust.openings));
     let granted = granted.map_err(refused)?;
     let expired = granted.expires_at < clock::now();
     if globals.is_json() {
         let mut value = serde_json::to_value(&granted).map_err(|error| Failure::usage(error.to_string()))?;
+        value[noun] = json!(granted.lease);
         value["expired"] = expired.into();
         return output::json(&value);
     }
@@ -56,7 +64,7 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     output::print(&output::fields(&[
         ("VERIFIED", format!("grant by {}", clouds.join(", "))),
         ("tenant", granted.tenant.to_string()),
-        ("lease", granted.lease.to_string()),
+        (noun, granted.lease.to_string()),
         ("holder", granted.holder.to_string()),
         ("fencing token", granted.fencing_token.to_string()),
         ("scope", granted.scope.clone()),
