@@ -71,8 +71,8 @@ pub(crate) struct InMemory {
     pub recovery: Option<Recovery>,
     /// The tags of events that a cloud voted on, but whose body this cloud still has to fetch.
     pub missing: BTreeSet<Tag>,
-    /// For each log, the leaf index from which to search again for events whose bodies this cloud lacks, because the
-    /// list `missing` was full.
+    /// The list of events whose bodies this cloud has to fetch is bounded. For each log whose events did not all fit,
+    /// this is the leaf index from which to add more once the list has room.
     pub unlisted: BTreeMap<(CloudId, EpochId), u64>,
     /// Work on many events, such as recomputing their levels, that was too large for one command and that later
     /// commands must finish.
@@ -81,8 +81,8 @@ pub(crate) struct InMemory {
     pub flagged: BTreeSet<CloudId>,
     pub frozen: BTreeSet<(CloudId, EpochId)>,
     pub evidence: Vec<Hash>,
-    /// Double votes that cannot be proven until signed notes cover both votes. One tag per cloud and pair of epochs is
-    /// enough to convict.
+    /// Events on which a cloud was seen to vote twice, but for which it has not yet signed notes that cover both votes,
+    /// as evidence requires. One event per cloud and pair of epochs is kept, because one is enough to convict.
     pub suspected: BTreeMap<(CloudId, EpochId, EpochId), Tag>,
     /// Events whose level may depend on votes that a convicted cloud with a forked log showed only to other clouds.
     pub testimony: BTreeSet<Tag>,
@@ -347,9 +347,10 @@ impl<'a> Tx<'a> {
         Ok(())
     }
 
-    /// Saves an event's record after its level was recomputed. A user tenant's record is written at once, while it is
-    /// in the CPU cache. A reserved tenant's record waits for the end of the command: until then the register reads
-    /// some such records as the previous command left them, and replaying old Raft entries must give the same links.
+    /// Saves an event's record after its level was recomputed. A user's event is written at once, while it is in the
+    /// CPU cache. An event of the register is written only at the end of the command. Until then the register must read
+    /// the record as the previous command left it, as older versions of Tercet do, or a replay of old Raft entries
+    /// would produce different links.
     fn put_settled(&mut self, record: Box<EventRecord>) {
         match &record.key {
             Some((tenant, _)) if !tenant.is_reserved() => self.write(record),
@@ -378,8 +379,9 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// Records, in each vote from a forked branch, which clouds audited that branch: `Log::claims` keeps only each
-    /// cloud's latest audit. Returns whether anything was added.
+    /// For each of an event's votes that lies in a branch of a forked log, records which clouds have audited that
+    /// branch. The vote must remember them, because the log's state keeps only each cloud's latest audit. Returns
+    /// whether an auditor was added.
     fn record_branch_audits(&self, record: &mut EventRecord) -> bool {
         let mut news = false;
         for vote in &mut record.votes {
@@ -392,9 +394,9 @@ impl<'a> Tx<'a> {
         news
     }
 
-    /// Lists an event for which this cloud must ask the others how a convicted cloud with a forked log voted. That
-    /// matters if an honest cloud audited a branch whose vote is unknown here, and the event is not SEALED or the
-    /// honest clouds' votes differ.
+    /// A convicted cloud with a forked log may have shown another cloud a vote that this cloud never saw. This adds the
+    /// event to those about which this cloud asks the others. It does so if an honest cloud audited a branch whose vote
+    /// on the event is unknown here, and the event is not SEALED or the honest clouds' votes differ.
     fn want_testimony(&mut self, record: &EventRecord, level: Level) {
         let memory = &mut self.ledger.memory;
         if memory.frozen.is_empty() {

@@ -43,10 +43,10 @@ impl Log {
         Ok(size <= self.size() && nodes.root(&self.frontier, size)? == root)
     }
 
-    /// Adds a note to `strays` (the notes that do not match the mirror), unless a kept note already covers as much of
-    /// every log, and drops the kept notes that the new one covers. Notes of different branches of a fork must not
-    /// replace each other, so `alike` marks the comparable ones: those that match the mirror if and only if the new
-    /// note does.
+    /// Keeps a note that could not be audited, because it does not match the mirror or its cloud is convicted. The note
+    /// is skipped if a kept one already covers as much of every log, and it replaces the kept notes that it covers.
+    /// Only the notes that `alike` marks are compared with it, so that notes from different branches of a forked log do
+    /// not replace each other.
     pub fn keep_stray(&mut self, note: &SignedNote, alike: &[bool]) {
         let says_all_of = |more: &SignedNote, less: &SignedNote| {
             let audits = less.body.audits.iter().all(|audit| {

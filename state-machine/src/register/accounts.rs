@@ -92,16 +92,19 @@ pub struct Named {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Administrators {
     named: BTreeSet<AccountId>,
-    /// The height of the link that last set the administrators. New ones take effect once that link is sealed.
+    /// The position in the register of the link that last changed the list of administrators. Accounts that it added
+    /// get their rights only once that link is sealed: audited by every cloud, so that it cannot be rolled back.
     pub(super) height: u64,
-    /// The administrators that were in effect before the link that last set the list.
+    /// The accounts that were administrators before the latest change to the list. While that change can still be
+    /// rolled back, only accounts that are in both the old and the new list have an administrator's rights.
     before: BTreeSet<AccountId>,
 }
 
 impl Administrators {
-    /// The effective administrators when the register is sealed up to height `sealed`. Removals apply at once.
-    /// Additions wait for the seal (ordering.md, "Byzantine and renewed clouds"), or an account could act on a grant
-    /// that is later rolled back.
+    /// The accounts that have an administrator's rights, given that the first `sealed` links of the register can no
+    /// longer be rolled back. A removal from the list applies at once. An addition applies only once its link is among
+    /// those (ordering.md, "Byzantine and renewed clouds"), or an account could use rights that a rollback then takes
+    /// away.
     pub fn at(&self, sealed: u64) -> BTreeSet<AccountId> {
         let is_seen = sealed >= self.height;
         self.named.iter().filter(|account| is_seen || self.before.contains(*account)).cloned().collect()
@@ -165,8 +168,8 @@ impl Account {
         }
         let tenants = self.rights.keys().filter(|tenant| *tenant != ALL_TENANTS);
         let objects = tenants.map(|tenant| ObjectId::new("tenant", tenant)).collect();
-        // Older programs count the entries that store tokens' public keys against the token limit, so an account with
-        // more entries than that needs newer register rules.
+        // A token can take two entries: one for its hash and one for its public key. Older versions of Tercet count
+        // both against the limit of tokens, so an account whose entries exceed that limit needs newer register rules.
         let since = if self.tokens.len() > MAX_CREDENTIALS { tokens::SINCE } else { 0 };
         Ok(Needs { objects, since, ..Needs::default() })
     }
@@ -200,8 +203,8 @@ pub(super) fn remove(records: &mut dyn RecordsMut, id: &AccountId) {
     ACCOUNTS.remove(records, id.as_str().as_bytes());
 }
 
-/// Stores the administrators that the link at `height` names. `sealed` is the height up to which that link declares the
-/// register sealed.
+/// Stores a new list of administrators, set by the link at position `height` in the register. `sealed` is the number of
+/// links that can no longer be rolled back, as that link states it.
 pub(super) fn name(records: &mut dyn RecordsMut, named: Named, height: u64, sealed: u64) -> Result<(), Broken> {
     let before = administrators(records)?.at(sealed);
     ADMINISTRATORS_ROW.put(records, &[], &Administrators { named: named.accounts, height, before });

@@ -28,7 +28,8 @@ use std::sync::Arc;
 /// time.
 const VOTE_DELAY_MS: u64 = 2_000;
 
-/// The number of executed links whose votes are still tracked, so that they can become sealed.
+/// The number of executed links whose votes are still tracked, to find out when every cloud has audited them and they
+/// can no longer be rolled back.
 const MAX_WATCHED: usize = 16;
 
 const REGISTER_ROW: Table<Register> = Table::new(Prefix::RegisterProgress);
@@ -68,8 +69,9 @@ pub(super) struct Waiting {
     pub secrets: Vec<Hash>,
 }
 
-/// This cloud's right to vote, and the counts of convictions and cloud renewals, as the register last saw them. A
-/// difference makes the register run. The values are stored, because a restarted replica must run it at the same Raft
+/// The state outside the register that affects its decisions, as the register last saw it: whether this cloud may vote,
+/// and how many clouds were convicted or renewed. When any of these changes, the register checks again whether it can
+/// write, vote on or execute a link. The values are stored, so that a restarted replica does so at the same Raft
 /// entries as the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Around {
@@ -88,13 +90,14 @@ pub(super) struct Index {
     /// The link numbers for which a vote or a link's body has arrived, with their event tags.
     pub heard: BTreeMap<u64, Tag>,
     pub parents: BTreeMap<Place, Place>,
-    /// For each range of link numbers, the highest number whose event tag is in `tags`. The key is the count of cloud
-    /// renewals, which forms the upper 32 bits of a link number.
+    /// A vote names only its link's tag, so this cloud computes the tags of upcoming link numbers in advance. This is
+    /// the highest number computed so far, for each count of cloud renewals. That count forms the upper 32 bits of a
+    /// link number.
     listening: BTreeMap<u64, u64>,
     /// Whether the current command may allow the register to write a link, vote on one or execute one.
     pub has_work: bool,
-    /// Whether the current command raised the rules version, so that more object kinds can be parsed and the secrets
-    /// that waiting changes name must be listed again.
+    /// Whether the current command adopted newer register rules. Waiting changes may then contain objects that could
+    /// not be parsed before, so the secrets that those changes refer to must be determined again.
     pub knows_more_kinds: bool,
     /// Whether links in force remain to be executed by a later command.
     pub is_behind: bool,
@@ -140,8 +143,8 @@ impl Register {
         self.recent.back().copied().unwrap_or_default()
     }
 
-    /// The lowest link number whose votes are still tracked. It lies below the last executed link, because other clouds
-    /// may lag.
+    /// The lowest link number whose votes this cloud still tracks. It lies below the last executed link, because a
+    /// slower cloud's votes and audits may still arrive, and are needed to make executed links safe from rollback.
     pub(super) fn first(&self) -> u64 {
         let at = self.recent.len().saturating_sub(MAX_WATCHED);
         self.recent.get(at).map_or(0, |head| head.place.number)
@@ -268,9 +271,9 @@ impl Register {
         Ok(())
     }
 
-    /// Computes the tags of the next `MAX_JUMP` link numbers, and records which of them have votes or contents. Each
-    /// renewal of a cloud starts a new range of numbers, and a recovering cloud receives links of several ranges at
-    /// once.
+    /// Computes the event tags of the next `MAX_JUMP` link numbers, because a vote names only a tag, and records which
+    /// of those links already have votes or contents. Link numbers jump to a new range whenever a cloud is renewed. A
+    /// cloud that is catching up can receive links of several ranges at once, so this covers each range.
     fn listen(&mut self, tx: &Tx<'_>) -> Result<(), Broken> {
         let (links, first) = (own(LINKS), self.first());
         if self.index.listening.is_empty() {
@@ -325,8 +328,9 @@ impl Register {
                 let place = Place { number: *number, link: held.map_or(vote.content, |at| record.contents[at]) };
                 let parent = held.and_then(|_| self.index.parents.get(&place).copied());
                 let link = links.entry(vote.content).or_insert(Known { place, parent, votes: Default::default() });
-                // A recovering cloud's own old votes may still turn out void (PROTOCOL.md section 7), so they must not
-                // bring a link into force. Their audits are ignored until the recovery ends.
+                // While this cloud recovers from lost data, it does not know yet which of its earlier votes its new
+                // epoch will keep (PROTOCOL.md section 7). Those votes must not bring a link into force, so their
+                // audits are ignored until the recovery ends.
                 let is_sure = Some(vote.cloud) != me || !tx.ledger.is_recovering();
                 let audited_by = if is_sure { vote.audited_by } else { CloudSet::default() };
                 let audits = &mut link.votes[vote.cloud];
@@ -378,8 +382,9 @@ impl Register {
                 None => return Ok(false),
             },
         };
-        // The rules version must not decrease (PROTOCOL.md section 18), or a Byzantine cloud could get valid changes
-        // refused under older rules. Versions up to 2 are exempt, because early programs alternated between them.
+        // A link must not name older register rules than its parent (PROTOCOL.md section 18), or a Byzantine cloud
+        // could get valid changes refused under the older rules. Versions up to 2 are exempt, because stored registers
+        // contain links that alternate between them.
         let has_rules = link.rules <= rules::learnt(tx.records)? && (link.rules >= before || before <= rules::LEAST);
         let is_next = has_rules && link.height == height + 1 && link.time >= time;
         let floor = tx.ledger.cloud().renewals_floor();
@@ -428,8 +433,9 @@ impl Register {
             if !is_in_force && !values::are_held(tx, change, link.rules)? {
                 return Ok(false);
             }
-            // The change may name fewer secrets under the link's older rules version. Older programs wait only for
-            // those secrets, so this program must not wait for more.
+            // Under the link's older rules, some of the change's objects may be unknown, and the secrets that they
+            // refer to do not count. Older versions of Tercet vote without those secrets, so this version must not wait
+            // for them either.
             if !waiting.map_or(Ok(false), |waiting| has_secrets(tx, &waiting.secrets))?
                 && !has_secrets(tx, &named_secrets(tx, kinds, change, rules::of_link(tx.records, link.rules)?)?)?
             {

@@ -29,8 +29,9 @@ impl Register {
             end > now || complete.contains(change)
         });
         if self.waiting.len() < before {
-            // Mark the register as used by making `moved` nonzero. An unused register is not written to disk, so its
-            // stored row would keep the expired changes.
+            // The register's in-memory state is written to disk only if it differs from that of an unused register.
+            // Make the time of its last activity nonzero, or the stored state would keep the changes that have just
+            // expired.
             self.moved = self.moved.max(Millis(1));
         }
         Ok(next)

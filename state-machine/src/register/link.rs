@@ -25,8 +25,9 @@ impl Default for Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
-    /// The ids of the changes, in execution order. The list is empty if the link serves only to bring into force its
-    /// parent, which some cloud passed over by voting for a competing link.
+    /// The ids of the link's changes, in execution order. The list may be empty: a link cannot come into force by its
+    /// own votes once a voter has also voted for a higher, competing link, but it does come into force with a child. An
+    /// empty link serves as that child.
     pub changes: Vec<Hash>,
     /// The link's position in the chain, starting at 1. Unlike link numbers, heights have no gaps.
     pub height: u64,

@@ -84,7 +84,8 @@ pub const MAX_CHANGES: usize = 1_024;
 pub const MAX_LINK_BYTES: usize = 1 << 20;
 /// The maximum number of operations in one change.
 pub const MAX_OPERATIONS: usize = 1_024;
-/// A change expires if it is not executed within this many links after the height that its author saw.
+/// A change records how many links had been executed when its author read the register. The change expires if more than
+/// this many further links are executed before it.
 pub const MAX_AGE: u64 = 10_000;
 /// The maximum gap between a link's number and its parent's. Clouds watch only this many numbers ahead, so a larger gap
 /// could hide a vote from them (ordering.md, "Byzantine and renewed clouds").
@@ -102,8 +103,9 @@ pub enum Command {
     Learn { rules: u32 },
     /// Proposes these changes as motions, or votes for other clouds' motions that propose the same.
     Move { at: WallMillis, wishes: Vec<motion::Wish> },
-    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. Instead of
-    /// voting, this cloud writes an equal motion of its own under each of those timestamps.
+    /// Agrees with other clouds' motions whose timestamps are too far from this cloud's clock to vote on. For each one,
+    /// this cloud writes a motion with the same object change and the same timestamp, which the other cloud can then
+    /// vote for.
     Answer { at: WallMillis, wishes: Vec<(WallMillis, motion::Wish)> },
 }
 
@@ -139,13 +141,15 @@ impl Fact {
 /// Validation of the object kinds that other domains define. The register itself defines only accounts and
 /// administrators.
 pub(crate) trait Kinds {
-    /// The rules version that introduced this kind.
+    /// The version of the register rules that introduced this kind of object, or `None` if the kind is unknown.
     fn since(&self, kind: &str) -> Option<u32>;
 
-    /// The first rules version whose programs can parse this spec.
+    /// The oldest version of the register rules under which this object's spec (its JSON definition) can be parsed. A
+    /// spec that uses a field which was added later needs the version that added the field.
     fn parsed_since(&self, id: &ObjectId, spec: &[u8]) -> u32;
 
-    /// The dependencies of an object, or the reason why its spec is invalid.
+    /// Checks an object's spec (its JSON definition) on its own. Returns the object's tenant, the objects and secrets
+    /// that it refers to and who may write it, or the reason why the spec is invalid.
     fn needs(&self, id: &ObjectId, spec: &[u8]) -> Result<Needs, String>;
 
     /// Whether the object is a tenant that accepts events without a tenant signature.
@@ -154,7 +158,8 @@ pub(crate) trait Kinds {
     /// Refuses an update of an immutable field, or the deletion of an object that must stay.
     fn may_become(&self, id: &ObjectId, before: &[u8], new: Option<&[u8]>) -> Result<(), String>;
 
-    /// Refuses a spec that is inconsistent with the other objects, such as a decision that they do not justify.
+    /// Refuses an object's new definition if it is inconsistent with other objects, such as a placement whose devices
+    /// do not meet the service's tier.
     fn follows(&self, id: &ObjectId, spec: &[u8], others: Others<'_>) -> Answer;
 
     /// Validates together all objects of one kind that a change puts or deletes.
@@ -178,9 +183,10 @@ pub(crate) struct Effect {
 /// The objects that changed, each with the reason (`why`) given in its latest change.
 pub(crate) type Changed = BTreeMap<ObjectId, Arc<str>>;
 
-/// The register's two reserved tenants. They exist from the start, and the secrets that salt their tags derive from the
-/// federation id, so a renewed cloud can read the register (PROTOCOL.md section 18). Anyone with a leaf can therefore
-/// check a guess of a change's content against it. A declared secret is random, and cannot be guessed.
+/// The two built-in tenants whose events carry the register's changes and links. The secrets that salt their tags
+/// derive from the federation id, so a cloud that lost its data can still read the register (PROTOCOL.md section 18).
+/// As a result, anyone who has a log's leaf can test a guess of a change's content against it. Tenants' and agents'
+/// secrets stay safe, because they are random and cannot be guessed.
 pub(crate) fn own_tenants(fed: &FedId) -> [Tenant; 2] {
     let tenant = |name: &str, confirm, unsigned, max_pending| Tenant {
         id: TenantId::new(name).expect("a sound name"),

@@ -34,13 +34,15 @@ const MAX_WHY_CHARS: usize = 256;
 /// The maximum number of motions with the same operation that a cloud votes for at once. Several can exist, because
 /// each cloud may have written its own.
 const MAX_ALIKE: usize = 4;
-/// The maximum number of motions that `Wish::unanswered` scans.
+/// The maximum number of stored motions for one object change that a cloud reads when it looks for one that it has not
+/// yet agreed to.
 const MAX_ANSWERED: usize = 32;
 
 /// The kinds whose objects one cloud proposes and another verifies and adopts, because no two clouds would compute the
 /// same bytes.
 pub const ADOPTED: [&str; 2] = ["cut", "receipt"];
-/// How many of one cloud's latest motions [`proposals`] looks at.
+/// The maximum number of one cloud's latest motions that [`proposals`] returns for another cloud to verify and agree
+/// to.
 const MAX_PROPOSALS: usize = 8;
 
 /// An index of motions by the hash of their operation, newest first. Motions for [`ADOPTED`] kinds are also indexed by
@@ -108,8 +110,9 @@ impl Motion {
         (motion.why == plain(&motion.why) && motion.content()? == *content).then_some(motion)
     }
 
-    /// The motion's key prefix in `HEARD`: the hash of its operation, and its time inverted so that the newest sorts
-    /// first.
+    /// The two parts of the key under which this motion is indexed. The first is the hash of the object change that it
+    /// proposes, so that motions for the same change are adjacent. The second is its timestamp subtracted from a
+    /// maximum, so that the newest of them sorts first.
     fn row(&self) -> Option<(Hash, [u8; 8])> {
         let wanted = sha256(&canonicalise(&serde_json::to_vec(&self.operation).ok()?).ok()?);
         Some((wanted, (u64::MAX >> 1).saturating_sub(self.at.0).to_be_bytes()))
@@ -134,8 +137,9 @@ impl Wish {
         Ok(false)
     }
 
-    /// The timestamp of a recently arrived motion that proposes this same change, if this cloud has voted for no such
-    /// motion with that timestamp. `Command::Answer` replies to the motion.
+    /// Looks for a recently received motion that proposes this same object change, and that this cloud has not agreed
+    /// to yet. Returns that motion's timestamp, under which this cloud can then write an equal motion
+    /// (`Command::Answer`).
     pub fn unanswered(
         &self,
         ledger: &Ledger,
@@ -196,14 +200,16 @@ pub(super) fn make(tx: &mut Tx<'_>, at: WallMillis, wishes: &[Wish]) -> Result<(
     Ok(())
 }
 
-/// Writes a motion for each wanted change, under the timestamp paired with it. It does not vote for other clouds'
-/// motions.
+/// Agrees to other clouds' motions without voting on them, because their timestamps are too far from this cloud's
+/// clock. For each one, writes a motion with the same object change and the same timestamp, which the other cloud can
+/// vote for.
 pub(super) fn answer(tx: &mut Tx<'_>, at: WallMillis, wishes: &[(WallMillis, Wish)]) -> Result<(), Broken> {
     if !tx.ledger.may_vote() {
         return Ok(());
     }
     for (date, wish) in wishes.iter().take(MAX_WISHES) {
-        // The `why` text must differ, or this motion would have the same id as the one that it answers.
+        // A motion's id is the hash of its content. This motion repeats another cloud's object change and timestamp, so
+        // its reason must differ to give it an id of its own.
         let why = format!("{} agrees: {}", tx.ledger.me, wish.why);
         write(tx, &Wish { why, ..wish.clone() }, *date, at)?;
     }
@@ -236,14 +242,16 @@ pub(super) fn hear(tx: &mut Tx<'_>, id: Hash, content: Hash) -> Result<(), Broke
     Ok(())
 }
 
-/// The key prefix of one cloud's motions of a kind. Each cloud has its own, so that a Byzantine cloud's flood cannot
-/// hide another's motions. `writer` is `None` if the body arrived before any vote.
+/// The index key prefix for the motions that one cloud wrote about one kind of object. Each cloud has its own prefix,
+/// so that a flood of motions from a Byzantine cloud cannot hide another's. `writer` is `None` if the motion arrived
+/// before any vote on it, so that its author is still unknown.
 fn by_writer(kind: &str, writer: Option<&CloudId>) -> Hash {
     sha256(format!("{kind} {}", writer.map_or("", CloudId::as_str)).as_bytes())
 }
 
-/// Other clouds' recent proposals for objects of an [`ADOPTED`] kind that this cloud has not voted on, newest first. To
-/// agree with one, the caller verifies it and proposes the same bytes.
+/// Other clouds' recent motions, newest first, that this cloud has not voted on and that concern a kind of object which
+/// one cloud computes and another only verifies, such as a cut. To agree with one, the caller verifies it and proposes
+/// the same bytes.
 pub fn proposals(ledger: &Ledger, records: &dyn Records, kind: &str, logged: Millis) -> Result<Vec<Operation>, Broken> {
     let mut found = Vec::new();
     for writer in ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me).map(Some).chain([None]) {

@@ -26,9 +26,9 @@ use serde::{Deserialize, Serialize};
 
 /// The rules version that a cloud uses until a `Learn` entry in its Raft log adopts a newer one.
 pub(super) const LEAST: u32 = SERVICES_SINCE;
-/// The highest rules version that a cloud may name in a link without having adopted it by a `Learn` entry. The cloud
-/// must adopt a later version before it accepts a change that needs that version, because an older program may have put
-/// the change into a link of older rules, which refuse it.
+/// The highest version of the register rules that a cloud may use without first recording its adoption in the Raft log
+/// (a `Learn` entry). A change that needs a later version is accepted only after that entry. Otherwise a node that is
+/// not upgraded could put the change into a link of older rules, which would refuse it.
 const UNASKED: u32 = motion::SINCE;
 
 const LEARNT: Table<Learnt> = Table::new(Prefix::Rules);
@@ -76,14 +76,15 @@ pub(super) fn of_link(records: &dyn Records, named: u32) -> Result<u32, Broken> 
     Ok(LEARNT.get(records, EXECUTED)?.map_or(named, |executed| named.max(executed.0)))
 }
 
-/// Whether the programs of this rules version can parse a spec. Programs up to version 5 parsed every spec that they
-/// knew, whatever version the link named.
+/// Whether a release of Tercet that knows the register rules up to version `rules` can parse this object's JSON
+/// definition. A version below 5 counts as 5, because releases up to that version parsed every field that they knew,
+/// whatever version the link named.
 pub(super) fn can_parse(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> bool {
     rules >= RULES || kinds.parsed_since(id, spec) <= rules.max(VALIDATED_SINCE)
 }
 
-/// The dependencies of an object as the programs of this rules version see them. Returns `None` if they consider the
-/// spec invalid.
+/// An object's tenant, references and permitted writers, as a release of Tercet that knows the register rules up to
+/// version `rules` determines them. Returns `None` if that release would consider the object invalid.
 pub(super) fn needs_under(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8], rules: u32) -> Option<Needs> {
     let needs = execute::needs(kinds, id, spec).ok()?;
     (needs.since.max(kinds.since(&id.kind).unwrap_or(0)) <= rules.max(VALIDATED_SINCE)).then_some(needs)
@@ -134,7 +135,8 @@ pub(crate) fn unlearnt(records: &dyn Records, kinds: &dyn Kinds, change: &Conten
     let moved = Motion::read(change).and_then(|Motion { operation, .. }| {
         of_spec(kinds, &operation.id(), operation.spec.as_ref()?.get().as_bytes())
     });
-    // A secret's value needs the rules version that introduced secrets: an older node would serve it like any event.
+    // An event that carries a secret's value needs the register rules that introduced secrets. An older node would not
+    // know that the event is confidential, and would return it to any reader.
     let value = super::values::is_value(&change.key).then_some(crate::domains::secrets::SINCE);
     let operations = serde_json::from_slice::<Change>(&change.payload).into_iter().flat_map(|it| it.operations);
     let zones = operations.filter_map(|it| records_since(&it.kind, it.spec?.get().as_bytes()));

@@ -86,8 +86,9 @@ pub fn declared_key(ledger: &Ledger, records: &dyn Records, named: &Hash) -> Res
     Ok(held(ledger, records, &change::key(SECRETS, named))?.and_then(|content| change::read_secret(&content).ok()))
 }
 
-/// Records which secret values a new change names. Older programs list such a change at once and refuse it, so nothing
-/// is recorded until this cloud has adopted the rules version that introduced secrets.
+/// Records which secret values a new change refers to, so that the change can wait until they have arrived. Nothing is
+/// recorded until this cloud has adopted the register rules that introduced secrets: older versions of Tercet do not
+/// wait, and all replicas must put the change into the same link.
 pub(super) fn note(tx: &mut Tx<'_>, hash: &Hash, change: &Change) -> Result<(), Broken> {
     let named = named_by(change);
     if !named.is_empty() && rules::learnt(tx.records)? >= SINCE {
@@ -132,8 +133,8 @@ pub(crate) fn deleted(records: &dyn Records, secret: &ObjectId) -> Result<Vec<(E
     Ok(deleted)
 }
 
-/// The rules version of the link that wrote an object's version. A dry run stores no outcome, so a version that it
-/// wrote counts as `ERASED_SINCE`.
+/// The version of the register rules under which an object's version was written. A version that a dry run wrote has no
+/// link, and is treated as written under the rules that introduced erasure.
 fn rules_of(records: &dyn Records, version: &Object) -> Result<u32, Broken> {
     let Some(outcome) = OUTCOMES.get(records, &version.change.0)? else { return Ok(ERASED_SINCE) };
     Ok(LINKS.get(records, &key_of_link(&outcome.place))?.map_or(0, |written| written.link.rules))

@@ -98,9 +98,10 @@ impl Campaign {
     /// Decides whether to send a claim now, and chooses its fencing token. A claim sent while too few clouds are ready
     /// to vote would only split their votes.
     pub fn plan(&mut self, looks: &[Look]) -> Plan {
-        // Ignore a cloud that demands a fencing token beyond the range that the known epochs allow: the other clouds
-        // would refuse that token, so one Byzantine cloud could block every candidate. If all clouds demand such a
-        // token, a cloud has opened an epoch that this candidate does not know yet.
+        // Valid fencing tokens have an upper bound, which rises with each new epoch of a cloud. Ignore a cloud that
+        // demands a token above it: the other clouds would refuse that token, so one Byzantine cloud could block every
+        // candidate. If all clouds demand such a token, a cloud has opened an epoch that this candidate does not know
+        // yet.
         let mut usable: Vec<&Look> = looks.iter().filter(|look| self.may_be_granted(look.least_token)).collect();
         if usable.is_empty() {
             usable = looks.iter().collect();
@@ -109,9 +110,10 @@ impl Campaign {
             None => Plan::Unreachable,
             Some(wait @ 1..) => Plan::Wait(Duration::from_millis(wait)),
             Some(0) => {
-                // Take the fencing token only from clouds that are ready to vote. A busy cloud may just have voted for
-                // a rival. If this candidate outbid the rival and lost, its voters would hold a higher token than the
-                // winner's, and could not join the winner's tenure.
+                // Choose the fencing token from the minimums of only those clouds that can vote now. Another cloud may
+                // have raised its minimum because it just voted for a rival. If this candidate claimed that higher
+                // token and lost, the clouds that voted for it would refuse the winner's lower token, and could not
+                // vote for the winner's renewals.
                 usable.retain(|look| look.free_in_ms == Some(0));
                 // Also ignore a cloud that demands a fencing token far above the one that satisfies a quorum: that
                 // cloud may be Byzantine.
@@ -123,8 +125,8 @@ impl Campaign {
         }
     }
 
-    /// Given one number from each cloud, returns the smallest value such that the clouds whose numbers are at or below
-    /// that value suffice for a grant.
+    /// Each cloud states a minimum, such as its lowest acceptable fencing token or its remaining wait. Returns the
+    /// smallest value that meets the minimums of enough clouds for a grant.
     fn quorum<'a>(&self, said: impl Iterator<Item = (u64, &'a CloudId)>) -> Option<u64> {
         let mut said: Vec<(u64, &CloudId)> = said.collect();
         said.sort_unstable();

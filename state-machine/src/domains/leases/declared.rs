@@ -53,8 +53,8 @@ impl Materialized for RoleSpec {
         let (tenant, name) = id.in_tenant().expect("it was checked");
         let lease = LeaseId::new(name).expect("it was checked");
         let mut asked = Asked { by: by.account.clone(), why: Some(by.why.clone()), at: by.at };
-        // The reason of a register change may not fit a row of the lease's history. The reason is then omitted here;
-        // the register keeps it.
+        // The reason that the author gave for declaring the role may be too long for the role's history, or otherwise
+        // invalid there. It is then left out of that history; the register still has it.
         if asked.check().is_err() {
             asked.why = None;
         }

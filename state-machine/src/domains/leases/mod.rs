@@ -40,11 +40,12 @@ pub const MAX_DURATION_MS: u32 = 600_000;
 /// The maximum number of rows in the history of one lease. Older ones are overwritten.
 pub const MAX_HISTORY: u64 = 1_000;
 
-/// The size of the current range of fencing tokens. Renewing a cloud (a new epoch) moves all leases to the next range.
+/// The number of fencing tokens that a role can use while no cloud starts a new epoch. Each new epoch raises the lowest
+/// allowed token by this much, so that it exceeds every token that the renewed cloud may have forgotten.
 const TOKENS_BETWEEN_RENEWALS: u64 = 1 << 32;
-/// The maximum by which a candidate raises its fencing token beyond the one that a quorum requires, to satisfy another
-/// cloud. A cloud votes for tokens up to twice this far beyond the lowest that it accepts, so a Byzantine party needs
-/// tens of thousands of tenures, not one, to exhaust the range of tokens.
+/// Clouds may demand different minimum fencing tokens. A candidate exceeds the lowest token that a quorum accepts by at
+/// most this much, to win the remaining cloud's vote too. A cloud accepts at most twice this much above its own
+/// minimum, so a Byzantine party needs tens of thousands of tenures, not one, to use up the tokens.
 const TOKEN_SPREAD: u64 = 1 << 16;
 
 /// The maximum extra time that a candidate waits for a free lease, so that a higher-ranked one can claim it first.
@@ -146,9 +147,9 @@ pub struct Lease {
     /// `Some` once the holder has released the tenure of the latest vote. The inner value is the successor, if the
     /// release named one.
     pub released: Option<Option<HolderId>>,
-    /// The tenure of the latest grant that was shown to this cloud.
+    /// The role's current or last tenure. The cloud learns it from the latest grant that a holder has sent to it.
     pub tenure: Option<Tenure>,
-    /// The number of changes of holder among the grants shown to this cloud.
+    /// How often the role's holder has changed, according to the grants that holders have sent to this cloud.
     pub transitions: u64,
     /// The total time without a holder between tenures, in milliseconds.
     pub vacant_ms: u64,
@@ -169,8 +170,8 @@ pub struct Tenure {
     pub ends: Millis,
     /// The votes of the grant, kept as evidence in case a conflicting grant with the same fencing token appears.
     pub votes: Vec<SignedVote>,
-    /// The session key in the latest conflicting grant with this fencing token, kept so that the conflict is reported
-    /// only once.
+    /// If a second process presented a grant with this tenure's fencing token (split brain): that process's public key.
+    /// It is kept so that the conflict is reported only once.
     pub contested: Option<PublicKey>,
 }
 
@@ -324,7 +325,7 @@ pub enum Fact {
         holder: HolderId,
         to: Option<HolderId>,
     },
-    /// This cloud was shown the grant of a new tenure.
+    /// A holder sent this cloud the grant of a new tenure.
     LeaseAcquired {
         tenant: TenantId,
         lease: LeaseId,
@@ -391,8 +392,9 @@ pub fn wait_for(duration_ms: u32) -> Duration {
     Duration::from_millis((u64::from(duration_ms) * (of + slow)).div_ceil(of - slow))
 }
 
-/// The start of the current range of fencing tokens, given each cloud's latest epoch number. A new tenure needs a
-/// higher token.
+/// The number that every new fencing token must exceed: 2^32 times the sum of the clouds' latest epoch numbers. A cloud
+/// that lost its data has forgotten the tokens that it voted for. Its new epoch raises this floor above all of them, so
+/// no token is granted twice.
 fn token_floor(numbers: impl Iterator<Item = u32>) -> u64 {
     numbers.map(u64::from).sum::<u64>().saturating_mul(TOKENS_BETWEEN_RENEWALS)
 }
@@ -402,7 +404,8 @@ impl Claim {
         Ballot { token: self.token, renewal: self.renewal }
     }
 
-    /// Whether both claims belong to the same tenure: they have the same fencing token, holder and session key.
+    /// Whether two claims on a role belong to the same tenure: they have the same fencing token and holder, and were
+    /// signed by the same process.
     pub fn is_of_tenure(&self, other: &Self) -> bool {
         let same_session = self.session == other.session || mutant!(LeaseSessionIgnored);
         (self.token, &self.holder) == (other.token, &other.holder) && same_session
@@ -441,10 +444,10 @@ impl Tenure {
 }
 
 impl Lease {
-    /// The extra time that a candidate waits so that higher-ranked ones can claim first (PROTOCOL.md section 15).
-    /// Agents that report themselves ready rank in the order of `election`, followed by the other candidates; a
-    /// preferred holder that is not among those agents does not wait. A holder that failed to renew ranks last, so no
-    /// one waits for it.
+    /// The extra time that a candidate waits before it claims a free role, so that higher-ranked candidates can claim
+    /// first (PROTOCOL.md section 15). Agents that report themselves ready come first, in the order of `election`, and
+    /// then all other candidates. The role's preferred holder does not wait, unless it is ranked as one of those
+    /// agents. A holder that failed to renew ranks last, so no one waits for it.
     fn rank_delay(&self, candidate: Option<&HolderId>, election: &Election) -> Duration {
         let lapsed = self.vote.as_ref().filter(|_| self.released.is_none()).map(|vote| &vote.claim.holder);
         let ready = election.candidates.iter().filter(|candidate| candidate.ready).map(|candidate| &candidate.agent);
@@ -459,7 +462,8 @@ impl Lease {
         MAX_RANK_DELAY.min(Duration::from_millis(step.saturating_mul(place as u64)))
     }
 
-    /// The time until the latest vote expires, given that the Raft leader has known that vote for `known_for`.
+    /// The time until this cloud's latest vote on the role expires, so that the cloud may vote for another holder.
+    /// `known_for` is the time since the Raft leader first saw that vote.
     pub fn left(&self, known_for: Duration) -> Duration {
         wait_for(self.spec.duration_ms).saturating_sub(known_for)
     }

@@ -85,8 +85,9 @@ impl Ledger {
         Ok(Certificate::build(&self.genesis, &disclosed, &notes, &votes))
     }
 
-    /// Whether so many of a FINAL event's voting clouds were renewed that those still in the epoch of their vote form
-    /// no quorum. No future note can then complete a certificate that the stored notes do not already allow.
+    /// Whether it is too late to collect the notes for a FINAL event's certificate. A cloud signs notes only for its
+    /// current epoch, so this is the case once the voters that are still in the epoch of their vote form no quorum. A
+    /// certificate can then be built only from notes that are already stored.
     pub fn certificate_is_gone(
         &self,
         records: &dyn Records,

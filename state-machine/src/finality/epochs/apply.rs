@@ -111,8 +111,9 @@ pub(crate) fn introduce(tx: &mut Tx<'_>, opening: &Opening) -> Answer {
     if is_own && tx.ledger.memory.recovery.is_none() && current.is_some() {
         return Err(Rejection::BadEpoch("only this cloud can open its own epochs".into()).into());
     }
-    // A renewed cloud accepts a forgotten epoch of its own even if the number duplicates its new epoch's. Such a
-    // duplicate number then blocks the recovery, so that the cloud cannot contradict its forgotten votes.
+    // A cloud that lost its data learns its own earlier epochs from the other clouds. It accepts one even if its new
+    // epoch was mistakenly given the same number. The duplicate number then stops the recovery, so that the cloud
+    // cannot contradict votes that it has forgotten.
     let is_lacking = is_own && current.is_none_or(|current| opening.number >= current);
     let same_number = |known: &Opening| known.cloud == cloud && known.number == opening.number;
     if !is_lacking && tx.ledger.memory.openings.iter().any(same_number) {
@@ -162,8 +163,9 @@ pub(crate) fn open_leaf_fits(ledger: &Ledger, cloud: &CloudId, epoch: &EpochId, 
         && goes_on(ledger, opening, open.predecessor)
 }
 
-/// Whether the point in an old log from which a new epoch continues includes every leaf that this cloud's closings
-/// cover. The new epoch may skip only epochs that this cloud closed as empty.
+/// A renewed cloud's new epoch states how many leaves of its old log stay valid. Returns whether those include every
+/// leaf that this cloud held when it closed the old epoch. The new epoch may skip an earlier epoch entirely only if
+/// this cloud held no leaf of it.
 fn goes_on(ledger: &Ledger, opening: &Opening, predecessor: Option<Predecessor>) -> bool {
     let Some(head) = predecessor else { return opening.number == 0 };
     let earlier = ledger.memory.openings.iter().filter(|known| known.cloud == opening.cloud);
@@ -185,8 +187,8 @@ pub(crate) fn admits(tx: &Tx<'_>, note: &NoteBody) -> Result<bool, Broken> {
     Ok(head.is_some_and(|head| note.size < head.size || (note.size, note.root) == (head.size, head.root)))
 }
 
-/// The size and root of this closed epoch's log from which a later epoch continues. Returns `None` unless the stored
-/// first leaf of a later epoch names this one.
+/// The size and root of the part of a closed epoch's log that stays valid. The first leaf of a later epoch of the same
+/// cloud states them. Returns `None` if this cloud stores no such leaf.
 pub(crate) fn adopted(
     ledger: &Ledger,
     records: &dyn Records,

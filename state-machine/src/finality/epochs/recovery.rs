@@ -136,8 +136,9 @@ fn past(ledger: &Ledger, records: &dyn Records, recovery: &Recovery) -> Result<P
     Ok(Past::Whole(heads))
 }
 
-/// Whether the latest note of every other cloud closes this epoch at `held` leaves or fewer. If so, the leaves of any
-/// longer closing were lost with that cloud's state, and waiting for them would block the recovery forever.
+/// Whether both other clouds now state, in their latest notes, that they hold at most `held` leaves of this cloud's old
+/// epoch. A cloud may have stated more before it lost its own data. Those further leaves then exist nowhere, and
+/// waiting for them would block the recovery forever.
 fn is_lost_beyond(ledger: &Ledger, epoch: &EpochId, held: u64) -> bool {
     let mut others = ledger.genesis.clouds().filter(|cloud| **cloud != ledger.me);
     others.all(|cloud| {

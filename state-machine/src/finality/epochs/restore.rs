@@ -38,8 +38,9 @@ pub(crate) fn restore(tx: &mut Tx<'_>, note: &SignedNote, opening: &Opening) -> 
     let (me, epoch) = (tx.ledger.me.clone(), note.body.origin.epoch);
     let memory = &mut tx.ledger.memory;
     memory.logs.get_mut(&(me.clone(), epoch)).expect("it may vote").note = Some(note.clone());
-    // The new epoch has signed no closing yet, so the closings inherited from the backup may safely be cut back to the
-    // leaves that a note covers.
+    // The backup's closings state how many leaves of other clouds' old logs this cloud holds. It can pass on only
+    // leaves that a note covers, so each closing is reduced to those. That breaks no promise, because the new epoch has
+    // not signed any closing yet.
     for closing in &mut memory.closings {
         if let Some(log) = memory.logs.get(&(closing.cloud.clone(), closing.epoch)) {
             limit_to_note(closing, log);
@@ -108,9 +109,9 @@ impl Ledger {
         Ok(found)
     }
 
-    /// Among the epochs that another cloud reports, finds one that the restored state does not know and that voids
-    /// signed leaves of that state. If there is one, the backup predates a renewal that discarded some of its votes
-    /// (PROTOCOL.md section 7).
+    /// Checks whether a backup is too old to restore. Among the epochs that another cloud reports, finds one that
+    /// started after the backup was taken and discarded signed votes which the backup still contains (PROTOCOL.md
+    /// section 7).
     pub fn discarding<'c>(
         &self,
         records: &dyn Records,

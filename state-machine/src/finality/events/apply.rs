@@ -388,9 +388,9 @@ impl EventRecord {
     }
 }
 
-/// After this cloud's renewal, writes its void leaves again in the new epoch: those beyond the point from which that
-/// epoch continues (PROTOCOL.md section 7). The votes stay the same, since a late message may still show the originals.
-/// An event that already has a valid newer vote keeps that one.
+/// When this cloud is renewed, its new epoch keeps only a prefix of its old log (PROTOCOL.md section 7). This writes
+/// the known leaves beyond that prefix again, into the new log. The votes stay the same, since a delayed message may
+/// still show the originals to another cloud. An event that already has a valid newer vote keeps that one.
 pub(crate) fn rewrite_void_leaves(tx: &mut Tx<'_>, heads: &[Predecessor]) -> Result<(), Broken> {
     let me = tx.ledger.me.clone();
     let ends: BTreeMap<EpochId, u64> = heads.iter().map(|head| (head.epoch, head.size)).collect();

@@ -166,8 +166,9 @@ fn take_leaves(tx: &mut Tx<'_>, at: &(CloudId, EpochId), fresh: &[Leaf], run: Ru
 fn take_vote(tx: &mut Tx<'_>, found: RecordedVote) -> Result<(), Broken> {
     let tag: Tag = found.vote.tag;
     let (mut record, changed) = tx.take_record(&tag)?.unwrap_or_else(|| (Box::new(EventRecord::new(tag)), false));
-    // The last votes of a closed epoch may never be covered by a note, and then cannot be proven. So an identical vote
-    // in a later epoch is recorded too, and not dropped as a duplicate.
+    // A vote can serve as evidence only if its cloud signed a note that covers it, and the last votes before a cloud
+    // lost its data may never be signed. So if the cloud repeats such a vote in a later epoch, the repetition is
+    // recorded too, and not dropped as a duplicate.
     let covered = |vote: &RecordedVote| {
         tx.ledger.note_in(&vote.cloud, &vote.epoch).is_some_and(|note| note.body.size > vote.index)
     };
@@ -250,9 +251,9 @@ fn take_audits(tx: &mut Tx<'_>, by: &CloudId, note: &SignedNote) -> Result<(), B
     Ok(())
 }
 
-/// Whether an audit of this size covers void leaves, which the log's next epoch did not keep (PROTOCOL.md section 7).
-/// That can happen after two clouds lost their state. Such an audit is ignored, or it would mask the auditor's later,
-/// shorter audit.
+/// Whether an audit covers leaves that were discarded when the audited cloud started its next epoch (PROTOCOL.md
+/// section 7). That can happen after two clouds lost their data. Such an audit is ignored: only an auditor's longest
+/// audit is kept, so it would hide that auditor's later, shorter and valid one.
 fn is_void(tx: &Tx<'_>, at: &(CloudId, EpochId), size: u64) -> Result<bool, Broken> {
     let may_be = tx.ledger.memory.logs.get(at).is_some_and(|log| log.closed && size > log.size());
     Ok(may_be
@@ -308,8 +309,8 @@ impl Ledger {
     }
 }
 
-/// Searches one chunk of a log's leaves for events whose bodies this cloud lacks, and that did not fit into the list
-/// `missing` earlier. It does nothing until that list has room.
+/// This cloud keeps a bounded list of the events whose bodies it still has to fetch. If that list overflowed earlier
+/// and has room again, this reads the next run of a log's leaves, and adds the events that were left out.
 fn list_missing(tx: &mut Tx<'_>) -> Result<(), Broken> {
     let next = tx.ledger.memory.unlisted.first_key_value().map(|(at, from)| (at.clone(), *from));
     let Some((at, from)) = next.filter(|_| tx.ledger.lists_more_missing()) else { return Ok(()) };
@@ -400,8 +401,8 @@ fn prove_double_votes(tx: &mut Tx<'_>, (cloud, epoch): &(CloudId, EpochId)) -> R
             proven.extend(tx.ledger.statement(tx.records, vote)?.map(|statement| (vote, statement)));
         }
         let mut pairs = proven.iter().flat_map(|first| proven.iter().map(move |second| (first, second)));
-        // A conviction ends the auditing of the epochs of the two votes in the evidence, so pick votes from the epochs
-        // in which the double vote was noticed.
+        // The cloud may have cast contradictory votes in several epochs. A conviction stops the auditing only of the
+        // epochs that the evidence names, so build it from votes of the epochs in which the double vote was noticed.
         let lie = pairs.find(|((first, _), (second, _))| {
             second.epoch == of.2 && (first.epoch == of.1 || of.1 == of.2) && !first.says_the_same(second)
         });

@@ -13,12 +13,15 @@ use crate::finality::epochs::Opening;
 use crate::finality::events::PackedBody;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of leaves in one chunk of a log that is sent to another cloud, and the size in bytes at which a
-/// chunk is cut off.
+/// A cloud sends its log to the others in chunks of consecutive leaves. This is the maximum number of leaves in one
+/// chunk.
 pub const MAX_CHUNK_LEAVES: usize = 2048;
+/// The size in bytes at which a cloud stops adding leaves and event bodies to one chunk of a log that it sends.
 pub const MAX_CHUNK_BYTES: usize = 4 << 20;
-/// The maximum number of log chunks in one command, and of event bodies in one chunk or list.
+/// The maximum number of chunks (runs of consecutive leaves from another cloud's log) that one Raft command adds to
+/// this cloud's mirrors.
 pub const MAX_CHUNKS: usize = 8;
+/// The maximum number of event bodies that one cloud sends to another with one chunk of its log, or in one list.
 pub const MAX_BODIES: usize = 2048;
 
 /// Consecutive leaves of one log, with the note (signed checkpoint) that authenticates them. The receiver appends the
@@ -60,6 +63,7 @@ pub enum ChunkOutcome {
     Gap { have: u64 },
     /// The chunk's leaves do not hash to the note's root. The caller should drop the chunk and ask another cloud.
     Mismatch,
-    /// The chunk's epoch is unknown, closed or not yet open for this cloud.
+    /// This cloud does not accept leaves of the chunk's epoch: it does not know the epoch, has closed it, or has not
+    /// opened it yet.
     WrongEpoch,
 }
