@@ -5,19 +5,19 @@ use crate::config::{
     Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR, latest_opening, read_lists,
 };
 use crate::controllers::Controllers;
-use crate::dns::Published;
+use crate::domains::alerts::local::LocalAlerts;
+use crate::domains::traffic::dns::Published;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
 use crate::http::{self, Api};
 use crate::keys::{self, AdminTokens, Certificates, Credentials, KeyFolder, KeyStore, NodeKeys, Shown, SigningKeys};
-use crate::local_alerts::LocalAlerts;
 use crate::members::{self, Members};
 use crate::peer::tls::TlsNetwork;
 use crate::peer::{PeerClient, PeerServer};
 use crate::raft::{Replica, ReplicaConfig, Retention, open_log};
-use crate::service;
 use crate::storage;
 use crate::storage::wal::Log;
+use crate::systemd;
 use anyhow::{Context, Result, anyhow, bail};
 use futures::future::{FutureExt, join};
 use std::io;
@@ -177,16 +177,19 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         }
     };
     alerts.get_or_init(|| core.replica.local_alerts());
-    let dns = crate::dns::run(
+    let dns = crate::domains::traffic::dns::run(
         core.federation.shared.clone(),
         client.host().to_string(),
         config.root.clone(),
         core.published.clone(),
     );
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
-    let _anchors =
-        AbortOnDropHandle::new(tokio::spawn(crate::anchors::run(core.federation.clone(), config.root.clone())));
-    let receivers = crate::notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
+    let _anchors = AbortOnDropHandle::new(tokio::spawn(crate::domains::audit::anchors::run(
+        core.federation.clone(),
+        config.root.clone(),
+    )));
+    let receivers =
+        crate::domains::alerts::notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
     let _receivers = AbortOnDropHandle::new(tokio::spawn(receivers));
     let api = Api {
         directory,
@@ -198,18 +201,18 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
     };
     drop(routers.send_replace(http::router_with(api, Some(credentials), sealing)));
     tracing::info!(node = %config.node, peer = %entry.peer_addr, client = %entry.client_addr, "serving");
-    service::tell(service::READY);
+    systemd::tell(systemd::READY);
     let outcome = tokio::select! {
         () = &mut stop => {
             tracing::info!("stopping");
-            service::tell(service::STOPPING);
+            systemd::tell(systemd::STOPPING);
             // Hand over leadership while the API still answers, so that requests are forwarded to the next leader.
             core.replica.hand_over().await;
             Ok(())
         }
         () = members.removal_of(&config.node) => {
             tracing::warn!("this node was removed from its cloud, and stops for good; delete {}", config.data_dir.display());
-            service::tell(service::STOPPING);
+            systemd::tell(systemd::STOPPING);
             // A node that was down at the time never applied the signer set that made it destroy its key.
             if let Err(error) = std::fs::remove_file(config.data_dir.join(keys::SIGNING_KEY)) {
                 tracing::warn!("cannot delete this node's signing key: {error}");

@@ -1,40 +1,29 @@
 //! Controllers run on each cloud's leader, compare the register with what that cloud observes, and propose changes to objects. A change
 //! needs two clouds that propose exactly the same (`motions.rs`) and is validated when it is executed, so controllers need no leader
 //! election across clouds and no fencing. They sleep while nothing that they reconcile is declared.
+//!
+//! This module has the reconcile loop. Each controller is in its domain's folder, under `domains/`.
 
-mod alerts;
-mod attention;
-mod challenges;
-mod compliance;
-mod cuts;
-mod future_usage;
-mod lies;
-mod malformed_usage;
 mod motions;
-mod placement;
-mod pricing;
-mod probes;
-mod queues;
-mod retention;
-mod rollouts;
-mod signing;
-mod silent_clouds;
-mod snapshots;
-mod survey;
-mod traffic;
+pub(crate) mod object_cache;
 mod unapplied;
-mod unpriced;
-mod weights;
 
-use crate::dns::Published;
+pub(crate) use agreed::Raised;
+pub(crate) use motions::Desired;
+
+use crate::domains::alerts::{agreed, attention, lies, silent_clouds};
+use crate::domains::billing::{future_usage, malformed_usage, pricing, unpriced};
+use crate::domains::services::fleet::Reports;
+use crate::domains::services::{compliance, placement, rollouts, survey};
+use crate::domains::traffic::dns::Published;
+use crate::domains::traffic::{challenges, failover, probes, weights};
+use crate::domains::{agents, audit, erasure, queues};
 use crate::env::Env;
 use crate::federation::Federation;
-use crate::fleet::Reports;
-use crate::object_cache::ObjectCache;
 use crate::raft::Replica;
-use alerts::Raised;
 use futures::future::BoxFuture;
-use motions::{Desired, Motions};
+use motions::Motions;
+use object_cache::ObjectCache;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,7 +35,7 @@ use tercet_core::records::Broken;
 use tercet_core::time::WallMillis;
 
 /// The reconcile interval.
-const TICK: Duration = Duration::from_millis(500);
+pub(crate) const TICK: Duration = Duration::from_millis(500);
 /// How long proposals may fail before that raises an alert.
 const BLOCKED_AFTER: Duration = Duration::from_secs(30);
 
@@ -60,7 +49,7 @@ pub struct Controllers {
 }
 
 /// Compares objects with what this cloud observes. A new leader starts each controller afresh.
-trait Controller: Send {
+pub(crate) trait Controller: Send {
     /// The kinds that it needs in [`Round::objects`].
     fn kinds(&self) -> Vec<&'static str> {
         Vec::new()
@@ -73,33 +62,33 @@ trait Controller: Send {
     fn forget_observations(&mut self) {}
 }
 
-type Reconciling<'a> = BoxFuture<'a, Result<(), Broken>>;
+pub(crate) type Reconciling<'a> = BoxFuture<'a, Result<(), Broken>>;
 
 /// The inputs and results of running every controller once.
-struct Round<'a> {
-    replica: &'a Replica,
-    federation: &'a Federation,
-    env: &'a Env,
-    objects: &'a ObjectCache,
-    reports: &'a Reports,
+pub(crate) struct Round<'a> {
+    pub replica: &'a Replica,
+    pub federation: &'a Federation,
+    pub env: &'a Env,
+    pub objects: &'a ObjectCache,
+    pub reports: &'a Reports,
     /// The objects that have changed since the previous round. In the first round, these are all objects.
-    changed: &'a [ObjectId],
+    pub changed: &'a [ObjectId],
     /// Whether no object, device report or rollout result has changed since the previous round, so that earlier results
     /// still hold.
-    is_unchanged: bool,
-    now: WallMillis,
+    pub is_unchanged: bool,
+    pub now: WallMillis,
     /// The desired state of objects. Each entry takes effect once two clouds propose it.
-    desired: Vec<Desired>,
+    pub desired: Vec<Desired>,
     /// Every current problem. An alert that is not among these is resolved.
-    alerts: Vec<Raised>,
+    pub alerts: Vec<Raised>,
     /// Commands for this cloud's own Raft log.
-    commands: Vec<Command>,
+    pub commands: Vec<Command>,
     /// The current rollout of each service that has one. The map is kept from round to round.
-    rollouts: &'a mut BTreeMap<String, rollouts::Current>,
+    pub rollouts: &'a mut BTreeMap<String, rollouts::Current>,
     /// The answer of each endpoint that responded to this cloud's latest probe.
-    answers: BTreeMap<String, probes::Answered>,
+    pub answers: BTreeMap<String, probes::Answered>,
     /// Whether a controller needs the next round even if no object changes.
-    is_active: bool,
+    pub is_active: bool,
 }
 
 impl Controllers {
@@ -120,23 +109,23 @@ impl Controllers {
             Box::new(survey::Survey::new(self.databases.clone())),
             Box::new(rollouts::Rollouts::new(published.clone())),
             Box::new(placement::Placement::default()),
-            Box::new(traffic::Failover::default()),
+            Box::new(failover::Failover::default()),
             Box::new(silent_clouds::SilentClouds),
             Box::new(weights::Weights::default()),
             Box::new(challenges::Challenges),
             Box::new(compliance::Compliance::default()),
-            Box::new(queues::QueueHomes),
-            Box::new(cuts::Cuts),
-            Box::new(snapshots::Snapshots),
-            Box::new(retention::Retention),
+            Box::new(queues::homes::QueueHomes),
+            Box::new(audit::cuts::Cuts),
+            Box::new(audit::snapshots::Snapshots),
+            Box::new(erasure::retention::Retention),
             Box::new(pricing::Pricing::default()),
-            Box::new(signing::Signing::default()),
+            Box::new(agents::Signing::default()),
             Box::new(lies::Lies),
             Box::new(unpriced::Unpriced::default()),
             Box::new(malformed_usage::MalformedUsage),
             Box::new(future_usage::FutureUsage::default()),
             Box::new(attention::Attention::default()),
-            Box::new(alerts::Alerts),
+            Box::new(agreed::Alerts),
         ]
     }
 

@@ -4,8 +4,8 @@
 //!
 //! [`Request`] and [`Reply`] are closed: every version disconnects on a variant that it does not know. New messages are [`Extension`]s.
 
+use crate::domains::queues::{Failed, ForwardedRequest, Served};
 use crate::env::{Connection, FrameSink, FrameSource};
-use crate::queues::{Failed, ForwardedRequest, Served};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;

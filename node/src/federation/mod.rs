@@ -33,7 +33,7 @@ mod tests;
 mod verify;
 mod versions;
 
-pub use crate::queues;
+pub use crate::domains::queues;
 pub(crate) use alerts::{LOG_REJECTED, UNREACHABLE};
 pub(crate) use backup::NoBackup;
 pub use elsewhere::Elsewhere;

@@ -1,4 +1,4 @@
-//! Requests of domains from this cloud's leader to another cloud's. A domain implements [`CloudRequest`] and lists it in `domains.rs`.
+//! Requests of domains from this cloud's leader to another cloud's. A domain implements [`CloudRequest`] and lists it in `domains/mod.rs`.
 //!
 //! They share the log streams, as [`Extension`] frames. A node that lacks a topic says so and keeps the connection. Nodes up to 0.2.0
 //! disconnect on such a frame, so none is sent before the other side has announced its version (`versions.rs`).

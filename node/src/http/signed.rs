@@ -6,7 +6,7 @@
 use super::Context;
 use super::error::Problem;
 use super::request::{expect_type, from_json, read_body};
-use crate::fleet::spec;
+use crate::domains::services::fleet::spec;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use serde::de::DeserializeOwned;

@@ -34,8 +34,8 @@ mod spool;
 mod tests;
 mod types;
 
+use crate::domains::alerts::local::LocalAlerts;
 use crate::env::{Env, WallClock};
-use crate::local_alerts::LocalAlerts;
 use crate::peer::{Handler, Method, PeerClient};
 use crate::storage::wal::{Log, MemoryLog, Wal};
 use crate::storage::{Disk, Engine};

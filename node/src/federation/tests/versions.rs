@@ -1,11 +1,11 @@
 //! Version exchange, and requests of domains.
 
 use super::sim::{Sim, cloud};
+use crate::domains::queues::ReadClock;
 use crate::federation::frames::Extension;
 use crate::federation::requests::CloudRequest;
 use crate::federation::versions::MAX_SILENCE;
 use crate::federation::{Shared, all_know, lock};
-use crate::queues::ReadClock;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 use super::sim::{CLOUDS, Sim};
-use crate::dns::confirm::is_confirmed;
-use crate::traffic::Committed;
+use crate::domains::traffic::Committed;
+use crate::domains::traffic::dns::confirm::is_confirmed;
 use std::sync::Arc;
 use tercet_core::events::Level;
 use tokio::sync::watch;

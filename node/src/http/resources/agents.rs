@@ -236,7 +236,7 @@ pub async fn report(
     committed.reply?;
     if let Some(Extension(Source(source))) = source {
         let agent = ObjectId::new("agent", format!("{tenant}/{id}"));
-        crate::device_addresses::observe(&context.api.federation.shared, &agent, source).await?;
+        crate::domains::services::device_addresses::observe(&context.api.federation.shared, &agent, source).await?;
     }
     let found = context.api.replica.read(|view| Ok((view.state.agent(view.records, &tenant, &id)?, view.now)))?;
     let (Some(record), now) = found else { return Err(Rejection::UnknownAgent { tenant, agent: id }.into()) };

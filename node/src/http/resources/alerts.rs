@@ -2,7 +2,7 @@
 
 use super::metrics::Number;
 use super::objects::AfterSearch;
-use crate::active_alerts;
+use crate::domains::alerts::active;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::Search;
@@ -28,7 +28,7 @@ pub fn routes() -> Routes {
 
 /// Builds the alert metrics for one scrape.
 pub fn metrics(context: &Context, local: &[Alert]) -> Result<Registry, Broken> {
-    let agreed = active_alerts::agreed(&context.api.federation.shared)?;
+    let agreed = active::agreed(&context.api.federation.shared)?;
     let [all, own, each] = [(); 3].map(|()| Family::<Vec<(&'static str, String)>, Number>::default());
     for severity in Severity::ALL {
         let count = |alerts: &[Alert]| {
@@ -75,7 +75,7 @@ pub async fn list(
 
 /// The local alerts of all nodes of this cloud.
 pub async fn local(context: &Context) -> Result<Vec<Alert>, Broken> {
-    active_alerts::local(&context.api.federation.shared).await
+    active::local(&context.api.federation.shared).await
 }
 
 pub fn about(context: &Context, subject: &str) -> Result<Vec<Alert>, Broken> {
@@ -86,5 +86,5 @@ pub fn about(context: &Context, subject: &str) -> Result<Vec<Alert>, Broken> {
 }
 
 pub fn named(context: &Context, names: Vec<String>) -> Result<Vec<Alert>, Broken> {
-    active_alerts::named(&context.api.federation.shared, names)
+    active::named(&context.api.federation.shared, names)
 }

@@ -30,7 +30,7 @@ pub fn routes() -> Routes {
 #[utoipa::path(get, path = "/v1/audit/anchors", tag = "anchors", responses((status = 200, body = Anchors)))]
 pub async fn list(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Anchors>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
-    let config = crate::anchors::config(&context.api.federation.shared).await;
+    let config = crate::domains::audit::anchors::config(&context.api.federation.shared).await;
     let mut all = Anchors::default();
     context.api.replica.read(|view| {
         all.snapshot = snapshot::latest(view.records)?.map(|latest| latest.number);
@@ -78,7 +78,11 @@ pub async fn send(
             format!("there is no snapshot {number}; `tercet audit list` shows them"),
         ));
     };
-    if !crate::anchors::config(&context.api.federation.shared).await.anchor(method).is_some_and(Anchor::sends) {
+    if !crate::domains::audit::anchors::config(&context.api.federation.shared)
+        .await
+        .anchor(method)
+        .is_some_and(Anchor::sends)
+    {
         return Err(Problem::invalid(format!("{FILE} of node {} does not send to {method}", context.api.node)));
     }
     let attempt = Attempt::new(method, number, snapshot.digest(), context.api.env.wall.now());

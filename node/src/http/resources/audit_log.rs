@@ -1,8 +1,8 @@
 //! Reading a tenant's part of the audit log, and requesting a cut.
 
 use super::erasure::erased_entry;
-use crate::audit::cursors::{self, Cursors};
-use crate::audit::{REQUEST_LIFE, contains, request_cut};
+use crate::domains::audit::cursors::{self, Cursors};
+use crate::domains::audit::{REQUEST_LIFE, contains, request_cut};
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_plain};
 use crate::http::rights::Caller;

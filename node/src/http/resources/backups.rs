@@ -106,8 +106,8 @@ pub struct RecordSearch {
 }
 
 /// The policies under which the caller may take backups.
-fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::backups::Policy>, Problem> {
-    let mut policies = context.api.replica.read(|view| crate::backups::policies(view.records))?;
+fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::domains::backups::Policy>, Problem> {
+    let mut policies = context.api.replica.read(|view| crate::domains::backups::policies(view.records))?;
     if let Caller::Account(known) = caller {
         policies.retain(|policy| policy.spec.account == known.0.as_str());
     }
@@ -117,7 +117,7 @@ fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::backups:
     Ok(policies)
 }
 
-fn policy_named(context: &Context, caller: &Caller, name: &str) -> Result<crate::backups::Policy, Problem> {
+fn policy_named(context: &Context, caller: &Caller, name: &str) -> Result<crate::domains::backups::Policy, Problem> {
     let policies = policies_of(context, caller)?;
     let names = Vec::from_iter(policies.iter().map(|it| it.name.as_str())).join(", ");
     policies.into_iter().find(|it| it.name.eq_ignore_ascii_case(name)).ok_or_else(|| {

@@ -2,7 +2,7 @@
 //! local to a cloud, so a service sends each one to all clouds.
 
 use super::objects::unknown;
-use crate::fleet::around_service;
+use crate::domains::services::fleet::around_service;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};

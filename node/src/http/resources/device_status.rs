@@ -1,7 +1,7 @@
 //! The route on which a device reports the status of its replicas. Only a changed status is written to the Raft log.
 
 use super::objects::{expect_seen, unknown};
-use crate::assignments::is_key;
+use crate::domains::services::assignments::is_key;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::Params;

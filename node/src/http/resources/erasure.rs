@@ -84,7 +84,8 @@ pub async fn tenant(
     context.tenant(&tenant).await?;
     let mut answer = context.api.replica.read(|view| {
         let summary = erasure::summary((view.state, view.state.queues()), view.records, &tenant)?;
-        let retention: Option<RetentionSpec> = crate::fleet::spec(view.records, &erasure::retention_id(&tenant))?;
+        let retention: Option<RetentionSpec> =
+            crate::domains::services::fleet::spec(view.records, &erasure::retention_id(&tenant))?;
         Ok(TenantErasure::new(view.state.me().clone(), &summary, retention.map(|retention| retention.keep_ms)))
     })?;
     answer.nodes = context.api.federation.erasure_on_nodes(&ErasureSubject { tenant, key: None }).await;

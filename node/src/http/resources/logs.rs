@@ -3,8 +3,8 @@
 
 use super::objects::{expect_seen, unknown};
 use super::secrets::expect_agent;
+use crate::domains::services::fleet::{Reports, around_device};
 use crate::federation::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
-use crate::fleet::{Reports, around_device};
 use crate::http::error::Problem;
 use crate::http::request::{Params, read_json};
 use crate::http::rights::Caller;

@@ -1,11 +1,11 @@
 //! The receivers in this node's notifications.toml, and test notifications. No answer contains a receiver's URL.
 
+use crate::domains::alerts::notifications::{self, FILE};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, expect_plain};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
-use crate::notifications::{self, FILE};
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;

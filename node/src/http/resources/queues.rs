@@ -5,12 +5,12 @@ mod publish;
 
 use super::metrics::{Measure, Number};
 use super::objects::AfterSearch;
+use crate::domains::queues::{Failed, ForwardedRequest, Found, Served, Task};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
-use crate::queues::{Failed, ForwardedRequest, Found, Served, Task};
 use axum::Json;
 use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -1,6 +1,6 @@
 //! The routes of the clouds' sealing keys, and the opening of this cloud's share of a secret.
 
-use crate::fleet::spec;
+use crate::domains::services::fleet::spec;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::read_json;

@@ -3,8 +3,8 @@
 
 use super::events::MAX_SUBMIT_BODY_BYTES;
 use super::objects::{TimeSearch, expect_seen, read_change, submit_with, wait};
-use crate::assignments::assignments;
-use crate::fleet::spec;
+use crate::domains::services::assignments::assignments;
+use crate::domains::services::fleet::spec;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
 use crate::http::rights::Caller;

@@ -2,7 +2,7 @@
 
 use super::fixture::{Answer, CLOUDS, Clouds, request};
 use super::rights::{make, name_administrator, put};
-use crate::audit::FetchPage;
+use crate::domains::audit::FetchPage;
 use axum::body::Body;
 use serde_json::{Value, json};
 use std::time::Duration;

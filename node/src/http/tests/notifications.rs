@@ -1,8 +1,8 @@
 //! What receivers get while clouds fail, in simulated time. tests/tests/operations/notifications.rs has the real Alertmanager.
 
 use super::fixture::{Clouds, request};
+use crate::domains::alerts::notifications::{Config, Receiver, Sink, configure};
 use crate::federation::lock;
-use crate::notifications::{Config, Receiver, Sink, configure};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};

@@ -2,9 +2,9 @@
 
 use super::fixture::{CLOUDS, Clouds};
 use super::rights::name_administrator;
+use crate::domains::queues::ReadClock;
 use crate::env::{Connection, FrameSink, FrameSource, PeerNetwork};
 use crate::federation::frames::{ASK_VERSION, Extension, Request};
-use crate::queues::ReadClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::json;

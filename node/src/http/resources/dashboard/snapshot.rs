@@ -1,11 +1,11 @@
 //! The health of every service and device, computed once for all callers. Nothing is read before the first request. After that, only
 //! the objects that changed are read and judged again.
 
-use crate::fleet::{ReplicaState, Reports};
+use crate::controllers::object_cache::ObjectCache;
+use crate::domains::services::fleet::{ReplicaState, Reports};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::resources::alerts;
-use crate::object_cache::ObjectCache;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Routes that receive and settle messages, and that redrive and purge them.
 
 use super::{MAX_CONSUMERS, misfit};
+use crate::domains::queues::{Found, MAX_POLL, Task, Waiting};
 use crate::http::auth::bearer;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_type, from_json, read_body};
@@ -10,7 +11,6 @@ use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
 use crate::http::waits::MAX_WAIT;
 use crate::http::{Context, Stopping};
-use crate::queues::{Found, MAX_POLL, Task, Waiting};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{self, FromRequest, FromRequestParts};

@@ -1,6 +1,7 @@
 //! The route that publishes one message or a batch, in the plain form or as CloudEvents.
 
 use super::misfit;
+use crate::domains::queues::{self, Found, Served, Task, Waiting};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, from_json, idempotency_key, media_type, unsupported};
@@ -8,7 +9,6 @@ use crate::http::resources::batch::BATCH_SIGNATURE;
 use crate::http::resources::events::read_event;
 use crate::http::resources::forms::{BATCH, JSON, STRUCTURED};
 use crate::http::routes::{Routes, routes};
-use crate::queues::{self, Found, Served, Task, Waiting};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

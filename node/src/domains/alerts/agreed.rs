@@ -1,0 +1,76 @@
+//! Reconciles the alert objects in the register with the problems found in this round. Alerts are raised quickly and resolved slowly,
+//! and the delay grows with each recurrence to damp flapping.
+
+use crate::controllers::{Controller, Desired, Reconciling, Round};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tercet_core::alerts::{ALERT, AlertSpec, Severity, name};
+use tercet_core::declared::ObjectId;
+use tercet_core::records::Broken;
+use tercet_core::register;
+
+/// How many seconds a problem must be absent before its alert is resolved: the first time within an hour, the second
+/// time, and so on.
+const CALM_S: [u64; 4] = [5, 60, 300, 900];
+/// The alert suffixes for an outage of a cloud (`DOWN`) and of an endpoint (`FAILS`). These alerts resolve without a
+/// delay, because failback already has one.
+pub const DOWN: &str = "down";
+pub const FAILS: &str = "fails";
+const HOUR_MS: u64 = 3_600_000;
+/// How many versions of an object are searched for recent deletions.
+const VERSIONS: usize = 32;
+
+/// An alert for a problem that this cloud observes.
+#[derive(Debug, Clone)]
+pub struct Raised {
+    name: String,
+    spec: AlertSpec,
+    after: Duration,
+}
+
+impl Raised {
+    pub fn new(subject: &str, what: &str, severity: Severity, says: impl Into<String>) -> Self {
+        Self { name: name(subject, what), spec: AlertSpec { says: says.into(), severity }, after: Duration::ZERO }
+    }
+
+    pub fn cloud_down(cloud: &str) -> Self {
+        Self::new(cloud, DOWN, Severity::Critical, format!("two clouds see {cloud} as down"))
+    }
+
+    /// Delays the alert until its problem has lasted this long.
+    pub fn after(self, after: Duration) -> Self {
+        Self { after, ..self }
+    }
+}
+
+pub struct Alerts;
+
+impl Controller for Alerts {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![ALERT]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { raise_and_resolve(round) })
+    }
+}
+
+fn raise_and_resolve(round: &mut Round<'_>) -> Result<(), Broken> {
+    let mut raised = BTreeSet::new();
+    for Raised { name, spec, after } in std::mem::take(&mut round.alerts) {
+        round.desired.push(Desired::put(ALERT, &name, &spec, &spec.says).after(after));
+        raised.insert(name);
+    }
+    for id in round.objects.of(ALERT).filter(|id| !raised.contains(&id.name)) {
+        let follows_outage = id.name.rsplit_once('.').is_some_and(|(_, what)| [DOWN, FAILS].contains(&what));
+        let calm = if follows_outage { 0 } else { CALM_S[deletions(round, id, HOUR_MS)?.min(CALM_S.len() - 1)] };
+        round.desired.push(Desired::delete(ALERT, &id.name, "resolved").after(Duration::from_secs(calm)));
+    }
+    Ok(())
+}
+
+/// Counts how often an object was deleted within the last `within_ms`.
+pub fn deletions(round: &Round<'_>, id: &ObjectId, within_ms: u64) -> Result<usize, Broken> {
+    let versions = round.replica.read(|view| register::history(view.records, id, VERSIONS))?;
+    Ok(versions.iter().filter(|version| version.spec.is_none() && version.time.0 + within_ms > round.now.0).count())
+}

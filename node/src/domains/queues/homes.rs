@@ -1,0 +1,56 @@
+//! Proposes a new home for a queue while its home is down or convicted, and raises an alert that messages may be waiting there.
+
+use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
+use tercet_core::alerts::Severity;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::{HOME, HomeSpec, QUEUE};
+use tercet_core::records::Broken;
+use tercet_core::traffic::{Health, Subject};
+
+pub struct QueueHomes;
+
+impl Controller for QueueHomes {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![QUEUE, HOME]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { choose_homes(round) })
+    }
+}
+
+fn choose_homes(round: &mut Round<'_>) -> Result<(), Broken> {
+    let objects = round.objects;
+    round.replica.read(|view| {
+        let health = |cloud: &CloudId| match view.state.is_flagged(cloud) {
+            true => Health::Down,
+            false => objects.traffic.health(&Subject::Cloud(cloud.clone())),
+        };
+        if view.state.genesis().clouds().all(|it| health(it) == Health::Up) && objects.of(HOME).next().is_none() {
+            return Ok(());
+        }
+        let best = view.state.genesis().clouds().filter(|it| health(it) != Health::Down).min_by_key(|it| health(it));
+        for (name, queue) in view.state.queues().declared() {
+            let (name, own, home) = (name.to_string(), &queue.spec.home, &queue.home);
+            if health(own) == Health::Up {
+                round.desired.push(Desired::delete(HOME, &name, format!("{own} is well")));
+            } else if let Some(cloud) = best.filter(|_| health(home) == Health::Down).cloned() {
+                round.desired.push(Desired::put(
+                    HOME,
+                    &name,
+                    &HomeSpec { cloud },
+                    format!("{home} is down, or convicted"),
+                ));
+            }
+            if own != home && health(own) == Health::Down {
+                let says =
+                    format!("the queue failed over to {home}; messages that only {own} holds wait until {own} is back");
+                round.alerts.push(Raised::new(&name, "away", Severity::Medium, says));
+            }
+        }
+        Ok(())
+    })?;
+    let left = objects.of(HOME).filter(|home| !objects.has(QUEUE, &home.name));
+    round.desired.extend(left.map(|home| Desired::delete(HOME, &home.name, "its queue is gone")));
+    Ok(())
+}

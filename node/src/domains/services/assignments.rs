@@ -1,0 +1,124 @@
+//! Computes the assignments of each device from the register alone. A service's rollout decides them. Without a
+//! rollout, as for a new service, every placed device runs the current revision, unless a release command has to run
+//! first.
+
+use crate::domains::services::fleet::spec;
+use std::collections::BTreeMap;
+use tercet_core::declared::{MAX_NAME_BYTES, ObjectId};
+use tercet_core::records::{Broken, Records};
+use tercet_core::secrets::{SECRET, SecretSpec};
+use tercet_core::services::kind::{DEVICE, MOVE, PLACEMENT, ROLLOUT, SERVICE};
+use tercet_core::services::rollout::{RevisionRef, RolloutSpec, release_key, released_service};
+use tercet_core::services::{Assignment, DeviceId, RestartTurn, Revision, ServiceDefinition};
+use tercet_core::{mutant, register};
+
+/// The most versions of a service that are searched for a deletion that its rollout has missed.
+const MAX_UNSEEN_VERSIONS: usize = 64;
+
+/// Returns a device's assignments, keyed by service, or by [`release_key`] for a release command. The device stops
+/// every service that is not among them.
+pub fn assignments(records: &dyn Records, device: &DeviceId) -> Result<BTreeMap<String, Assignment>, Broken> {
+    let mut is_placed = BTreeMap::<String, bool>::new();
+    for id in register::needing(records, &ObjectId::new(DEVICE, device.as_str()), usize::MAX)? {
+        if [PLACEMENT, MOVE, ROLLOUT].contains(&id.kind.as_str()) {
+            *is_placed.entry(id.name).or_default() |= id.kind != ROLLOUT;
+        }
+    }
+    let mut all = BTreeMap::new();
+    for (service, is_placed) in is_placed {
+        let Some(wanted) = wanted(records, &service)? else { continue };
+        let Some(rollout) = rollout(records, &service, &wanted)?.filter(|_| !mutant!(RolloutIsIgnored)) else {
+            if is_placed && wanted.definition.release.is_empty() {
+                all.insert(service, Assignment::new(wanted, None));
+            }
+            continue;
+        };
+        if let Some((_, release)) = rollout.releasing().filter(|(chosen, _)| *chosen == device) {
+            all.extend(
+                revision(records, &service, release)?.map(|run| (release_key(&service), Assignment::new(run, None))),
+            );
+        }
+        let Some((run, prepare)) = rollout.assignment(device, is_placed) else { continue };
+        let prepare = prepare.map(|it| revision(records, &service, it)).transpose()?.flatten();
+        let Some(mut assignment) = revision(records, &service, run)?.map(|run| Assignment::new(run, prepare)) else {
+            continue;
+        };
+        let (index, of) = (rollout.replicas.keys().position(|it| it == device), rollout.replicas.len() as u64);
+        assignment.turn = index.map(|index| RestartTurn { index: index as u64, of });
+        all.insert(service, assignment);
+    }
+    for (service, assignment) in &mut all {
+        for revision in assignment.revisions_mut() {
+            for (name, version) in &revision.secrets {
+                let spec = register::version(records, &secret(service, name), *version)?.and_then(|it| it.spec);
+                let spec = spec.and_then(|spec| serde_json::from_slice::<SecretSpec>(&spec).ok());
+                revision.value_ids.extend(spec.map(|spec| (name.clone(), spec.value_id)));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Whether a device may name this in a report or a query: a service as `TENANT/NAME`, or its release command.
+pub fn is_key(key: &str) -> bool {
+    let service = released_service(key).unwrap_or(key);
+    service.len() <= MAX_NAME_BYTES && ObjectId::new(SERVICE, service).in_tenant().is_ok()
+}
+
+/// The height of the latest change to an object that decides whether and how a device runs a service. Deleted objects keep their
+/// heights, so it rises with a removal too.
+pub fn changed(records: &dyn Records, device: &DeviceId, service: &str) -> Result<u64, Broken> {
+    let service = released_service(service).unwrap_or(service);
+    let own = [SERVICE, PLACEMENT, MOVE, ROLLOUT].map(|kind| ObjectId::new(kind, service));
+    let secrets = wanted(records, service)?.into_iter().flat_map(|wanted| wanted.secrets.into_keys());
+    let mut ids = secrets.map(|name| secret(service, &name)).chain(own).chain([ObjectId::new(DEVICE, device.as_str())]);
+    ids.try_fold(0, |height, id| Ok(register::object(records, &id)?.map_or(height, |it| it.height.max(height))))
+}
+
+fn secret(service: &str, name: &str) -> ObjectId {
+    ObjectId::new(SECRET, format!("{}/{name}", service.split('/').next().unwrap_or_default()))
+}
+
+/// A service and its secrets as they are declared now.
+pub fn wanted(records: &dyn Records, service: &str) -> Result<Option<Revision>, Broken> {
+    let id = ObjectId::new(SERVICE, service);
+    let Some(object) = register::object(records, &id)? else { return Ok(None) };
+    let Some(definition) = definition(&id, object.spec)? else { return Ok(None) };
+    with_current_secrets(records, service, Revision::new(object.version, definition, BTreeMap::new())).map(Some)
+}
+
+/// Updates a revision to the current versions of its secrets. A deleted secret keeps the version that the revision
+/// names.
+pub fn with_current_secrets(records: &dyn Records, service: &str, mut revision: Revision) -> Result<Revision, Broken> {
+    for name in revision.definition.secret_names() {
+        let secret = register::object(records, &secret(service, name))?.filter(|secret| secret.spec.is_some());
+        revision.secrets.extend(secret.map(|secret| (name.to_owned(), secret.version)));
+    }
+    Ok(revision)
+}
+
+/// A service's rollout. One that is left over from a deleted service of the same name, or from when it had an image, does not count.
+pub fn rollout(records: &dyn Records, service: &str, wanted: &Revision) -> Result<Option<RolloutSpec>, Broken> {
+    let rollout = spec::<RolloutSpec>(records, &ObjectId::new(ROLLOUT, service))?;
+    let Some(rollout) = rollout.filter(|_| wanted.definition.image.is_some()) else { return Ok(None) };
+    let id = ObjectId::new(SERVICE, service);
+    for unseen in (rollout.latest().version.saturating_add(1)..wanted.version).take(MAX_UNSEEN_VERSIONS) {
+        if register::version(records, &id, unseen)?.is_some_and(|object| object.spec.is_none()) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(rollout))
+}
+
+/// Loads the revision that a rollout names. Returns `None` if the service has no such version, which is possible only
+/// after a Byzantine cloud made the register roll back (ordering.md, "Byzantine and renewed clouds").
+pub fn revision(records: &dyn Records, service: &str, named: &RevisionRef) -> Result<Option<Revision>, Broken> {
+    let id = ObjectId::new(SERVICE, service);
+    let definition = definition(&id, register::version(records, &id, named.version)?.and_then(|object| object.spec))?;
+    Ok(definition.map(|definition| Revision::new(named.version, definition, named.secrets.clone())))
+}
+
+fn definition(id: &ObjectId, spec: Option<Vec<u8>>) -> Result<Option<ServiceDefinition>, Broken> {
+    let read = spec.map(|spec| serde_json::from_slice(&spec)).transpose();
+    read.map_err(|why| Broken(format!("{id} was checked and cannot be read: {why}")))
+}

@@ -1,0 +1,10 @@
+//! Services and devices: their state as this node sees it, each device's assignments, and the controllers for placement, rollouts, verified
+//! device facts and SLA compliance.
+
+pub(crate) mod assignments;
+pub(crate) mod compliance;
+pub(crate) mod device_addresses;
+pub(crate) mod fleet;
+pub(crate) mod placement;
+pub(crate) mod rollouts;
+pub(crate) mod survey;

@@ -1,0 +1,305 @@
+//! The rollout controller. It gathers this cloud's observations of each service with an image, and proposes the next
+//! version of its `rollout` object. The state machine crate has the rule. This controller runs before placement and
+//! traffic, which follow [`Round::rollouts`].
+
+use super::placement;
+use crate::controllers::{Controller, Desired, Raised, Reconciling, Round};
+use crate::domains::services::assignments;
+use crate::domains::services::fleet::ReplicaState;
+use crate::domains::traffic::dns::Published;
+use crate::domains::traffic::failover::endpoint_names;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tercet_core::agents::Status;
+use tercet_core::alerts::Severity;
+use tercet_core::records::{Broken, Records};
+use tercet_core::secrets::SECRET;
+use tercet_core::services::kind::{PLACEMENT, ROLLOUT, SERVICE};
+use tercet_core::services::rollout::{
+    Agent, Dns, Inputs, Observation, RevisionRef, RolloutSpec, Stage, Timers, release_key,
+};
+use tercet_core::services::{DeviceId, Observed, Planner, RELEASES_SINCE, ROLLOUTS_SINCE, Revision};
+use tercet_core::traffic::{Health, Subject};
+use tokio::time::Instant;
+
+/// A connected cloud that has not confirmed the removal of an endpoint after this long counts as cut off.
+const CLOUD_LAG: Duration = Duration::from_secs(10);
+
+/// A service's rollout, for the controllers that run later in the round.
+pub struct Current {
+    pub spec: Arc<RolloutSpec>,
+    /// Devices that the service should leave.
+    pub avoid: BTreeSet<DeviceId>,
+    /// Whether the declared version, or the stable one, has volumes to keep.
+    pub keeps_data: bool,
+}
+
+pub struct Rollouts {
+    published: Published,
+    started: Instant,
+    services: BTreeMap<String, Service>,
+    /// The services that are reconciled in every round. The others wait for a change.
+    unsteady: BTreeSet<String>,
+    /// Rollouts without a service.
+    orphans: Vec<String>,
+}
+
+/// A service that has an image.
+struct Service {
+    wanted: Revision,
+    rollout: Option<Arc<RolloutSpec>>,
+    /// The stable version with the current secrets, if the declared version has another container.
+    earlier: Option<Revision>,
+    timers: Timers,
+    /// For each replica without endpoints: the register's height when that was first seen, and the time.
+    removed: BTreeMap<DeviceId, (u64, Instant)>,
+}
+
+/// How far this cloud has executed the register, and how far all clouds that it can reach have.
+#[derive(Clone, Copy)]
+struct Heights {
+    own: u64,
+    reachable: u64,
+}
+
+impl Controller for Rollouts {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![ROLLOUT, SECRET]
+    }
+
+    fn reconcile<'a>(&'a mut self, round: &'a mut Round<'_>) -> Reconciling<'a> {
+        Box::pin(async { self.reconcile_all(round) })
+    }
+
+    fn forget_observations(&mut self) {
+        for service in self.services.values_mut() {
+            (service.timers, service.removed) = Default::default();
+        }
+        self.unsteady = self.services.keys().cloned().collect();
+    }
+}
+
+impl Rollouts {
+    pub fn new(published: Published) -> Self {
+        let (services, unsteady, orphans) = Default::default();
+        Self { published, started: Instant::now(), services, unsteady, orphans }
+    }
+
+    fn reconcile_all(&mut self, round: &mut Round<'_>) -> Result<(), Broken> {
+        self.follow_changes(round)?;
+        let objects = round.objects;
+        if !round.is_unchanged {
+            round.rollouts.clear();
+            self.unsteady = self.services.keys().cloned().collect();
+            let names = objects.of(ROLLOUT).map(|id| &id.name);
+            self.orphans = names.filter(|name| !self.services.contains_key(*name)).cloned().collect();
+        }
+        for name in &self.orphans {
+            round.desired.push(Desired::delete(ROLLOUT, name, "the service is gone, or has no image"));
+        }
+        if self.unsteady.is_empty() {
+            return Ok(());
+        }
+        let mut hosts = BTreeMap::<&str, Vec<(&str, &str)>>::new();
+        for (host, route) in &objects.traffic.routes {
+            if let Some((service, zone)) = route.service.as_ref().zip(objects.traffic.zone_of(host)) {
+                hosts.entry(service.as_str()).or_default().push((host.as_str(), zone));
+            }
+        }
+        let (own, sealed) = round
+            .replica
+            .read(|view| Ok((view.state.register().head().results.height, view.state.register().sealed())))?;
+        let has_all_clouds = round.federation.peers().iter().all(|peer| peer.connected);
+        let heights = Heights { own, reachable: if has_all_clouds { sealed } else { own } };
+        let now_ms = self.started.elapsed().as_millis() as u64;
+        let rules = round.replica.read(|view| view.state.register().learnt_rules(view.records))?;
+        self.unsteady.retain(|name| {
+            let Some(service) = self.services.get_mut(name) else { return false };
+            // A service that no agent runs is no reason to switch an upgraded cluster to newer rules.
+            let mut placed = objects.fleet.placements.get(name).into_iter().flatten();
+            if rules < ROLLOUTS_SINCE && !placed.any(|device| objects.fleet.agents.contains_key(device)) {
+                return true;
+            }
+            let hosts = hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+            !service.reconcile(round, name, &Routed { hosts, heights, published: &self.published }, now_ms, rules)
+        });
+        Ok(())
+    }
+
+    fn follow_changes(&mut self, round: &Round<'_>) -> Result<(), Broken> {
+        let changed = round.changed.iter().filter(|id| [SERVICE, ROLLOUT].contains(&id.kind.as_str()));
+        let mut names: BTreeSet<String> = changed.map(|id| id.name.clone()).collect();
+        if round.changed.iter().any(|id| id.kind == SECRET) {
+            let has_secrets = |it: &Service| it.earlier.iter().chain([&it.wanted]).any(|it| !it.secrets.is_empty());
+            names.extend(self.services.iter().filter(|(_, it)| has_secrets(it)).map(|(name, _)| name.clone()));
+        }
+        for name in names {
+            let before = self.services.remove(&name);
+            let Some(found) = round.replica.read(|view| Service::read(view.records, &name))? else { continue };
+            let (timers, removed) = before.map(|it| (it.timers, it.removed)).unwrap_or_default();
+            self.services.insert(name, Service { timers, removed, ..found });
+        }
+        Ok(())
+    }
+}
+
+impl Service {
+    fn read(records: &dyn Records, name: &str) -> Result<Option<Self>, Broken> {
+        let Some(wanted) = assignments::wanted(records, name)?.filter(|it| it.definition.image.is_some()) else {
+            return Ok(None);
+        };
+        let rollout = assignments::rollout(records, name, &wanted)?;
+        let stable =
+            rollout.as_ref().and_then(|rollout| rollout.stable.as_ref()).filter(|it| it.version != wanted.version);
+        let stable = stable.map(|stable| assignments::revision(records, name, stable)).transpose()?.flatten();
+        let earlier = stable.filter(|stable| !stable.definition.has_container_of(&wanted.definition));
+        let earlier = earlier.map(|it| assignments::with_current_secrets(records, name, it)).transpose()?;
+        let (timers, removed) = Default::default();
+        Ok(Some(Self { wanted, rollout: rollout.map(Arc::new), earlier, timers, removed }))
+    }
+
+    /// Whether the service has volumes to keep. The stable version's count too, because a version that drops a volume
+    /// may fail and be reverted.
+    fn keeps_data(&self) -> bool {
+        let declared = &self.wanted.definition;
+        declared.keeps_data() || self.earlier.iter().any(|it| declared.keeps_data_of(&it.definition))
+    }
+
+    /// Reconciles one service's rollout, and returns whether the rollout is steady.
+    fn reconcile(&mut self, round: &mut Round<'_>, name: &str, routed: &Routed<'_>, now_ms: u64, rules: u32) -> bool {
+        let (objects, fleet) = (round.objects, &round.objects.fleet);
+        let placed = fleet.placements.get(name).into_iter().chain(fleet.moves.get(name)).flatten();
+        let mut inputs = Inputs::new(&self.wanted, now_ms, placed.cloned().collect());
+        inputs.ttl_ms = routed.hosts.iter().map(|(_, zone)| objects.traffic.zones[*zone].ttl_ms).max();
+        let mut devices = inputs.placed.clone();
+        devices.extend(self.rollout.iter().flat_map(|rollout| rollout.replicas.keys().cloned()));
+        if let Some((device, _)) = self.rollout.as_ref().and_then(|rollout| rollout.releasing()) {
+            inputs.release = round.reports.replica(device, &release_key(name));
+            devices.insert(device.clone());
+        }
+        // Older register rules cannot record a failed rotation of secrets, so none is tried under them.
+        inputs.rotated = self.earlier.as_ref().filter(|_| rules >= RELEASES_SINCE).map(RevisionRef::of);
+        round.is_active |= !devices.is_empty();
+        self.removed.retain(|device, _| devices.contains(device));
+        for device in devices {
+            let silence_ms = round.reports.silence(&device).map_or(u64::MAX, |silence| silence.as_millis() as u64);
+            let dns = routed.dns(round, &device, &mut self.removed);
+            let observation = Observation::new(agent(round, name, &device), silence_ms, dns);
+            inputs.devices.insert(device, observation);
+        }
+        let Some(rollout) = self.rollout.clone() else {
+            // Without a device nothing runs yet, and a later version can take this one's place at once.
+            if !inputs.placed.is_empty() {
+                round.desired.push(Desired::put(ROLLOUT, name, &RolloutSpec::first(&inputs), "its first rollout"));
+            } else if objects.has(ROLLOUT, name) {
+                round.desired.push(Desired::delete(ROLLOUT, name, "its service was deleted"));
+            }
+            return false;
+        };
+        // A single replica is not moved for an update if it has volumes, or if a person chose its device.
+        let is_by_hand = objects.version(PLACEMENT, name).is_some_and(|version| version.is_by_hand);
+        let single = fleet.placements.get(name).filter(|placed| placed.len() == 1).and_then(BTreeSet::first);
+        let keeps_data = self.keeps_data();
+        let single = single.filter(|_| !is_by_hand && !keeps_data);
+        inputs.is_movable_single = single.is_some();
+        inputs.has_spare = single.is_some_and(|device| has_spare(round, name, &rollout, device));
+        let decision = rollout.decide(&inputs, &mut self.timers);
+        if decision.next != *rollout {
+            round.desired.push(Desired::put(ROLLOUT, name, &decision.next, decision.why));
+        }
+        let quiet = round.alerts.len();
+        raise_alerts(round, name, &rollout, decision.all_fail);
+        round.is_unchanged &= round.rollouts.get(name).is_some_and(|before| before.avoid == decision.avoid);
+        round.rollouts.insert(name.to_owned(), Current { spec: rollout, avoid: decision.avoid, keeps_data });
+        // A service with an alert is not steady: an alert that is not raised again in each round is resolved.
+        decision.is_steady && round.alerts.len() == quiet
+    }
+}
+
+/// The DNS state of the hosts that are routed to one service.
+struct Routed<'a> {
+    /// The service's hosts, each with its zone.
+    hosts: &'a [(&'a str, &'a str)],
+    heights: Heights,
+    published: &'a Published,
+}
+
+impl Routed<'_> {
+    fn dns(&self, round: &Round<'_>, device: &DeviceId, removed: &mut BTreeMap<DeviceId, (u64, Instant)>) -> Dns {
+        let traffic = &round.objects.traffic;
+        let endpoint = |(host, _): &(&str, &str)| {
+            let mut endpoints = traffic.endpoints_of(host);
+            endpoints.find(|(_, it)| it.device.as_deref() == Some(device.as_str())).map(|(name, _)| name.clone())
+        };
+        let endpoints: Vec<String> = self.hosts.iter().filter_map(endpoint).collect();
+        if !endpoints.is_empty() {
+            removed.remove(device);
+            let is_complete = endpoints.len() == self.hosts.len();
+            let is_down = endpoints.into_iter().any(|name| traffic.health(&Subject::Endpoint(name)) == Health::Down);
+            return match (is_down, is_complete) {
+                (true, _) => Dns::Down,
+                (false, true) => Dns::Listed,
+                (false, false) => Dns::Changing,
+            };
+        }
+        if self.hosts.is_empty() || round.objects.fleet.declared.get(device).is_none_or(|it| it.address.is_none()) {
+            return Dns::Unrouted;
+        }
+        let (height, since) = *removed.entry(device.clone()).or_insert((self.heights.own, Instant::now()));
+        let cloud_lags = self.heights.reachable < height && since.elapsed() < CLOUD_LAG;
+        let is_answered =
+            |(host, zone): &(&str, &str)| self.published.may_answer(zone, host, &endpoint_names(device, host));
+        if cloud_lags || self.hosts.iter().any(is_answered) { Dns::Changing } else { Dns::Absent }
+    }
+}
+
+fn agent<'a>(round: &Round<'a>, name: &str, device: &DeviceId) -> Agent<'a> {
+    let reports = round.reports;
+    match (reports.status(device), round.objects.fleet.services.get(name)) {
+        (None, _) => Agent::Absent,
+        (Some(status), _) if status != Status::Alive || reports.cannot_run_containers(device).is_some() => Agent::Dead,
+        (_, Some(service)) if reports.device(device).is_none() => {
+            Agent::Older { is_ready: reports.state(device, name, service) == ReplicaState::Runs }
+        }
+        _ => Agent::Reports(reports.replica(device, name)),
+    }
+}
+
+/// Whether another device can take a service's single replica. The search runs only while that replica waits for its
+/// update.
+fn has_spare(round: &Round<'_>, name: &str, rollout: &RolloutSpec, device: &DeviceId) -> bool {
+    if !rollout.is_outdated(device) || rollout.stage(device) != Some(Stage::Serving) {
+        return false;
+    }
+    let (fleet, mut availability) = (&round.objects.fleet, placement::availability(round));
+    availability.unusable.extend(fleet.devices.keys().filter(|it| !fleet.agents.contains_key(*it)).cloned());
+    let mut observed = Observed::default();
+    observed.avoid.clone_from(&rollout.failing);
+    Planner::new(fleet, &availability).spare(name, device, &observed).is_some()
+}
+
+fn raise_alerts(round: &mut Round<'_>, name: &str, rollout: &RolloutSpec, all_fail: bool) {
+    if let Some(failure) = &rollout.failure {
+        let outcome = match &rollout.stable {
+            Some(stable) if rollout.failed_rotation.is_some() => {
+                format!("version {} keeps its old secrets, because it fails with the changed ones", stable.version)
+            }
+            Some(stable) => format!("the service reverts to version {}", stable.version),
+            None => "there is no earlier version to revert to".into(),
+        };
+        let says =
+            format!("the rollout of version {} failed, and {outcome}: {}", failure.revision.version, failure.reason);
+        round.alerts.push(Raised::new(name, "rollout", Severity::High, says));
+    }
+    let expiring =
+        rollout.replicas.keys().filter_map(|device| round.reports.replica(device, name)?.certificate_expires());
+    if let Some(expires) = expiring.min() {
+        let says = format!("its probe sees a TLS certificate that expires at {}; renew it", expires.to_rfc3339());
+        round.alerts.push(Raised::new(name, "certificate", Severity::High, says));
+    }
+    if all_fail {
+        let says = format!("every replica keeps failing, so none is moved; see `tercet service logs {name}`");
+        round.alerts.push(Raised::new(name, "failing", Severity::Critical, says));
+    }
+}
