@@ -60,7 +60,7 @@ pub struct Agent {
     pub sequence: Option<u64>,
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<StandingFor>))]
     pub standing: Vec<Standing>,
-    /// The reported reason why the agent is not ready, for each lease.
+    /// The reported reason why the agent is not ready, for each role.
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(required, value_type = BTreeMap<String, String>))]
     pub unready: BTreeMap<LeaseId, String>,
@@ -78,7 +78,7 @@ pub struct Agents {
     pub agents: Vec<Agent>,
 }
 
-/// The holder and the candidates of a lease, as one cloud knows them.
+/// The holder and the candidates of a role, as one cloud knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -97,7 +97,7 @@ pub struct Leader {
     pub frozen: bool,
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
     pub preferred_holder: Option<HolderId>,
-    /// The candidate that would be elected if the lease were free now.
+    /// The candidate that would be elected if the role were free now.
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
     pub elected: Option<HolderId>,
     /// In election order.
@@ -105,7 +105,7 @@ pub struct Leader {
     pub candidates: Vec<Candidate>,
 }
 
-/// The answer of `GET /federation/leader`: one lease if `lease` is given, otherwise a list.
+/// The answer of `GET /federation/leader`: one role if `lease` is given, otherwise a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(untagged)]
@@ -119,13 +119,13 @@ pub enum LeaderAnswer {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Leaders {
-    /// By tenant and lease.
+    /// By tenant and role.
     pub leaders: Vec<ListedLeader>,
     /// There may be more: ask again with `after` set to this.
     pub next: Option<String>,
 }
 
-/// A lease in a list of leaders.
+/// A role in a list of leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[non_exhaustive]

@@ -65,7 +65,7 @@ pub enum CloudHealth {
     Unreachable,
     /// The other two clouds agree that it is down.
     Down,
-    /// It is proven to have lied.
+    /// Evidence proves that it signed contradictory statements.
     Convicted,
 }
 

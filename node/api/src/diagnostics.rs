@@ -11,7 +11,7 @@ pub struct Diagnostics {
     pub uptime_ms: u64,
     /// The highest register rules that its program knows.
     pub known_rules: u32,
-    /// The rules of the latest link in force.
+    /// The rules of the latest block in force.
     pub rules_in_force: u32,
     /// The size of its applied state.
     pub state_bytes: u64,

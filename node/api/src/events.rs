@@ -399,7 +399,7 @@ pub struct ContentVote {
     /// The clouds that audited a checkpoint containing the vote.
     #[cfg_attr(feature = "schemas", schema(value_type = Vec<Name>))]
     pub audited_by: Vec<CloudId>,
-    /// Whether this cloud is proven to have lied.
+    /// Whether this cloud is convicted.
     pub convicted: bool,
 }
 

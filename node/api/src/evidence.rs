@@ -10,7 +10,7 @@ use tercet_core::ids::{CloudId, Hash};
 pub struct Evidence {
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub id: Hash,
-    /// The cloud that lied.
+    /// The convicted cloud.
     #[cfg_attr(feature = "schemas", schema(value_type = Name))]
     pub cloud: CloudId,
     /// `double-vote`, `fork-at-size`, `fork-at-index`, `diverging-notes` or `double-lease-vote`.

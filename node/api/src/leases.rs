@@ -1,4 +1,4 @@
-//! Request and response types for leases: settings, claims, votes and status.
+//! Request and response types for roles: settings, claims, votes and status.
 
 #[cfg(feature = "schemas")]
 use crate::schemas::{EpochHex, GrantText, KeyHex, LeaseChange, Name, ScopeName, SignatureHex};
@@ -8,7 +8,7 @@ use tercet_core::leases::{Asked, Change, Claim, Grant, Look, Release, Scope, Sig
 use tercet_core::signature::{PublicKey, Signature};
 use tercet_core::time::WallMillis;
 
-/// The settings of a lease on one cloud.
+/// The settings of a role on one cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -19,7 +19,7 @@ pub struct LeaseRequest {
     /// Cannot be changed later.
     #[cfg_attr(feature = "schemas", schema(minimum = 200, maximum = 600_000))]
     pub duration_ms: u32,
-    /// The candidate that gets the first chance when the lease is free.
+    /// The candidate that gets the first chance when the role is free.
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
     pub preferred: Option<HolderId>,
@@ -34,7 +34,7 @@ pub struct LeaseRequest {
     pub why: Option<String>,
 }
 
-/// A lease as one cloud knows it, with the field names of Kubernetes' `coordination.k8s.io/v1`.
+/// A role as one cloud knows it, with the field names of Kubernetes' `coordination.k8s.io/v1`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -56,7 +56,7 @@ pub struct Lease {
     pub acquire_time: Option<String>,
     /// This cloud's latest vote.
     pub renew_time: Option<String>,
-    /// How often the lease changed hands, as far as this cloud was shown.
+    /// How often the role changed hands, as far as this cloud was shown.
     pub lease_transitions: u64,
     #[cfg_attr(feature = "schemas", schema(value_type = Option<Name>))]
     pub preferred_holder: Option<HolderId>,
@@ -101,7 +101,7 @@ pub struct LeaseHistory {
     pub changes: Vec<Change>,
 }
 
-/// A claim with its session's signature (docs/PROTOCOL.md, section 14). The path names the lease.
+/// A claim with its session's signature (docs/PROTOCOL.md, section 14). The path names the role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -36,9 +36,9 @@ pub struct Object {
     /// The change that created this version. It is an event of the tenant `system`, so it has a certificate.
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub change: Hash,
-    /// The height of the link (block) that put the change into force.
+    /// The height of the block that put the change into force.
     pub height: u64,
-    /// Unix time in milliseconds, by the clock of the cloud that wrote the link.
+    /// Unix time in milliseconds, by the clock of the cloud that wrote the block.
     #[cfg_attr(feature = "schemas", schema(value_type = u64))]
     pub time: WallMillis,
     /// The account that made the change. Absent if the clouds' root keys signed it.
@@ -106,7 +106,7 @@ pub struct ChangeAnswer {
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub id: Hash,
     pub standing: Standing,
-    /// The height of the link (block) that put the change into force.
+    /// The height of the block that put the change into force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub height: Option<u64>,
     /// Whether every cloud has seen the change. New administrators take effect once every cloud reports true.

@@ -122,7 +122,7 @@ pub struct PricingHistory {
 #[cfg_attr(feature = "schemas", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PricingEntry {
-    /// The change or motion. It is an event, so it has a certificate.
+    /// The change or proposal. It is an event, so it has a certificate.
     #[cfg_attr(feature = "schemas", schema(value_type = HashHex))]
     pub id: Hash,
     pub customer: String,

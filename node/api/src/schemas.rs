@@ -34,7 +34,7 @@ macro_rules! texts {
 }
 
 texts! {
-    /// The name of a cloud (at most 32 characters), a node (48), a tenant, a lease, or a lease holder.
+    /// The name of a cloud (at most 32 characters), a node (48), a tenant, a role, or a role holder.
     Name: "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", (1, 64), "shop";
     /// At most 256 bytes without control characters, and neither `.` nor `..`.
     EventId: "^[^\\u0000-\\u001f\\u007f-\\u009f]+$", (1, 256), "order-17";
@@ -151,7 +151,7 @@ pub enum AgentStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Marks {
-    /// The level would be lower without a flagged cloud's facts.
+    /// The level would be lower without a convicted cloud's facts.
     pub review: bool,
     /// Two contents are FINAL; an operator decides.
     pub conflict: bool,
@@ -195,7 +195,7 @@ pub struct SharedSignature {
     pub path: Vec<HashHex>,
 }
 
-/// One row of a lease's history.
+/// One row of a role's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LeaseChange {
@@ -211,7 +211,7 @@ pub struct LeaseChange {
     pub what: LeaseNews,
 }
 
-/// What happened to a lease.
+/// What happened to a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LeaseNews {
@@ -259,7 +259,7 @@ pub struct LeaseSplitBrain {
     pub other: Name,
 }
 
-/// An agent's candidacy for one lease, with its progress.
+/// An agent's candidacy for one role, with its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StandingFor {
@@ -268,7 +268,7 @@ pub struct StandingFor {
     pub epoch: u64,
     /// Whether it could take over now.
     pub ready: bool,
-    /// What it runs while it holds the lease.
+    /// What it runs while it holds the role.
     pub owns: Option<Ownership>,
 }
 
@@ -303,7 +303,7 @@ pub struct Report {
     pub sequence: u64,
     /// Milliseconds since 1970-01-01T00:00Z, at most five minutes off.
     pub sent_at: u64,
-    /// Sorted by lease, each once.
+    /// Sorted by role, each once.
     #[schema(max_items = 64)]
     pub standing: Vec<StandingFor>,
     pub mac: HashHex,
@@ -369,7 +369,7 @@ pub struct SignerSet {
     pub cloud: Name,
     /// The number of the epoch.
     pub epoch: u32,
-    /// 0 for the epoch's opening, then one more for each set.
+    /// 0 for the epoch certificate, then one more for each set.
     pub serial: u32,
     /// Pairs of a node's name and its key.
     pub keys: Vec<Vec<String>>,

@@ -13,10 +13,10 @@ use tercet_core::ids::{CloudId, NodeId};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Signers {
-    /// The set that this cloud signs with. Serial 0 is the opening of its epoch.
+    /// The set that this cloud signs with. Serial 0 is the set in its epoch certificate.
     #[cfg_attr(feature = "schemas", schema(value_type = schemas::SignerSet))]
     pub current: SignerSet,
-    /// For each other cloud, the serial of the set that signed its latest note here. Older sets no longer extend its log.
+    /// For each other cloud, the serial of the set that signed its latest checkpoint here. Older sets no longer extend its log.
     #[cfg_attr(feature = "schemas", schema(value_type = BTreeMap<String, u32>))]
     pub in_use: BTreeMap<CloudId, u32>,
 }

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "schemas")]
 use crate::schemas::{EpochHex, HashHex, Name};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 use tercet_core::ids::{CloudId, FedId, Hash, NodeId};
 
@@ -24,6 +24,7 @@ pub struct Status {
     pub term: u64,
     /// The log index up to which this node has applied.
     pub applied: u64,
+    #[serde(serialize_with = "with_convicted")]
     pub clouds: Vec<CloudStatus>,
     /// On the leader, the other nodes of its cloud.
     pub members: Vec<Member>,
@@ -34,7 +35,7 @@ pub struct Status {
     #[serde(default)]
     #[cfg_attr(feature = "schemas", schema(required))]
     pub finality: Finality,
-    /// Size of this cloud's log in its latest signed note; null on a follower.
+    /// Size of this cloud's log in its latest checkpoint; null on a follower.
     pub signed_size: Option<u64>,
     /// Why this cloud refuses to sign, if it does, in the words of this node.
     pub refusals: Vec<String>,
@@ -121,7 +122,8 @@ pub struct CloudStatus {
     /// How far the other clouds audited this log.
     #[cfg_attr(feature = "schemas", schema(value_type = BTreeMap<String, u64>))]
     pub audited: BTreeMap<CloudId, u64>,
-    /// Proven to have lied.
+    /// Whether evidence proves that it signed contradictory statements.
+    #[cfg_attr(feature = "schemas", schema(rename = "convicted", required = false))]
     pub flagged: bool,
     /// Whether a stream from it is up (on the leader; true for the own cloud).
     pub connected: bool,
@@ -129,6 +131,17 @@ pub struct CloudStatus {
     pub lives_without: bool,
     /// Whether conflicting contents cannot both become FINAL even if this cloud is Byzantine.
     pub safe_if_it_lies: bool,
+}
+
+/// Writes `convicted` beside `flagged`, its name in earlier releases. Readers use `flagged`, which every node sends.
+fn with_convicted<S: Serializer>(clouds: &[CloudStatus], serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Written<'a> {
+        #[serde(flatten)]
+        cloud: &'a CloudStatus,
+        convicted: bool,
+    }
+    serializer.collect_seq(clouds.iter().map(|cloud| Written { cloud, convicted: cloud.flagged }))
 }
 
 /// Events of a cloud by level.

@@ -13,7 +13,7 @@ pub const DEGRADED_HEADER: &str = "tercet-degraded";
 #[serde(rename_all = "camelCase")]
 pub struct HostRoutes {
     pub hosts: Vec<HostRoute>,
-    /// The height of the latest link (block) that changed any DNS answer. Nodes at the same height give the same
+    /// The height of the latest block that changed any DNS answer. Nodes at the same height give the same
     /// answers.
     pub height: u64,
 }

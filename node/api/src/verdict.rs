@@ -19,7 +19,7 @@ pub fn assess(
     let mut reasons = Vec::from_iter(stale.map(|why| (Critical, format!("this node may be behind: {}", why.reason()))));
     reasons.extend(clouds.iter().filter_map(|(cloud, health)| match health {
         CloudHealth::Up => None,
-        CloudHealth::Convicted => Some((Critical, format!("cloud {cloud} is proven to have lied"))),
+        CloudHealth::Convicted => Some((Critical, format!("cloud {cloud} is convicted"))),
         CloudHealth::Down => Some((Degraded, format!("cloud {cloud} is down"))),
         _ => Some((Degraded, format!("cloud {cloud} is unreachable"))),
     }));

@@ -1,4 +1,4 @@
-//! The backup file: one cloud's state, the note (signed checkpoint) of exactly that state, and checksums. Nodes write it, `tercet`
+//! The backup file: one cloud's state, the signed checkpoint of exactly that state, and checksums. Nodes write it, `tercet`
 //! stores and verifies it, and `tercetd renew` restores it. All of them stream, holding a few frames in memory.
 //!
 //! A file is a [`Header`], any number of batches of rows, and a [`Trailer`], each in one frame (`frames.rs`). A key may occur again

@@ -28,7 +28,7 @@ pub(super) async fn introduce(shared: &Shared, mut openings: Vec<Opening>) {
         if (opening.cloud == shared.me && !takes_own(shared, &opening)) || knows(shared, &opening.id(&shared.fed)) {
             continue;
         }
-        // PROTOCOL.md, "Epoch openings": without the root key's signature, a peer could invent keys for another cloud.
+        // PROTOCOL.md, "Epoch certificates": without the root key's signature, a peer could invent keys for another cloud.
         if let Err(error) = opening.check(&shared.directory.genesis) {
             tracing::warn!(cloud = %opening.cloud, "an epoch was not introduced: {error}");
             continue;
@@ -69,7 +69,7 @@ pub(super) fn rival(shared: &Shared, found: &[Opening]) -> Option<Rival> {
     } else {
         format!(
             "other clouds know epoch {number} of this cloud, which openings.json lacks, so it cannot recover that epoch's log: \
-             copy the openings from `/v1/trust` of another cloud into openings.json, then renew this cloud again"
+             copy `openings` from `/v1/trust` of another cloud into openings.json, then renew this cloud again"
         )
     };
     Some(Rival { why, replaced })
@@ -78,8 +78,10 @@ pub(super) fn rival(shared: &Shared, found: &[Opening]) -> Option<Rival> {
 /// Opens this cloud's latest configured epoch unless it is open.
 pub(super) async fn open_own(shared: &Shared) {
     let Some(latest) = shared.configured_epoch().cloned() else {
-        let message =
-            format!("the configuration has no epoch of cloud {}; write its opening to openings.json", shared.me);
+        let message = format!(
+            "the configuration has no epoch of cloud {}; write its epoch certificate to openings.json",
+            shared.me
+        );
         return shared.replica.local_alerts().raise("openings.json", "invalid", Severity::Critical, message);
     };
     let current = shared.replica.read(|view| Ok(view.state.opening(&shared.me).map(|opening| opening.number)));

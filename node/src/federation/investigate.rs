@@ -158,7 +158,7 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
                 match committed.reply {
                     Ok(_) => {
                         Stats::add(&shared.peer_status.stats.convictions);
-                        tracing::error!(%cloud, evidence = %id, "cloud {cloud} is proven to have lied");
+                        tracing::error!(%cloud, evidence = %id, "cloud {cloud} is convicted");
                     }
                     Err(rejection) => tracing::warn!(%cloud, evidence = %id, "{rejection}"),
                 }

@@ -137,7 +137,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
     if signed.verify(&shared.fed).is_err() {
         return Ok(LeaseAnswer::BadSignature);
     }
-    // PROTOCOL.md, "Leases", Voting: a cloud votes once per key. A state restored from an old copy has forgotten votes
+    // PROTOCOL.md, "Roles", Voting: a cloud votes once per key. A state restored from an old copy has forgotten votes
     // and could vote twice, so no vote is cast until peers have shown what they hold of this cloud's log (`guard.rs`).
     if !shared.peer_status.is_vouched_for() {
         return Ok(LeaseAnswer::Refused(Rejection::NothingShown));
@@ -150,7 +150,7 @@ async fn vote(shared: &Shared, signed: SignedClaim) -> Result<LeaseAnswer, Propo
         let Claim { tenant, lease, .. } = claim;
         return Ok(LeaseAnswer::Refused(Rejection::UnknownLease { tenant, lease }));
     };
-    // PROTOCOL.md, "Leases", Time: another session gets a vote only after this leader has known the latest one for `W`.
+    // PROTOCOL.md, "Roles", Time: another session gets a vote only after this leader has known the latest one for `W`.
     // Otherwise two holders could act at once.
     let known_for = shared.leases.known_for(&lease);
     let judged = shared.replica.read(|view| Ok(view.state.judge_claim(&lease, &claim, known_for))).map_err(stopped)?;
@@ -204,7 +204,7 @@ async fn sign_vote(shared: &Shared, vote: &Vote, index: u64) -> Result<Option<Ve
             Ok(signatures) => return Ok(Some(signatures)),
             Err(_) if current().map_err(stopped)?.0.as_ref() != Some(&keys) => {}
             Err(reason) => {
-                tracing::debug!("a vote on a lease stays unsigned: {reason}");
+                tracing::debug!("a vote on a role stays unsigned: {reason}");
                 // The candidate asks again with the same claim, and gets the same vote.
                 return Err(ProposeError::OutcomeUnknown);
             }
@@ -218,11 +218,11 @@ pub(super) async fn sign(shared: Arc<Shared>, request: Bytes) -> Result<Bytes, S
     follow(&shared, index).await?;
     let lease = read(&shared, &claim.tenant, &claim.lease).map_err(|error| error.to_string())?;
     let vote = lease.and_then(|lease| lease.vote).filter(|vote| vote.claim == claim);
-    let vote = vote.ok_or_else(|| format!("{} holds another vote on lease {}", shared.node, claim.lease))?;
+    let vote = vote.ok_or_else(|| format!("{} holds another vote on role {}", shared.node, claim.lease))?;
     Ok(codec::encode(&own_key(&shared).sign(&vote.message(&shared.fed))).into())
 }
 
-/// Starts a new leader's timers for all existing votes. PROTOCOL.md, "Leases", Time: a new leader waits a full `W`,
+/// Starts a new leader's timers for all existing votes. PROTOCOL.md, "Roles", Time: a new leader waits a full `W`,
 /// because it cannot know how old a vote is. Otherwise it could vote while the previous holder still acts.
 pub(super) async fn lead(shared: Arc<Shared>) {
     *lock(&shared.leases.waits) = Waits::default();

@@ -313,7 +313,7 @@ impl PeerStatus {
     }
 
     /// Records the note of this cloud's log among those that cloud `by` showed. The note counts only if this cloud's
-    /// nodes signed it (PROTOCOL.md, "Notes"); otherwise a peer could stop this cloud with an invented one. Returns
+    /// nodes signed it (PROTOCOL.md, "Checkpoints"); otherwise a peer could stop this cloud with an invented one. Returns
     /// false if the note's signer set is unknown here.
     pub fn shown(&self, shared: &Shared, by: &CloudId, notes: &[SignedNote]) -> bool {
         let Some(note) = notes.iter().find(|note| note.body.origin.cloud == shared.me) else { return true };

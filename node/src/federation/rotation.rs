@@ -95,7 +95,7 @@ pub(crate) async fn prepare(shared: &Shared, mut nodes: Vec<NodeId>) -> Result<S
 
 pub(crate) async fn commit(shared: &Shared, set: SignerSet) -> Result<(), SignersError> {
     let refuse = |why: String| Err(Rejection::BadEpoch(why).into());
-    // PROTOCOL.md, "Epoch openings": a signer set needs its cloud's root signature, or no verifier would accept its
+    // PROTOCOL.md, "Epoch certificates": a signer set needs its cloud's root signature, or no verifier would accept its
     // notes.
     if let Err(error) = set.check(&shared.directory.genesis) {
         return refuse(error.to_string());

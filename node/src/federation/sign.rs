@@ -58,7 +58,7 @@ pub(super) async fn answer(shared: Arc<Shared>, from: NodeId, request: Bytes) ->
     }
     let body = shared.replica.read(|view| Ok(view.state.note_body_at(index).cloned())).map_err(|e| e.to_string())?;
     let Some(body) = body else {
-        return Err(format!("{} no longer remembers its note at log index {index}", shared.node));
+        return Err(format!("{} no longer remembers its checkpoint at log index {index}", shared.node));
     };
     tracing::trace!(%from, index, size = body.size, "signing");
     Ok(Bytes::from(codec::encode(&body.sign(&shared.node, &own_key(&shared)))))
@@ -152,7 +152,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
             }
             Err(reason) => {
                 Stats::add(&shared.peer_status.stats.rounds_failed);
-                tracing::debug!(index, "no note: {reason}");
+                tracing::debug!(index, "no checkpoint: {reason}");
                 let message = format!(
                     "cloud {} cannot sign its log, having only {reason}; check that its nodes run and have the current signing keys",
                     shared.me
@@ -165,7 +165,7 @@ async fn sign_on(shared: &Shared) -> Result<(), Broken> {
     }
 }
 
-/// Whether a note is worth signing. PROTOCOL.md, "Notes": a note of size 0 is signed only to report closings, which
+/// Whether a note is worth signing. PROTOCOL.md, "Checkpoints": a note of size 0 is signed only to report closings, which
 /// another cloud that lost its state may be waiting for. It also needs an audit by this or another cloud; otherwise
 /// three empty clouds could start the history over.
 fn is_worth_signing(state: &State, body: &NoteBody) -> bool {
@@ -197,7 +197,7 @@ fn due(
 }
 
 /// Collects exactly `threshold` signatures over `body`, including this node's. A note with more or fewer is invalid
-/// (PROTOCOL.md, "Notes").
+/// (PROTOCOL.md, "Checkpoints").
 pub(super) async fn round(
     shared: &Shared,
     index: u64,

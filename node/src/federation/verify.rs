@@ -65,7 +65,7 @@ impl Verifier {
     pub async fn chunk(&mut self, shared: &Shared, mut chunk: LogChunk) -> Result<Checked, Broken> {
         let origin = &chunk.note.body.origin;
         if origin.fed != shared.fed || origin.cloud != chunk.cloud || origin.epoch != chunk.epoch {
-            return Ok(Checked::Bad("its note is of another log".into()));
+            return Ok(Checked::Bad("its checkpoint is of another log".into()));
         }
         let oversized = chunk.leaves.len() > MAX_CHUNK_LEAVES
             || chunk.bodies.len() > MAX_BODIES
@@ -92,7 +92,7 @@ impl Verifier {
             return Ok(Checked::Known);
         }
         if self.notes.get(&chunk.cloud) != Some(&chunk.note) {
-            // PROTOCOL.md, "Notes": a note needs the threshold of one signer set. Without this check, a peer could
+            // PROTOCOL.md, "Checkpoints": a note needs the threshold of one signer set. Without this check, a peer could
             // forge another cloud's votes.
             let signed = chunk.note.verify(&shared.fed, signers.as_ref().unwrap_or(&opening));
             if let Err(error) = signed

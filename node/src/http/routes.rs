@@ -14,7 +14,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state, map_response_with_stat
 use axum::response::{IntoResponse, Response};
 use axum::routing::on;
 use prometheus_client::registry::Registry;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::rejection::Code;
@@ -116,8 +116,11 @@ impl Routes {
         T: 'static,
     {
         let filter = method.clone().try_into().expect("a standard method");
-        self.router = self.router.route(path, on(filter, handler));
-        self.policy.add(method, path, rule);
+        // Earlier releases call a role a lease. That path has the same handler and rule, and no description.
+        for path in BTreeSet::from([path.to_owned(), path.replace("/{tenant}/roles", "/{tenant}/leases")]) {
+            self.router = self.router.route(&path, on(filter, handler.clone()));
+            self.policy.add(method.clone(), &path, rule);
+        }
         self
     }
 

@@ -16,6 +16,7 @@ mod disclosure;
 mod dry_runs;
 mod erasure;
 mod fixture;
+mod former_names;
 mod leases;
 mod metering;
 mod notifications;

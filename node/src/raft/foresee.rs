@@ -1,4 +1,4 @@
-//! Support for the planted bug `SignBeforeCommit`: computes the note that this cloud would sign if every entry in this
+//! Support for the planted bug `SignBeforeCommit`: computes the signed checkpoint that this cloud would sign if every entry in this
 //! node's Raft log were committed.
 
 use super::Replica;
@@ -34,8 +34,8 @@ impl RecordsMut for Draft<'_> {
 }
 
 impl Replica {
-    /// Returns the index of the Raft log's last entry, and the note that this cloud would sign at that index. If
-    /// `least` is nonzero, returns the note at index `least` instead, or `None` if the log ends earlier.
+    /// Returns the index of the Raft log's last entry, and the signed checkpoint that this cloud would sign at that index. If
+    /// `least` is nonzero, returns the signed checkpoint at index `least` instead, or `None` if the log ends earlier.
     pub fn foresee(&self, least: u64) -> Result<Option<(u64, NoteBody)>, Broken> {
         let store = &self.inner.shared.store;
         let machine = store.read();

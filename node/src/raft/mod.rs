@@ -138,7 +138,7 @@ pub struct View<'a> {
 /// index, this value does not change with ordinary events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
-    /// The register's last link.
+    /// The register's last block.
     pub head: tercet_core::register::link::Place,
     pub evidence: usize,
 }

@@ -312,7 +312,7 @@ impl Session<'_> {
                 } else {
                     investigate::start_with_latest(self.shared, cloud.clone(), self.link.clone());
                 }
-                self.dropped(&cloud, "its leaves do not lead to its note").await
+                self.dropped(&cloud, "its leaves do not lead to its checkpoint").await
             }
             ChunkOutcome::WrongEpoch => {
                 self.ask(Question::Openings, Waiter::Openings).await?;

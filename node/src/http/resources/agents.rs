@@ -1,5 +1,5 @@
 //! The agents API. An operator registers an agent, the agent sends heartbeat reports, and the best-ranked candidate gets the first
-//! chance at a free lease. `POST /federation/consensus` and `GET /federation/leader` keep the paths that peers of other systems use;
+//! chance at a free role. `POST /federation/consensus` and `GET /federation/leader` keep the paths that peers of other systems use;
 //! all other routes are under `/v1`.
 
 use super::view::timestamp;
@@ -30,10 +30,10 @@ use tercet_core::rejection::{Code, Rejection};
 use tercet_core::time::Millis;
 use utoipa::IntoParams;
 
-/// The largest request body, which fits an agent's report with the maximum number of leases.
+/// The largest request body, which fits an agent's report with the maximum number of roles.
 pub const MAX_AGENT_BODY_BYTES: usize = 16 << 10;
 /// A page of leaders ends after the tenant that brings it to `LEADERS_PER_PAGE` entries, or after `TENANTS_PER_PAGE`
-/// tenants with leases.
+/// tenants with roles.
 const LEADERS_PER_PAGE: usize = 1_000;
 const TENANTS_PER_PAGE: usize = 100;
 
@@ -50,10 +50,10 @@ pub fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct LeaderSearch {
-    /// Only this tenant's leases. Default: those of all tenants that the caller may read.
+    /// Only this tenant's roles. Default: those of all tenants that the caller may read.
     #[param(value_type = Option<Name>)]
     tenant: Option<TenantId>,
-    /// Return this lease of `tenant` instead of a list.
+    /// Return this role of `tenant` instead of a list.
     #[param(value_type = Option<Name>)]
     lease: Option<LeaseId>,
     /// The `next` value of the previous page.
@@ -156,7 +156,7 @@ pub async fn list(
         leases.into_iter().filter_map(|lease| Some((lease.spec.lease, lease.tenure?.token))).collect();
     let mut agents: Vec<Agent> = agents.into_iter().map(|record| view(record, now)).collect();
     for standing in agents.iter_mut().flat_map(|agent| &mut agent.standing) {
-        // A killed agent never reports that it lost a lease. Its claim is hidden once a higher fencing token was
+        // A killed agent never reports that it lost a role. Its claim is hidden once a higher fencing token was
         // granted.
         standing.owns.take_if(|owned| tokens.get(&standing.lease).is_some_and(|token| *token > owned.token));
     }
@@ -243,8 +243,8 @@ pub async fn report(
     Ok(Json(AgentAnswer { agent: view(record, now) }))
 }
 
-/// Returns a lease's holder, and the candidate that would be elected if the lease were free. Without `lease`, it lists the same for
-/// every lease that the caller may see.
+/// Returns a role's holder, and the candidate that would be elected if the role were free. Without `lease`, it lists the same for
+/// every role that the caller may see.
 #[utoipa::path(
     get, path = "/federation/leader", tag = "agents",
     params(LeaderSearch),
@@ -286,7 +286,7 @@ async fn leaders(
     tenants.retain(|tenant| Some(tenant) > after.as_ref() && caller.may(tenant, Right::Viewer));
     let (mut page, mut asked) = (Leaders::default(), 0);
     for tenant in tenants {
-        // Asking the Raft leader takes a round trip, and most tenants have no lease.
+        // Asking the Raft leader takes a round trip, and most tenants have no role.
         if replica.read(|view| view.state.leases(view.records, &tenant))?.is_empty() {
             continue;
         }

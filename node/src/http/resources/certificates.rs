@@ -20,7 +20,7 @@ use tercet_core::rejection::Code;
 use tokio::time::{Instant, timeout_at};
 
 pub const CERTIFICATE_TYPE: &str = "application/vnd.tercet.certificate";
-/// How long to wait for the note that proves a level which was reached a moment ago.
+/// How long to wait for the signed checkpoint that proves a level which was reached a moment ago.
 const NOTE_WAIT: Duration = Duration::from_secs(3);
 
 pub fn routes() -> Routes {
@@ -45,7 +45,7 @@ pub async fn get(
     Ok(([(header::CONTENT_TYPE, CERTIFICATE_TYPE)], certificate.bytes()).into_response())
 }
 
-/// Builds an event's certificate, and waits briefly for the notes that it needs.
+/// Builds an event's certificate, and waits briefly for the signed checkpoints that it needs.
 pub async fn issue(
     context: &Context,
     stopping: &Stopping,
@@ -72,7 +72,7 @@ pub async fn issue(
             return Ok(certificate);
         }
         if elsewhere.is_none() {
-            // Usually only the next note is missing, and a cloud that hangs must not delay that.
+            // Usually only the next signed checkpoint is missing, and a cloud that hangs must not delay that.
             tokio::select! {
                 biased;
                 Ok(()) = notes.changed() => {}
@@ -95,7 +95,7 @@ fn unproven(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<Prob
     let event = context.api.replica.read(|view| view.state.event(view.records, tenant, key))?;
     let detail = match event.is_some_and(|event| event.record.marks.review) {
         true => format!(
-            "{key} is FINAL only with the vote of a cloud that lied, and no certificate can be built from what that cloud signed; \
+            "{key} is FINAL only with the vote of a convicted cloud, and no certificate can be built from what that cloud signed; \
              if another cloud is down, retry when it is back"
         ),
         false => {
@@ -105,7 +105,7 @@ fn unproven(context: &Context, tenant: &TenantId, key: &EventKey) -> Result<Prob
     Ok(Problem::new(Code::NotFinal, detail))
 }
 
-/// Builds an event's certificate. Returns `None` while a note that proves its level is missing.
+/// Builds an event's certificate. Returns `None` while a signed checkpoint that proves its level is missing.
 fn find(
     context: &Context,
     note: Option<&tercet_core::transparency::SignedNote>,

@@ -1,4 +1,4 @@
-//! The change log. It walks the register's links backwards from the latest one, so its cost does not depend on the number of objects.
+//! The change log. It walks the register's blocks backwards from the latest one, so its cost does not depend on the number of objects.
 
 use super::objects::{Whys, page_size, shown};
 use crate::http::Context;
@@ -20,7 +20,7 @@ use tercet_core::register::objects::Object;
 use tercet_core::register::{self, Progress, motion};
 use utoipa::IntoParams;
 
-/// The most links and objects that one request looks at.
+/// The most blocks and objects that one request looks at.
 const MAX_SCANNED: usize = 4_096;
 /// The most objects that are read under one lock of the applied state.
 const READ_RUN: usize = 64;
@@ -84,7 +84,7 @@ pub async fn list(
     Ok(Json(ChangeLog::new(found, None)))
 }
 
-/// Parses a page position: a link, and the number of its objects that were listed already.
+/// Parses a page position: a block, and the number of its objects that were listed already.
 fn read_position(text: &str) -> Option<(Place, usize)> {
     let (number, rest) = text.split_once('.')?;
     let (link, done) = rest.split_once('.')?;
@@ -97,8 +97,8 @@ struct Changed {
     height: u64,
 }
 
-/// Returns a link's parent and the objects that the link changed, latest change first. Returns `None` before the first
-/// link.
+/// Returns a block's parent and the objects that the block changed, latest change first. Returns `None` before the first
+/// block.
 fn changed_by_link(view: &View<'_>, place: Place) -> Result<Option<(Place, Vec<Changed>)>, Broken> {
     let Some(link) = register::link_at(view.records, &place)? else { return Ok(None) };
     let mut changed = Vec::new();
@@ -120,7 +120,7 @@ fn entry(
     by_clouds: Option<bool>,
 ) -> Result<Option<ChangedObject>, Broken> {
     let before = |object: &Object| register::version(view.records, id, object.version - 1);
-    // A later change in the same link may have replaced the object, so walk back to the version that this change wrote.
+    // A later change in the same block may have replaced the object, so walk back to the version that this change wrote.
     let mut version = register::object_at(view.records, id, *height)?;
     while let Some(later) = version.as_ref().filter(|it| it.change != *change && it.height == *height) {
         version = before(later)?;

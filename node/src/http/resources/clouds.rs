@@ -50,11 +50,12 @@ fn measure(registry: &mut Registry) -> Measure {
     let signed = Number::default();
     registry.register("log_size", "Leaves of each cloud's log as held here", size.clone());
     registry.register("audited_size", "How far a log is audited by another cloud", audited.clone());
-    registry.register("cloud_flagged", "1 if the cloud is proven to have lied", flagged.clone());
+    registry.register("cloud_convicted", "1 if the cloud is convicted", flagged.clone());
+    registry.register("cloud_flagged", "The former name of tercet_cloud_convicted", flagged.clone());
     registry.register("cloud_connected", "1 while a stream from the cloud is up", connected.clone());
     let why = "1 while this cloud refuses to sign because of the other cloud";
     registry.register("signing_refused", why, refused.clone());
-    registry.register("signed_size", "Size in this cloud's latest signed note", signed.clone());
+    registry.register("signed_size", "Size in this cloud's latest checkpoint", signed.clone());
     registry.register("federation", "Signing rounds, chunks, bodies, fork hunts and convictions", done.clone());
     Box::new(move |context| {
         let federation = &context.api.federation;
@@ -84,7 +85,7 @@ fn measure(registry: &mut Registry) -> Measure {
     })
 }
 
-/// Returns a cloud's latest signed checkpoint (note). For this cloud's own, only its leader answers.
+/// Returns a cloud's latest signed checkpoint. For this cloud's own, only its leader answers.
 #[utoipa::path(
     get, path = "/v1/clouds/{cloud}/checkpoint", tag = "clouds",
     params(("cloud" = Name, Path)),

@@ -25,7 +25,7 @@ pub fn routes() -> Routes {
 
 /// Returns the image that the role's leader last deployed, as this cloud knows it.
 #[utoipa::path(
-    get, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    get, path = "/v1/tenants/{tenant}/roles/{name}/deployment", tag = "agents",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     responses((status = 200, body = DeploymentAnswer)),
 )]
@@ -39,7 +39,7 @@ pub async fn deployment(
 /// Records a deployment on this cloud. It makes agents run an image, so an agent that may lead must sign it, in
 /// `Tercet-Deployment-Signature`, or else give its MAC.
 #[utoipa::path(
-    post, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    post, path = "/v1/tenants/{tenant}/roles/{name}/deployment", tag = "agents",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     request_body = DeploymentRequest,
     responses((status = 200, body = DeploymentAnswer)),

@@ -22,7 +22,7 @@ use tercet_core::ids::Hash;
 use tercet_core::rejection::{Code, Rejection};
 
 pub const EVIDENCE_TYPE: &str = "application/vnd.tercet.evidence";
-/// The largest evidence: two notes, two leaves and two proofs take a few KiB.
+/// The largest evidence: two signed checkpoints, two leaves and two proofs take a few KiB.
 pub const MAX_EVIDENCE_BODY_BYTES: usize = 64 << 10;
 
 pub fn routes() -> Routes {

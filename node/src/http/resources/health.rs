@@ -123,7 +123,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let flagged = replica.read(|view| Ok(view.state.is_flagged(&context.cloud)))?;
     let signing_detail = match (&refusal, flagged) {
         (Some(refusal), _) => format!("{REFUSING}: {refusal}"),
-        (None, true) => "this cloud is proven to have lied: the other clouds no longer count its votes".to_owned(),
+        (None, true) => "this cloud is convicted: the other clouds no longer count its votes".to_owned(),
         (None, false) => "allowed".to_owned(),
     };
     let missing_key = missing_key(&context.api.federation.shared);

@@ -1,4 +1,4 @@
-//! The leases API. A lease is created on each cloud separately. A candidate asks each cloud for its vote, then shows the resulting
+//! The roles API. A role is created on each cloud separately. A candidate asks each cloud for its vote, then shows the resulting
 //! grant to all of them. Any node answers, and forwards to its cloud's Raft leader where needed.
 
 use super::metrics::{Measure, Number, Seconds};
@@ -13,7 +13,6 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use serde::Deserialize;
@@ -45,42 +44,33 @@ pub fn routes() -> Routes {
         release(Operator): [BadSignature, UnknownLease],
         show(Operator): [BadGrant, UnknownLease],
     ]
-    .measure(measure)
+    .measure(|registry| measure(registry, "role"))
+    .measure(|registry| measure(registry, FORMER_NOUN))
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct LeaseLabels {
-    tenant: String,
-    lease: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct HolderLabels {
-    tenant: String,
-    lease: String,
-    holder: String,
-}
-
-/// The maximum number of leases that have metrics. The others are visible only through `/v1`.
+/// The maximum number of roles that have metrics. The others are visible only through `/v1`.
 const MAX_MEASURED: usize = 1_000;
+/// The word for a role in the metrics of earlier releases, which are still served for existing dashboards.
+const FORMER_NOUN: &str = "lease";
 
-fn measure(registry: &mut Registry) -> Measure {
-    let tokens = Family::<HolderLabels, Number>::default();
-    let [transitions, vacant] = [(); 2].map(|()| Family::<LeaseLabels, Number>::default());
+/// Registers the metrics of roles. `noun` is the prefix of their names, and the label that names the role.
+fn measure(registry: &mut Registry, noun: &'static str) -> Measure {
+    let registry = registry.sub_registry_with_prefix(noun);
+    let [tokens, transitions, vacant, held] = [(); 4].map(|()| Family::<Vec<(&str, String)>, Number>::default());
+    let vacant_seconds = Family::<_, Seconds>::default();
     let token = "The fencing token of the current holder; absent while a role is vacant";
-    registry.register("lease_fencing_token", token, tokens.clone());
-    registry.register("lease_transitions", "How often a lease changed hands", transitions.clone());
-    registry.register("lease_vacant_ms", "Milliseconds without a holder between tenures", vacant.clone());
-    let vacant_seconds = Family::<LeaseLabels, Seconds>::default();
-    registry.register("lease_vacant_seconds", "Time without a holder between tenures", vacant_seconds.clone());
-    let held = Family::<LeaseLabels, Number>::default();
-    registry.register("lease_held", "1 while this cloud knows of a holder whose lease has not ended", held.clone());
+    registry.register("fencing_token", token, tokens.clone());
+    registry.register("transitions", "How often a role changed hands", transitions.clone());
+    registry.register("vacant_seconds", "Time without a holder between tenures", vacant_seconds.clone());
+    registry.register("held", "1 while this cloud knows of a holder whose lease has not ended", held.clone());
+    if noun == FORMER_NOUN {
+        registry.register("vacant_ms", "Milliseconds without a holder between tenures", vacant.clone());
+    }
     Box::new(move |context| {
         let replica = &context.api.replica;
         // All series are rebuilt, so that former holders and deleted roles disappear from the metrics.
-        [&transitions, &vacant, &held].into_iter().for_each(Family::clear);
+        [&tokens, &transitions, &vacant, &held].into_iter().for_each(Family::clear);
         vacant_seconds.clear();
-        tokens.clear();
         let mut left = MAX_MEASURED;
         let tenants = replica.read(|view| {
             let tenants = view.state.tenants().into_iter();
@@ -91,15 +81,14 @@ fn measure(registry: &mut Registry) -> Measure {
             let (leases, now) = replica.read(|view| Ok((view.state.leases(view.records, &tenant)?, view.now)))?;
             for lease in leases.into_iter().take(left) {
                 left -= 1;
-                let (tenant, name) = (tenant.to_string(), lease.spec.lease.to_string());
-                let labels = LeaseLabels { tenant: tenant.clone(), lease: name.clone() };
+                let mut labels = vec![("tenant", tenant.to_string()), (noun, lease.spec.lease.to_string())];
                 transitions.get_or_create(&labels).set(lease.transitions);
                 vacant.get_or_create(&labels).set(lease.vacant_ms);
                 vacant_seconds.get_or_create(&labels).set(lease.vacant_ms as f64 / 1000.0);
                 let tenure = lease.tenure.as_ref().filter(|tenure| !tenure.released && now < tenure.ends);
                 held.get_or_create(&labels).set(tenure.is_some().into());
                 if let Some(tenure) = tenure {
-                    let labels = HolderLabels { tenant, lease: name, holder: tenure.holder.to_string() };
+                    labels.push(("holder", tenure.holder.to_string()));
                     tokens.get_or_create(&labels).set(tenure.token);
                 }
             }
@@ -192,9 +181,9 @@ fn refusal(answer: LeaseAnswer) -> Problem {
     }
 }
 
-/// Creates a lease on this cloud, or changes its preferred holder and frozen flag.
+/// Creates a role on this cloud, or changes its preferred holder and frozen flag.
 #[utoipa::path(
-    put, path = "/v1/tenants/{tenant}/leases/{name}", tag = "leases",
+    put, path = "/v1/tenants/{tenant}/roles/{name}", tag = "roles",
     params(("tenant" = Name, Path), ("name" = Name, Path), ("Idempotency-Key" = Option<IdempotencyKey>, Header)),
     request_body = LeaseRequest,
     responses(
@@ -219,9 +208,9 @@ pub async fn put(
     context.lease(tenant, name, None).await
 }
 
-/// Lists a tenant's leases on this cloud.
+/// Lists a tenant's roles on this cloud.
 #[utoipa::path(
-    get, path = "/v1/tenants/{tenant}/leases", tag = "leases",
+    get, path = "/v1/tenants/{tenant}/roles", tag = "roles",
     params(("tenant" = Name, Path)),
     responses(
         (status = 200, body = Leases),
@@ -237,9 +226,9 @@ pub async fn list(
     Ok(Json(Leases { leases: listed.into_iter().map(view).collect() }))
 }
 
-/// Returns one lease, as this cloud's Raft leader knows it.
+/// Returns one role, as this cloud's Raft leader knows it.
 #[utoipa::path(
-    get, path = "/v1/tenants/{tenant}/leases/{name}", tag = "leases",
+    get, path = "/v1/tenants/{tenant}/roles/{name}", tag = "roles",
     params(("tenant" = Name, Path), ("name" = Name, Path), CandidateSearch),
     responses(
         (status = 200, body = Answer),
@@ -253,9 +242,9 @@ pub async fn get(
     context.lease(tenant, name, search.candidate).await
 }
 
-/// Returns a lease's history, as far as this node has applied it.
+/// Returns a role's history, as far as this node has applied it.
 #[utoipa::path(
-    get, path = "/v1/tenants/{tenant}/leases/{name}/history", tag = "leases",
+    get, path = "/v1/tenants/{tenant}/roles/{name}/history", tag = "roles",
     params(("tenant" = Name, Path), ("name" = Name, Path), HistorySearch),
     responses(
         (status = 200, body = LeaseHistory),
@@ -282,7 +271,7 @@ pub async fn history(
 
 /// Requests this cloud's vote. Repeating a claim returns the same vote.
 #[utoipa::path(
-    post, path = "/v1/tenants/{tenant}/leases/{name}/votes", tag = "leases",
+    post, path = "/v1/tenants/{tenant}/roles/{name}/votes", tag = "roles",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     request_body = ClaimRequest,
     responses(
@@ -303,9 +292,9 @@ pub async fn vote(
     }
 }
 
-/// Releases the lease, so that the next candidate does not have to wait for it to expire.
+/// Releases the role, so that the next candidate does not have to wait for the lease to expire.
 #[utoipa::path(
-    post, path = "/v1/tenants/{tenant}/leases/{name}/release", tag = "leases",
+    post, path = "/v1/tenants/{tenant}/roles/{name}/release", tag = "roles",
     params(
         ("tenant" = Name, Path), ("name" = Name, Path),
         ("abandoned" = Option<bool>, Query, description = "the holder has died, so an alert is raised if nobody succeeds it"),
@@ -336,7 +325,7 @@ pub async fn release(
 
 /// Presents a grant to this cloud, which verifies it and records the new holder.
 #[utoipa::path(
-    put, path = "/v1/tenants/{tenant}/leases/{name}/grant", tag = "leases",
+    put, path = "/v1/tenants/{tenant}/roles/{name}/grant", tag = "roles",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     request_body = GrantRequest,
     responses(
@@ -354,7 +343,7 @@ pub async fn show(
     let grant = Grant::from_text(&request.grant).map_err(|error| refused(error.to_string()))?;
     if (&grant.claim.tenant, &grant.claim.lease) != (&tenant, &name) {
         let detail = format!(
-            "the grant is for lease {} of tenant {}; send it to that lease's path",
+            "the grant is for role {} of tenant {}; send it to that role's path",
             grant.claim.lease, grant.claim.tenant
         );
         return Err(refused(detail));

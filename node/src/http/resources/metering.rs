@@ -26,7 +26,7 @@ use utoipa::IntoParams;
 /// A cloud votes for a cut whose heads are at most this old.
 const CUT_AGE_MS: u64 = 60_000;
 
-/// Caches the price book of the register's latest link. Building it reads every price, which is too slow for each
+/// Caches the price book of the register's latest block. Building it reads every price, which is too slow for each
 /// request.
 #[derive(Default)]
 pub struct Prices(Mutex<Option<(Place, Arc<PriceBook>)>>);

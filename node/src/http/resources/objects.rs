@@ -58,8 +58,8 @@ pub fn routes() -> Routes {
 
 fn measure(registry: &mut Registry) -> Measure {
     let [height, rules, sealed, waiting, stopped] = [(); 5].map(|()| Number::default());
-    registry.register("register_height", "Number of links (blocks) of the register that are in force", height.clone());
-    registry.register("register_rules", "Rules version of the latest link in force", rules.clone());
+    registry.register("register_height", "Number of blocks of the register that are in force", height.clone());
+    registry.register("register_rules", "Rules version of the latest block in force", rules.clone());
     registry.register("register_sealed", "Height up to which every cloud has seen the register", sealed.clone());
     registry.register("register_waiting", "Changes that are not yet in force", waiting.clone());
     registry.register(

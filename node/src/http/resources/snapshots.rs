@@ -102,7 +102,7 @@ fn page_size(asked: usize, most: usize) -> Result<usize, Problem> {
     }
 }
 
-/// Returns the certificate of the motion that made a snapshot. Only the leader answers.
+/// Returns the certificate of the proposal that made a snapshot. Only the leader answers.
 #[utoipa::path(
     get, path = "/v1/audit/snapshots/{number}/certificate", tag = "snapshots", params(("number" = u64, Path)),
     responses((status = 200, content_type = "application/vnd.tercet.certificate", body = Bytes)),

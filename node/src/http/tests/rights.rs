@@ -139,7 +139,7 @@ async fn nobody_reads_or_changes_what_they_may_not() {
         let reads = (method == "GET" && !imports)
             || ["/levels", "/validate_sla_compliance", "/bundles"].iter().any(|end| path.ends_with(end));
         let administers = method == "PUT"
-            && ["{tenant}", "/leases/{name}", "/agents/{agent}", "/secrets/{name}"]
+            && ["{tenant}", "/roles/{name}", "/agents/{agent}", "/secrets/{name}"]
                 .iter()
                 .any(|end| path.ends_with(end));
         let needed = if reads {

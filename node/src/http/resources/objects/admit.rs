@@ -71,7 +71,7 @@ impl Submitted {
     }
 
     /// Whether an administrator or a root quorum signed the change. A newly named administrator counts too, because
-    /// only the cloud that writes the link can tell whether the appointment has taken effect.
+    /// only the cloud that writes the block can tell whether the appointment has taken effect.
     fn is_by_administrator(&self, context: &Context) -> Result<bool, Broken> {
         let is_named = context.api.replica.read(|view| {
             let named = accounts::administrators(view.records)?.at(u64::MAX);
@@ -182,7 +182,7 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// Waits briefly for the links that other clouds have executed. Returns whether this node has caught up with a quorum
+/// Waits briefly for the blocks that other clouds have executed. Returns whether this node has caught up with a quorum
 /// of clouds.
 async fn catch_up(context: &Context) -> Result<bool, Broken> {
     let (arrived, replica) = (Instant::now(), &context.api.replica);
@@ -210,7 +210,7 @@ fn unconfirmed(context: &Context, refusal: Problem) -> Problem {
     Problem::new(Code::NoLeader, detail)
 }
 
-/// The error for an expired change. A cloud that received the change later may still list it in a link.
+/// The error for an expired change. A cloud that received the change later may still list it in a block.
 fn expired() -> Problem {
     let detail = format!(
         "the change has expired: a secret or value that it names did not arrive within {} minutes; sign a new change",
