@@ -3,7 +3,7 @@
 //!
 //! - The applied state and the Raft log are present: the replica starts.
 //! - The state is lost and the log does not go back far enough: the replica fetches a snapshot first. In a group of
-//!   one, the checkpoint has already restored the state (`checkpoint.rs`).
+//!   one, the checkpoint file has already restored the state (`checkpoint.rs`).
 //! - The log is empty. Either the group is new, or the disk was lost along with the node's votes and acknowledged
 //!   entries. The node cannot tell which, so it asks *all* other members. If none has an entry beyond the first,
 //!   nothing was ever committed: the group is new, and its first member initialises it (always with the same first

@@ -1,8 +1,9 @@
-//! The checkpoint of a one-node cloud: a snapshot of its state in a file beside the Raft log. Such a node has no peer to fetch a
-//! snapshot from, so it purges its log only up to the checkpoint, and rebuilds a damaged state from the two.
+//! The storage checkpoint, or checkpoint file: a snapshot of a one-node cloud's state, beside its Raft log. It is unrelated to the signed
+//! checkpoints that clouds exchange. The only node of a cloud has no peer to fetch a
+//! snapshot from, so it purges its log only up to the checkpoint file, and rebuilds a damaged state from the two.
 //!
 //! The file is a sequence of chunks, each behind its length and checksum (`spool.rs`): the format's name, the snapshot's pieces, an
-//! empty chunk, and the number of pieces with the snapshot's position in the log. It replaces the previous checkpoint only after it
+//! empty chunk, and the number of pieces with the snapshot's position in the log. It replaces the previous checkpoint file only after it
 //! was synced and read back.
 
 use super::apply::Store;
@@ -25,7 +26,7 @@ use tercet_core::codec;
 use tercet_core::records::Broken;
 
 const NAME: &str = "checkpoint";
-/// File name of a checkpoint that is still being written. The `spool-` prefix marks it as temporary, so the next start
+/// File name of a checkpoint file that is still being written. The `spool-` prefix marks it as temporary, so the next start
 /// removes it after a crash.
 const DRAFT: &str = "spool-checkpoint";
 const FORMAT: &[u8] = b"tercet checkpoint 1";
@@ -35,7 +36,7 @@ const RESERVE_BYTES: u64 = 64 << 20;
 /// A checkpoint file (a one-node cloud's copy of its state) whose checksums were all verified.
 #[derive(Clone, Copy)]
 pub struct Verified {
-    /// The index of the last Raft log entry that the checkpoint includes.
+    /// The index of the last Raft log entry that the checkpoint file includes.
     pub index: u64,
     pub bytes: u64,
 }
@@ -65,7 +66,7 @@ async fn verify_file(path: PathBuf) -> io::Result<Verified> {
     Ok(Verified { index, bytes: fs::metadata(path)?.len() })
 }
 
-/// Writes the state applied so far to a new checkpoint file. If writing fails, the previous checkpoint stays.
+/// Writes the state applied so far to a new checkpoint file. If writing fails, the previous checkpoint file stays.
 pub async fn write(store: &Arc<Store>, dir: &Path) -> io::Result<Verified> {
     store.flush.flush_now(store).await;
     let (session, draft) = (store.sessions.open(None)?, dir.join(DRAFT));

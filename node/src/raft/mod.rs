@@ -243,8 +243,9 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            // Just after a one-node cloud has grown, this node's checkpoint file may still be the only copy of the
-            // state.
+            // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a file, the storage
+            // checkpoint (`checkpoint.rs`). The file is also tried after nodes were added, because they may not have
+            // received the state yet. Only a node that is alone treats a failure as fatal.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
                 checkpoint::restore_if_needed(dir, &*engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;

@@ -2,7 +2,8 @@
 //! events, and it does not know which members are about to need which entries.
 //!
 //! The log is purged by size and by age, because entries hold payloads, and wholly after an erasure (`scrub.rs`). A
-//! one-node group purges only up to its checkpoint file (`checkpoint.rs`). A node whose log is empty has no timer for
+//! one-node group purges only up to its checkpoint file, the second copy of its state (`checkpoint.rs`).
+//! A node whose log is empty has no timer for
 //! purging.
 
 use super::Shared;
@@ -155,7 +156,7 @@ async fn retain(shared: &Arc<Shared>, is_alone: bool) {
 }
 
 /// Removes a checkpoint file left from when this node was the only voter, because the file may hold erased payloads.
-/// Returns whether no checkpoint is left.
+/// Returns whether no checkpoint file is left.
 fn drop_checkpoint(shared: &Shared) -> bool {
     let removed = shared.store.sessions.spool_dir.as_deref().map_or(Ok(()), checkpoint::remove);
     let failure = removed.as_ref().err().map(|error| format!("an old checkpoint cannot be removed: {error}"));
@@ -215,10 +216,10 @@ impl Ages {
     }
 }
 
-/// Tracks the checkpoint file of a one-node Raft group, which may purge its log only up to that checkpoint.
+/// Tracks the checkpoint file of a one-node Raft group, which may purge its log only up to that checkpoint file.
 struct Alone<'a> {
     dir: &'a Path,
-    /// The index of the last Raft entry that the checkpoint file includes; 0 if there is no checkpoint.
+    /// The index of the last Raft entry that the checkpoint file includes; 0 if there is no checkpoint file.
     index: u64,
     /// The size of the applied state when the checkpoint file was written.
     state_bytes: u64,

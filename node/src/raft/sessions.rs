@@ -1,5 +1,5 @@
 //! The sending side of a Raft snapshot transfer: reads the applied state while it keeps changing. One transfer is a
-//! session, and its data is sent in numbered chunks called pieces. Backups and checkpoint files are read the same way.
+//! session, and its data is sent in numbered chunks called pieces. Backups and storage checkpoints (`checkpoint.rs`) are read the same way.
 //!
 //! Rows are read once in key order, one chunk at a time. Keys that a flush changes behind the read cursor are recorded
 //! and read again until none are left; the receiver then has the storage engine's exact contents between two flushes.
@@ -33,7 +33,7 @@ use tokio::time::Instant;
 pub const PIECES_AHEAD: usize = 4;
 /// Number of rows that a snapshot transfer reads from the storage engine at once.
 const READ_ROWS: usize = 256;
-/// Maximum concurrent snapshot transfers from this node, including reads for backups and checkpoint files.
+/// Maximum concurrent snapshot transfers from this node, including reads for backups and storage checkpoints.
 const MAX_SESSIONS: usize = 4;
 /// A snapshot transfer is closed after its receiver has been silent for this long. A disk that writes back gigabytes
 /// may stall for seconds.
