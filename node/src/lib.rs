@@ -12,6 +12,7 @@ pub mod keys;
 pub mod log_fields;
 pub mod log_file;
 pub mod members;
+mod mutex;
 pub mod node;
 pub mod peer;
 pub mod raft;

@@ -1,11 +1,12 @@
 //! A node's log file. It is rotated at a size limit, and can be reopened after an external tool has moved it. The
 //! process's stdout and stderr, including panics, are redirected to it.
 
+use crate::mutex::lock;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// The most bytes of one file.
 pub const MAX_BYTES: u64 = 16 << 20;
@@ -41,7 +42,7 @@ impl LogFile {
 
     /// Reopens the path, which creates a new file if the old one was moved away.
     pub fn reopen(&self) -> io::Result<()> {
-        let mut current = self.lock();
+        let mut current = lock(&self.current);
         *current = Current::open(&self.path, self.opened)?;
         Ok(())
     }
@@ -60,10 +61,6 @@ impl LogFile {
         *current = Current::open(&self.path, self.opened)?;
         Ok(())
     }
-
-    fn lock(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Current {
@@ -78,7 +75,7 @@ impl Current {
 /// Each call writes a line or more, and never half of one.
 impl Write for &LogFile {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        let mut current = self.lock();
+        let mut current = lock(&self.current);
         if current.bytes > 0
             && current.bytes + lines.len() as u64 > self.max_bytes
             && self.rotate(&mut current).is_err()
@@ -92,7 +89,7 @@ impl Write for &LogFile {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.lock().file.flush()
+        lock(&self.current).file.flush()
     }
 }
 

@@ -2,13 +2,14 @@
 //! healed. It uses no real time or randomness, so under a paused tokio runtime a run is determined by its seed.
 
 use super::{Connection, Entropy, Env, FrameSink, FrameSource, MAX_FRAME_BYTES, PeerNetwork, WallClock};
+use crate::mutex::lock;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::time::WallMillis;
@@ -51,7 +52,7 @@ impl MemoryNetwork {
     pub fn node(&self, node: NodeId) -> Arc<dyn PeerNetwork> {
         self.crash(&node);
         let (accepts, queue) = mpsc::channel(ACCEPT_QUEUE);
-        self.hub().nodes.insert(node.clone(), accepts);
+        lock(&self.hub).nodes.insert(node.clone(), accepts);
         Arc::new(MemoryPort { me: node, network: self.clone(), queue: tokio::sync::Mutex::new(queue) })
     }
 
@@ -64,13 +65,13 @@ impl MemoryNetwork {
     /// Cuts the link between two nodes: connections break, and new ones are refused.
     pub fn cut(&self, a: &NodeId, b: &NodeId) {
         let link = link(a, b);
-        let mut hub = self.hub();
+        let mut hub = lock(&self.hub);
         hub.break_wires(|ends| *ends == link);
         hub.cuts.insert(link);
     }
 
     pub fn heal(&self, a: &NodeId, b: &NodeId) {
-        self.hub().cuts.remove(&link(a, b));
+        lock(&self.hub).cuts.remove(&link(a, b));
     }
 
     /// Cuts every link between the two groups.
@@ -81,31 +82,27 @@ impl MemoryNetwork {
     }
 
     pub fn heal_all(&self) {
-        self.hub().cuts.clear();
+        lock(&self.hub).cuts.clear();
     }
 
     /// Breaks all connections of a node and refuses new ones until `node` is called for it again.
     pub fn crash(&self, node: &NodeId) {
-        let mut hub = self.hub();
+        let mut hub = lock(&self.hub);
         hub.nodes.remove(node);
         hub.break_wires(|ends| ends.0 == *node || ends.1 == *node);
     }
 
     /// How long each frame travels from now on.
     pub fn set_latency(&self, latency: Duration) {
-        self.hub().latency = latency;
-    }
-
-    fn hub(&self) -> MutexGuard<'_, Hub> {
-        self.hub.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.hub).latency = latency;
     }
 
     fn latency(&self) -> Duration {
-        self.hub().latency
+        lock(&self.hub).latency
     }
 
     fn connect(&self, from: &NodeId, to: &NodeId) -> io::Result<()> {
-        let mut hub = self.hub();
+        let mut hub = lock(&self.hub);
         let link = link(from, to);
         if hub.cuts.contains(&link) {
             return Err(io::Error::new(io::ErrorKind::HostUnreachable, format!("the link to {to} is cut")));
@@ -129,7 +126,7 @@ impl MemoryNetwork {
             source: Box::new(MemorySource { rx, head: None, broken: broken.clone() }),
         };
         let (near, far) = (end(to, there_tx, back_rx), end(from, back_tx, there_rx));
-        let mut hub = self.hub();
+        let mut hub = lock(&self.hub);
         let accepted = hub.nodes.get(to).is_some_and(|accepts| accepts.try_send(far).is_ok());
         if !accepted {
             return Err(io::Error::new(io::ErrorKind::ConnectionRefused, format!("{to} accepts no connection")));
@@ -257,7 +254,7 @@ impl SimulatedWall {
 impl WallClock for SimulatedWall {
     fn now(&self) -> WallMillis {
         const START: u64 = 1_700_000_000_000;
-        let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut origin = lock(&self.origin);
         let origin = *origin.get_or_insert_with(Instant::now);
         let right = START + origin.elapsed().as_millis() as u64;
         WallMillis(right.saturating_add_signed(self.off_by_ms.load(Ordering::Relaxed)))
@@ -278,7 +275,7 @@ impl SeededEntropy {
 
 impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut counter = self.counter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counter = lock(&self.counter);
         for chunk in bytes.chunks_mut(32) {
             let block = sha256(&[&self.seed[..], &counter.to_be_bytes()].concat());
             chunk.copy_from_slice(&block.0[..chunk.len()]);

@@ -4,7 +4,8 @@
 
 use super::Shared;
 use super::frames::{Answer, Question};
-use super::peer_status::{Link, Stats, lock};
+use super::peer_status::{Link, Stats};
+use crate::mutex::lock;
 use crate::raft::ProposeError;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,10 @@
 //! and exactly `threshold` nodes sign what their own replicas hold. Followers forward requests to the leader.
 
 use super::Shared;
-use super::peer_status::{Stats, lock};
+use super::peer_status::Stats;
 use super::rotation::own_key;
 use super::signers::{follow, gather};
+use crate::mutex::lock;
 use crate::peer::Method;
 use crate::raft::leader::ForLeader;
 use crate::raft::{ProposeError, View};

@@ -3,7 +3,8 @@
 //! A reader's node tells the other members of its request, because the device may poll any of them. The node that gets the device's
 //! answer passes it to the reader's node. Nothing is sent or kept while nobody reads.
 
-use super::{Federation, Shared, lock};
+use super::{Federation, Shared};
+use crate::mutex::lock;
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
 use futures::future::join_all;

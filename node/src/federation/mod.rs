@@ -41,7 +41,6 @@ pub(crate) use erasure::Subject as ErasureSubject;
 pub use leases::{LeaseAnswer, LeaseStatus};
 pub(crate) use logs::{MAX_LOG_REQUESTS_PER_TENANT, NoLogs};
 pub use peer_status::Stats;
-pub(crate) use peer_status::lock;
 pub use rotation::SignersError;
 pub(crate) use versions::all_know;
 
@@ -50,6 +49,7 @@ use crate::domains::{self, Domains};
 use crate::env::Env;
 use crate::keys::SigningKeys;
 use crate::members::Members;
+use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient, StreamHandler};
 use crate::raft::{ProposeError, Replica, leader};
 use leases::LeaseQuestion;
@@ -63,6 +63,7 @@ use tercet_core::epochs::Opening;
 use tercet_core::ids::{CloudId, EpochId, FedId, HolderId, LeaseId, NodeId, TenantId};
 use tercet_core::leases::SignedClaim;
 use tercet_core::records::Broken;
+use tercet_core::rules::QUEUES_SINCE;
 use tercet_core::signature::SigningKey;
 use tercet_core::transparency::SignedNote;
 use tokio::sync::watch;
@@ -81,9 +82,6 @@ pub struct PeerCloud {
     /// Why signing is refused because of this peer, if it is.
     pub refusal: Option<String>,
 }
-
-/// Programs that know these rules can read motions and service counts.
-const COMMANDS_SINCE: u32 = 4;
 
 /// State shared by all parts of the federation. Domains see the public fields, and the methods in `requests.rs`.
 pub(crate) struct Shared {
@@ -296,7 +294,7 @@ impl Federation {
 
     /// Whether this cloud may log motions and service counts, which nodes before register rules 4 cannot read.
     pub async fn is_upgraded(&self) -> bool {
-        all_know(&self.shared, COMMANDS_SINCE).await
+        all_know(&self.shared, QUEUES_SINCE).await
     }
 
     /// Whether this cloud may log the commands that came with these register rules; see `versions.rs`.

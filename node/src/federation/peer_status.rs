@@ -3,10 +3,11 @@
 
 use super::frames::{Answer, Question};
 use super::{PeerCloud, Shared};
+use crate::mutex::lock;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tercet_core::epochs::{MAX_SIGNER_SETS, Opening};
 use tercet_core::ids::{CloudId, NodeId, Tag};
@@ -208,16 +209,12 @@ impl PeerStatus {
         self.changed.subscribe()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<CloudId, Peer>> {
-        lock(&self.peers)
-    }
-
     pub fn clouds(&self) -> Vec<CloudId> {
-        self.lock().keys().cloned().collect()
+        lock(&self.peers).keys().cloned().collect()
     }
 
     pub fn with<R>(&self, cloud: &CloudId, f: impl FnOnce(&mut Peer) -> R) -> Option<R> {
-        self.lock().get_mut(cloud).map(f)
+        lock(&self.peers).get_mut(cloud).map(f)
     }
 
     /// Like `with`, but also wakes the watchers.
@@ -263,22 +260,22 @@ impl PeerStatus {
 
     /// Whether a newer epoch of this cloud is in use elsewhere, so that the others no longer accept the configured one.
     pub fn is_replaced(&self) -> bool {
-        self.lock().values().any(|peer| peer.rival.as_ref().is_some_and(|rival| rival.replaced))
+        lock(&self.peers).values().any(|peer| peer.rival.as_ref().is_some_and(|rival| rival.replaced))
     }
 
     pub fn links(&self) -> Vec<Link> {
-        self.lock().values().filter_map(|peer| peer.link.clone()).collect()
+        lock(&self.peers).values().filter_map(|peer| peer.link.clone()).collect()
     }
 
     pub fn all_answered(&self) -> bool {
-        self.lock().values().all(|peer| peer.answered)
+        lock(&self.peers).values().all(|peer| peer.answered)
     }
 
     /// Whether enough peers have shown what they hold of this cloud's log, since this process started, to detect an old
     /// state.
     pub fn is_vouched_for(&self) -> bool {
         let is_one_enough = !self.may_be_copy.load(Ordering::SeqCst);
-        self.all_answered() || (is_one_enough && self.lock().values().any(|peer| peer.vouches))
+        self.all_answered() || (is_one_enough && lock(&self.peers).values().any(|peer| peer.vouches))
     }
 
     /// Whether another cloud has shown a note that this cloud signed and that the local state lacks.
@@ -289,7 +286,7 @@ impl PeerStatus {
     /// Resets the connections and refusals when this node stops leading. Only the leader decides whether the cloud may
     /// sign.
     pub fn disconnect(&self) {
-        for peer in self.lock().values_mut() {
+        for peer in lock(&self.peers).values_mut() {
             (peer.link, peer.via, peer.progress, peer.misfit) = (None, None, None, false);
             (peer.refusal, peer.withheld, peer.heard, peer.pinged) = (None, None, None, None);
         }
@@ -309,7 +306,7 @@ impl PeerStatus {
                 .or(peer.withheld.as_ref())
                 .cloned(),
         };
-        self.lock().iter().map(row).collect()
+        lock(&self.peers).iter().map(row).collect()
     }
 
     /// Records the note of this cloud's log among those that cloud `by` showed. The note counts only if this cloud's
@@ -372,7 +369,7 @@ impl PeerStatus {
     /// Returns the note of this cloud's log that each peer showed, with the reason to refuse signing, if there is one.
     fn judged(&self, shared: &Shared) -> Result<Vec<(CloudId, SignedNote, Option<String>)>, Broken> {
         let shown: Vec<_> =
-            self.lock().iter().filter_map(|(by, peer)| Some((by.clone(), peer.shown.clone()?))).collect();
+            lock(&self.peers).iter().filter_map(|(by, peer)| Some((by.clone(), peer.shown.clone()?))).collect();
         let judge = |(by, note): (CloudId, SignedNote)| {
             let refusal = judge(shared, &by, &note)?;
             Ok((by, note, refusal))
@@ -423,9 +420,4 @@ fn judge(shared: &Shared, by: &CloudId, note: &SignedNote) -> Result<Option<Stri
         }
         Ok((!fits).then(|| format!("cloud {by} holds our log at size {size} with another root: this cloud's log was forked; {RENEW}")))
     })
-}
-
-/// Locks a mutex and ignores poisoning. Use it only where no holder can panic halfway through a change.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

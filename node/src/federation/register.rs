@@ -9,11 +9,9 @@ use tercet_core::command::Command;
 use tercet_core::content::Content;
 use tercet_core::records::Broken;
 use tercet_core::register;
+use tercet_core::rules::VALIDATED_SINCE;
 use tokio::time::sleep;
 
-/// The first rules that validate changes. They are adopted without waiting for other clouds, so that a faulty cloud
-/// cannot block them by claiming to be older.
-const VALIDATED_SINCE: u32 = 5;
 /// The pause after each `Go` command. It avoids a busy loop if the register could not make progress.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The retry interval while a link names rules that some node of this cloud does not know.

@@ -6,11 +6,12 @@ use super::frames::{
     ASK_VERSION, Answer, Extension, Frame, MAX_ANNOUNCED, MAX_ANSWER_BYTES, MAX_ASKED_EVIDENCE, MAX_ASKED_TAGS,
     MAX_TRUSTED_KEYS, PROTOCOL, Question, Receiver, Reply, Request, Sender, WINDOW_CHUNKS, split,
 };
-use super::peer_status::{Stats, lock};
+use super::peer_status::Stats;
 use super::requests::{MAX_REQUESTS, respond};
 use super::{Shared, epochs};
 use crate::domains::answer_older;
 use crate::env::Connection;
+use crate::mutex::lock;
 use crate::raft::Leadership;
 use std::collections::BTreeMap;
 use std::io;

@@ -2,8 +2,9 @@
 //! replica, so one corrupt replica or one stolen key cannot speak for the cloud.
 
 use super::Shared;
-use super::peer_status::{Stats, lock};
+use super::peer_status::Stats;
 use super::rotation::own_key;
+use crate::mutex::lock;
 use crate::peer::Method;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};

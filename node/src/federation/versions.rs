@@ -8,7 +8,7 @@
 //! rules, so while one is connected, this cloud switches only for a change that needs them ([`may_switch`]).
 
 use super::Shared;
-use super::peer_status::lock;
+use crate::mutex::lock;
 use crate::peer::{Handler, Method, is_refusal};
 use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;

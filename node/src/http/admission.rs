@@ -11,10 +11,11 @@
 mod gate;
 
 use super::error::Problem;
+use crate::mutex::lock;
 use crate::raft::Replica;
 use gate::{Gate, Log};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
@@ -81,7 +82,7 @@ impl Admission {
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
         // Poisoning is harmless: no code panics under this lock, and the state is valid after every statement.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Admits a request of this size, or refuses it with a time to retry after.

@@ -91,6 +91,11 @@ impl Problem {
         }
     }
 
+    /// The error for a command that a node of this cloud is too old to apply. Its code makes clients try another cloud.
+    pub fn older_node() -> Self {
+        Self::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it")
+    }
+
     pub fn timed_out(limit: Duration) -> Self {
         let detail = format!(
             "no answer within {} s; the request may still take effect: retry with the same id or Idempotency-Key",

@@ -1,7 +1,7 @@
 //! Remembers which clients from before version 0.2.3 have called this node, so that a plan can name those that it would break.
 
 use super::rights::Caller;
-use crate::federation::lock;
+use crate::mutex::lock;
 use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 use super::Context;
 use super::error::Problem;
 use super::rights::Caller;
-use crate::federation::lock;
+use crate::mutex::lock;
 use crate::raft::{Agreed, Replica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

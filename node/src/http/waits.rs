@@ -4,10 +4,11 @@
 use super::error::Problem;
 use super::resources::listing::READ_RUN;
 use super::{Context, Stopping};
+use crate::mutex::lock;
 use crate::raft::Replica;
 use serde::Deserialize;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::fact::{Fact, LedgerFact};
@@ -86,7 +87,7 @@ impl Waiters {
 
     fn table(&self) -> MutexGuard<'_, Table> {
         // Poisoning is harmless: no code panics under this lock, and the table is valid after every statement.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub fn count(&self) -> usize {

@@ -1,6 +1,7 @@
 //! The TLS authorities, certificates and cluster tokens of a running node, which it reads again from their files on request.
 
 use super::{AdminTokens, CLIENT_CA, Certificates, KeyError, PEER_CA, load_authorities, load_identities};
+use crate::mutex::lock;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use tercet_api::credentials::{NextKeys, Update};
@@ -23,7 +24,7 @@ impl Credentials {
 
     /// Reads all files again, and returns whether anything changed. Tokens are reloaded even if a certificate is unusable.
     pub fn reload(&self) -> Result<bool, KeyError> {
-        let (root, data) = &*crate::federation::lock(&self.folders);
+        let (root, data) = &*lock(&self.folders);
         let (tokens, certificates) = (self.tokens.reload(root), reload_certificates(root, data, &self.certificates));
         Ok(tokens? | certificates?)
     }
@@ -38,12 +39,12 @@ impl Credentials {
     }
 
     pub fn next_keys(&self) -> anyhow::Result<NextKeys> {
-        super::update::next_keys(&crate::federation::lock(&self.folders).1)
+        super::update::next_keys(&lock(&self.folders).1)
     }
 
     /// Writes the files of an update, whose signature the caller has checked. It does not load them.
     pub fn update(&self, update: &Update) -> anyhow::Result<()> {
-        let (root, data) = &*crate::federation::lock(&self.folders);
+        let (root, data) = &*lock(&self.folders);
         super::update::apply(root, data, update)
     }
 

@@ -2,7 +2,7 @@
 //! backup: a backup of one cloud and a disk of another would give two shares.
 
 use super::{KeyError, files, read_private, write_private};
-use crate::federation::lock;
+use crate::mutex::lock;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

@@ -6,7 +6,7 @@
 
 use super::{KeyError, SIGNING_KEY, files, load_signing_key, make_signing_key, write_private, write_signing_key};
 use crate::env::Entropy;
-use crate::federation::lock;
+use crate::mutex::lock;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

@@ -11,10 +11,11 @@ mod plan;
 mod tests;
 
 use crate::config::{CloudEntry, Directory, NodeEntry, latest_opening};
+use crate::mutex::lock;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tercet_api::members::{MISSED_RENEWAL, MemberLists};
 use tercet_core::genesis::CLOUDS;
 use tercet_core::ids::{CloudId, NodeId};
@@ -132,7 +133,7 @@ impl Members {
 
     /// Records the epoch that a member of this cloud names when it connects, and returns whether it is this node's.
     pub(crate) fn admits_epoch(&self, peer: &NodeId, epoch: u32) -> bool {
-        let before = self.0.epochs.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.clone(), epoch);
+        let before = lock(&self.0.epochs).insert(peer.clone(), epoch);
         if epoch != self.epoch() && before != Some(epoch) {
             tracing::warn!(%peer, "refused: it has the files of epoch {epoch}, and this node those of epoch {}", self.epoch());
         }
@@ -141,8 +142,7 @@ impl Members {
 
     /// Names the members that missed a renewal of this cloud, which may include this node, and says what to do.
     pub(crate) fn missed_renewal(&self) -> Option<String> {
-        let (mut epochs, nodes) =
-            (self.0.epochs.lock().unwrap_or_else(PoisonError::into_inner).clone(), self.own_nodes());
+        let (mut epochs, nodes) = (lock(&self.0.epochs).clone(), self.own_nodes());
         epochs.retain(|node, _| nodes.contains(node));
         epochs.insert(self.0.node.clone(), self.epoch());
         let latest = *epochs.values().max()?;
@@ -187,7 +187,7 @@ impl Members {
     /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored.
     pub(crate) fn merge(&self, offered: Vec<MemberList>) -> io::Result<()> {
         let Inner { configured, cloud, current, save, .. } = &*self.0;
-        let save = save.lock().unwrap_or_else(PoisonError::into_inner);
+        let save = lock(&save);
         let (mut lists, mut is_changed) = (self.lists(), false);
         for list in offered.into_iter().take(CLOUDS) {
             if lists.lacks(&list) && is_acceptable(configured, cloud, &list) {

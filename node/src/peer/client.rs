@@ -6,12 +6,13 @@ use super::reach::Reach;
 use super::{EPOCH, MEMBER_LISTS, Method, Refusal, STATUS_OK, Service, Slots, frame, unframe};
 use crate::env::{Connection, Env};
 use crate::members::Members;
+use crate::mutex::lock;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
@@ -281,8 +282,4 @@ async fn run(connection: Connection, mut queue: mpsc::Receiver<Bytes>, calls: Ar
 
 fn disconnected() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the connection to the peer broke")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

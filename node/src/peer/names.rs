@@ -2,10 +2,11 @@
 //! connections. After a failure the name is resolved again, so addresses can change.
 
 use crate::config::{Address, Host, NodeEntry};
+use crate::mutex::lock;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tokio::net::TcpStream;
@@ -99,10 +100,6 @@ impl Names {
         });
         found.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::machine::{EngineRecords, Machine, Overlay, Stored};
 use super::sessions::Sessions;
 use super::snapshot::{self, Builder, Snapshot, SnapshotData};
 use super::types::{Applied, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::mutex::lock;
 use crate::storage::Engine;
 use crate::storage::wal::Log;
 use futures::{Stream, StreamExt};
@@ -143,11 +144,11 @@ impl Store {
 
     /// Returns the Raft log position and membership of the state in the storage engine.
     pub fn stored(&self) -> Stored {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.stored).clone()
     }
 
     pub fn set_stored(&self, stored: Stored) {
-        *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = stored;
+        *lock(&self.stored) = stored;
     }
 
     /// Marks this replica as failed. Only the first reason is kept.
@@ -163,7 +164,7 @@ impl Store {
     }
 
     pub fn recent_facts(&self, after: u64) -> Option<Vec<Arc<FactBatch>>> {
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = lock(&self.recent);
         if after < recent.after {
             return None;
         }
@@ -187,7 +188,7 @@ impl Store {
         self.set_stored(stored);
         // Empty the buffer of recent facts: this node never saw the facts of the entries that the Raft snapshot
         // skipped.
-        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Recent { after: applied, ..Recent::default() };
+        *lock(&self.recent) = Recent { after: applied, ..Recent::default() };
         self.flush.flushed.send_replace(next);
         self.applied.send_replace(applied);
         let _ = self.facts.send(Arc::new(FactBatch { index: applied, facts: Vec::new() }));
@@ -202,7 +203,7 @@ impl Store {
     }
 
     fn publish(&self, applied: u64, batches: Vec<Arc<FactBatch>>) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = lock(&self.recent);
         for batch in &batches {
             recent.push(batch.clone());
         }

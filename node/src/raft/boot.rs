@@ -20,6 +20,7 @@ use super::network::{Network, call};
 use super::reverted::ASKS;
 use super::snapshot::{self, MemberAnswer, MemberRequest};
 use super::types::{LogId, Raft, position, saved_vote};
+use crate::mutex::lock;
 use crate::peer::Method;
 use crate::storage::wal::{self, Done, Log, Position, SavedVote};
 use anyhow::{Context, anyhow, bail};
@@ -28,8 +29,8 @@ use openraft::SnapshotPolicy;
 use openraft::errors::{InitializeError, RaftError};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercet_core::mutant;
@@ -283,7 +284,7 @@ async fn find_group(shared: &Shared) -> Found {
             found = ask_all(shared) => break found,
         }
     };
-    shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    lock(&shared.unheard).clear();
     found
 }
 
@@ -307,7 +308,7 @@ async fn ask_leader(shared: &Shared) -> Found {
 
 /// Asks every other member for its Raft vote and last log position, and waits until all have answered.
 async fn ask_all(shared: &Shared) -> Found {
-    let unheard = || shared.unheard.lock().unwrap_or_else(PoisonError::into_inner);
+    let unheard = || lock(&shared.unheard);
     let others = shared.known.others();
     *unheard() = others.iter().cloned().collect();
     let answers = future::join_all(others.iter().map(async |member| {

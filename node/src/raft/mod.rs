@@ -36,6 +36,7 @@ mod types;
 
 use crate::domains::alerts::local::LocalAlerts;
 use crate::env::{Env, WallClock};
+use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient};
 use crate::storage::wal::{Log, MemoryLog, Wal};
 use crate::storage::{Disk, Engine};
@@ -55,7 +56,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::fact::Fact;
@@ -394,7 +395,7 @@ impl Replica {
     /// Returns the members that must still answer before this node starts Raft. A node waits for them if its log is
     /// empty, because either its cloud is new or its disk was lost.
     pub fn unheard(&self) -> Vec<NodeId> {
-        self.inner.shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        lock(&self.inner.shared.unheard).iter().cloned().collect()
     }
 
     /// Returns the reason if this node and other members of its cloud refuse each other because one side missed a
@@ -471,7 +472,7 @@ impl Replica {
         if tokio::time::timeout(STOP_TIMEOUT, flush).await.is_err() {
             tracing::warn!("stopping without a final flush, which took longer than {STOP_TIMEOUT:?}");
         }
-        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *lock(&self.inner.tasks));
         tasks.shutdown().await;
         shared.resign();
     }

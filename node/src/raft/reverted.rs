@@ -10,6 +10,7 @@ use super::group::Group;
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
 use super::types::TypeConfig;
+use crate::mutex::lock;
 use crate::peer::Method;
 use crate::storage::wal::Position;
 use futures::future;
@@ -17,7 +18,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 
@@ -41,7 +42,7 @@ struct Upto {
 
 impl Acknowledged {
     fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Upto>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub fn note(

@@ -3,6 +3,7 @@
 use super::snapshot::{self, MemberAnswer, MemberRequest};
 use super::types::{Raft, TypeConfig, Vote, log_id, vote};
 use super::{Replica, Shared, group, handover, leader, propose, reverted, sessions};
+use crate::mutex::lock;
 use crate::peer::{Handler, Method};
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
@@ -11,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tercet_core::codec;
 use tercet_core::ids::NodeId;
 use tokio::time::Instant;
@@ -139,10 +140,10 @@ fn take_offer(
     vote: Vote,
     session: u64,
 ) -> Result<MemberAnswer, String> {
-    let mut incoming = shared.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut incoming = lock(&shared.incoming);
     let known = incoming.as_ref().filter(|incoming| incoming.session == session && incoming.from == from);
     if let Some(known) = known {
-        let mut result = known.result.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut result = lock(&known.result);
         return match result.take() {
             None => Ok(MemberAnswer::Working),
             Some(Ok(response)) => {
@@ -161,7 +162,7 @@ fn take_offer(
     let (slot, fetch) = (result.clone(), fetch_offer(shared.clone(), raft.clone(), from.clone(), vote, session));
     let task = tokio::spawn(async move {
         let outcome = fetch.await;
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+        *lock(&slot) = Some(outcome);
     });
     *incoming = Some(Incoming { session, from, result, _task: AbortOnDropHandle::new(task) });
     Ok(MemberAnswer::Working)

@@ -15,12 +15,13 @@ use super::packed::{decompress, pack, unpack};
 use super::spool::Spool;
 use super::types::SnapshotMeta;
 use crate::env::Entropy;
+use crate::mutex::lock;
 use crate::storage::{Engine, RowRef};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use std::vec;
 use tercet_core::mutant;
@@ -104,7 +105,7 @@ impl Sessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Session>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 
     /// Begins a snapshot transfer, and returns its id. The id is random, so that a receiver cannot continue a transfer
@@ -185,7 +186,7 @@ impl Sessions {
         // for any cursor.
         let readers: Vec<_> = self.lock().iter().filter_map(reading).collect();
         for (id, reader) in readers {
-            if let Err(error) = reader.lock().unwrap_or_else(PoisonError::into_inner).note(rows) {
+            if let Err(error) = lock(&reader).note(rows) {
                 tracing::warn!(session = id, %error, "aborting a snapshot transfer");
                 self.close(id);
             }
@@ -265,7 +266,7 @@ async fn next_piece(
     mut flush_lock: Option<FlushLock>,
 ) -> io::Result<(Piece, Option<FlushLock>)> {
     let blocks = store.engine.blocks();
-    let read = || off_worker(blocks, || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&*store.engine));
+    let read = || off_worker(blocks, || lock(&reader).read(&*store.engine));
     let (mut rows, mut end) = read()?;
     // The last rows of a snapshot transfer must be consistent with one Raft log position. Under load every flush
     // changes more keys, so flushes are blocked until the remaining keys are read.

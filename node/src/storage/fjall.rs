@@ -11,6 +11,7 @@ mod tests;
 
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::{Disk, Empty, Engine, GiveRows, RowRef, record};
+use crate::mutex::lock;
 use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy};
 use fjall::{
@@ -19,7 +20,7 @@ use fjall::{
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tercet_core::records::{BODIES, Broken, LEDGER, Row};
 
 /// Block cache of one node, in bytes.
@@ -132,7 +133,7 @@ impl FjallEngine {
     }
 
     fn write_generation(&self, rows: &[RowRef<'_>], empty: Empty) -> Result<(), Broken> {
-        let mut generation = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generation = lock(&self.generation);
         let number = *generation + 1;
         let mut batch = self.database.batch().durability(Some(PersistMode::SyncAll));
         for (key, value) in rows {
@@ -254,7 +255,7 @@ impl Engine for FjallEngine {
     }
 
     fn clear(&self) -> Result<(), Broken> {
-        let generation = *self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        let generation = *lock(&self.generation);
         mark_cleared(&self.cleared, generation).map_err(|error| self.condemn.failed(error))?;
         for tree in &self.trees {
             tree.clear().map_err(|error| self.broken(error))?;

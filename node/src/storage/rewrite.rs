@@ -12,6 +12,7 @@ use super::folder::{Condemn, OpenError, remove_leftovers, sync_dir};
 use super::former::{self, END};
 use super::{Disk, Engine, GiveRows, RowRef, open_one, refs};
 use crate::config::EngineKind;
+use crate::mutex::lock;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
@@ -87,13 +88,9 @@ impl Rewriting {
         work(&**self.engine.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a write that is about to happen. The caller must hold the returned guard until the write is done.
     fn note(&self, rows: &[RowRef<'_>]) -> Result<MutexGuard<'_, Writer>, Broken> {
-        let mut writer = self.writer();
+        let mut writer = lock(&self.writer);
         if let Some(changed) = &mut writer.changed {
             changed.extend(rows.iter().map(|(key, _)| key.to_vec()));
         }
@@ -141,7 +138,7 @@ impl Rewriting {
     }
 
     fn delete_tombstones(&self, keys: &[Vec<u8>]) -> Result<(), Broken> {
-        let _writer = self.writer();
+        let _writer = lock(&self.writer);
         let mut rows: Vec<RowRef<'_>> = Vec::new();
         for key in keys {
             // The key may have been used again since it was read.
@@ -155,13 +152,13 @@ impl Rewriting {
     /// Replaces the store with a compact copy. Returns false if that was cancelled or abandoned.
     fn rewrite(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
         let number = {
-            let mut writer = self.writer();
+            let mut writer = lock(&self.writer);
             writer.changed = Some(BTreeSet::new());
             writer.number + 1
         };
         let replaced = self.copy_and_switch(number, is_cancelled);
         let current = {
-            let mut writer = self.writer();
+            let mut writer = lock(&self.writer);
             writer.changed = None;
             writer.number
         };
@@ -183,11 +180,11 @@ impl Rewriting {
             Ok(())
         })?;
         // The first round does not block writes, and leaves little for the second.
-        let Some(changed) = self.writer().changed.as_mut().filter(|_| is_whole).map(std::mem::take) else {
+        let Some(changed) = lock(&self.writer).changed.as_mut().filter(|_| is_whole).map(std::mem::take) else {
             return Ok(false);
         };
         self.copy_again(changed, &*copy)?;
-        let mut writer = self.writer();
+        let mut writer = lock(&self.writer);
         let Some(changed) = writer.changed.take() else { return Ok(false) };
         self.copy_again(changed, &*copy)?;
         fs::remove_file(path.join(INCOMPLETE)).map_err(|error| self.failed(error))?;
@@ -265,13 +262,13 @@ impl Engine for Rewriting {
     }
 
     fn fill(&self, rows: &mut GiveRows<'_>) -> Result<(), Broken> {
-        let mut writer = self.writer();
+        let mut writer = lock(&self.writer);
         writer.changed = None;
         self.with(|engine| engine.fill(rows))
     }
 
     fn clear(&self) -> Result<(), Broken> {
-        let mut writer = self.writer();
+        let mut writer = lock(&self.writer);
         writer.changed = None;
         self.churn_bytes.fetch_add(self.size_bytes(), Ordering::Relaxed);
         self.with(Engine::clear)
@@ -282,7 +279,7 @@ impl Engine for Rewriting {
     }
 
     fn reclaim(&self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Broken> {
-        let _reclaiming = self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reclaiming = lock(&self.reclaiming);
         let churn_bytes = self.churn_bytes.load(Ordering::Relaxed);
         if self.measure_and_rewrite(is_cancelled)? {
             self.churn_bytes.fetch_sub(churn_bytes, Ordering::Relaxed);
@@ -292,11 +289,11 @@ impl Engine for Rewriting {
     }
 
     fn scrub(&self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Broken> {
-        let _reclaiming = self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reclaiming = lock(&self.reclaiming);
         remove_leftovers(&self.dir).map_err(|error| self.failed(error))?;
         let Some(needed) = self.measure(is_cancelled)? else { return Ok(false) };
         // An earlier rewrite may have failed to remove the store that it replaced.
-        let replaced = self.writer().number;
+        let replaced = lock(&self.writer).number;
         (0..replaced).try_for_each(|number| remove(&self.dir, number)).map_err(|error| self.failed(error))?;
         self.rewrite_if_room(needed, is_cancelled)
     }

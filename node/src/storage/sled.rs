@@ -14,12 +14,13 @@
 use super::folder::{Condemn, OpenError, sync_dir};
 use super::wal::end::KnownEnd;
 use super::{Disk, Empty, Engine, GiveRows, RowRef, record, refs};
+use crate::mutex::lock;
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use tercet_core::records::{Broken, Row};
 
 /// Keys in one sled batch.
@@ -118,11 +119,11 @@ impl SledEngine {
     }
 
     fn held(&self) -> Held {
-        *self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.held)
     }
 
     fn set_held(&self, held: Held) {
-        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = held;
+        *lock(&self.held) = held;
     }
 
     /// Returns the summary after writing these rows. If a key appears twice, the later value wins.

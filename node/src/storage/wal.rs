@@ -17,6 +17,7 @@ mod repair;
 pub use late::LateLog;
 pub use memory::MemoryLog;
 
+use crate::mutex::lock;
 use bytes::Bytes;
 use durable::Durable;
 use encoding::{LogTypes, Payload};
@@ -32,7 +33,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -276,10 +277,6 @@ impl Wal {
         self.log.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn older(&self) -> MutexGuard<'_, Older> {
-        self.older.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn is_whole(&self) -> bool {
         self.is_whole.load(Ordering::SeqCst)
     }
@@ -310,7 +307,7 @@ impl Log for Wal {
         }
         // Release the lock, so that appends do not wait while older files are read.
         drop(log);
-        let mut records = take_bytes(self.older().entries(from, to.min(begin)), max_bytes)?;
+        let mut records = take_bytes(lock(&self.older).entries(from, to.min(begin)), max_bytes)?;
         let room = max_bytes.saturating_sub(records.iter().map(|(_, payload)| payload.len()).sum());
         if from + records.len() as u64 == begin && room > 0 {
             let more = self.read(begin, to, room)?;
@@ -366,7 +363,7 @@ impl Log for Wal {
     }
 
     fn purge(&self, upto: Position) -> io::Result<()> {
-        let mut older = self.older();
+        let mut older = lock(&self.older);
         let mut log = self.write();
         if older.end() > 0 {
             if Some(upto) <= older.last {
@@ -395,12 +392,12 @@ impl Log for Wal {
         let from = stat.open_chunk.global_end.checked_sub(bytes)?;
         match stat.closed_chunks.iter().rev().find(|file| file.global_end <= from) {
             Some(file) => file.log_state.last().map(|last| last.index),
-            None => self.older().before(from),
+            None => lock(&self.older).before(from),
         }
     }
 
     fn is_longer_than(&self, bytes: u64) -> bool {
-        let has_older = self.older().end() > 0;
+        let has_older = lock(&self.older).end() > 0;
         let stat = self.log.read().unwrap_or_else(PoisonError::into_inner).stat();
         let begin = if has_older { 0 } else { stat.closed_chunks.first().unwrap_or(&stat.open_chunk).global_start };
         stat.open_chunk.global_end - begin > bytes
@@ -414,7 +411,7 @@ impl Log for Wal {
     fn has_files_before(&self, mark: u64) -> io::Result<bool> {
         let dir = PathBuf::from(&self.write().config().wal.dir);
         let first = files(&dir)?.first().map(|path| older::begin(path)).transpose()?;
-        let has_older = self.older().end() > 0;
+        let has_older = lock(&self.older).end() > 0;
         super::folder::sync_dir(&dir)?;
         Ok(has_older || first.is_some_and(|first| first < mark))
     }
@@ -456,7 +453,7 @@ impl Log for Wal {
             last <= committed && next_index(last) <= durable
         });
         let paths: Vec<_> = done.map(|file| dir.join(WalConfig::chunk_file_name(file.chunk_id))).collect();
-        let mut older = self.older();
+        let mut older = lock(&self.older);
         older.take(dir.with_extension(OLDER), &paths)?;
         purge_older_entries(&older, &mut self.write())
     }

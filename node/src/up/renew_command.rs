@@ -129,7 +129,7 @@ impl Renew {
                  {cloud} from theirs, or stop {node} and delete its directory first"
             );
         }
-        let answers = |cloud| reports.of(cloud).any(|(_, report)| matches!(report, Report::Running { .. }));
+        let answers = |cloud| reports.of(cloud).any(|(_, report)| report.is_running());
         ensure!(
             self.force || self.others(file).any(answers),
             "no other cloud answers, so it is not known whether epoch {} of {cloud} has started. Nothing was changed; if you know that \

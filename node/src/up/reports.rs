@@ -35,7 +35,7 @@ pub(super) enum Report {
 }
 
 impl Report {
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         matches!(self, Self::Running { .. })
     }
 }

@@ -5,11 +5,12 @@
 //! A task that runs on the leader only uses `replica.local_alerts().while_leading()`, so that its alerts end with the leadership.
 
 use crate::env::WallClock;
+use crate::mutex::lock;
 use crate::raft::Leadership;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::alerts::{self, Severity};
 use tercet_core::declared::ObjectId;
@@ -141,7 +142,7 @@ impl LocalAlerts {
     /// All alerts, after dropping those of a leadership that has ended.
     fn current(&self) -> MutexGuard<'_, BTreeMap<String, Raised>> {
         let Leadership { term, is_leader, .. } = *self.leadership.borrow();
-        let mut all = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.raised);
         all.retain(|_, raised| raised.term.is_none_or(|led| is_leader && led == term));
         all
     }

@@ -11,7 +11,8 @@ pub(crate) mod snapshots;
 
 pub(crate) use list::FetchPage;
 
-use crate::federation::{Shared, lock};
+use crate::federation::Shared;
+use crate::mutex::lock;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::alerts::Severity;

@@ -12,10 +12,9 @@ use tercet_core::ids::CloudId;
 use tercet_core::queues::Step;
 use tercet_core::queues::copies::{Has, Parcel};
 use tercet_core::records::Broken;
+use tercet_core::rules::QUEUES_SINCE;
 use tokio::time::{sleep, timeout};
 
-/// The register rules that came with queues. A node that knows them can apply a parcel.
-const QUEUE_RULES: u32 = 4;
 /// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
 /// lost some.
 const QUIET: Duration = Duration::from_secs(1);
@@ -85,7 +84,7 @@ impl CloudRequest for Copies {
         let leader = super::leading(shared)?;
         // A parcel that was packed for another leadership may leave gaps.
         if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
-            if !all_know(shared, QUEUE_RULES).await {
+            if !all_know(shared, QUEUES_SINCE).await {
                 return Err(ProposeError::NoLeader.into());
             }
             leader.propose(shared, Step::Copy { from: from.clone(), parcel: *parcel }).await?;

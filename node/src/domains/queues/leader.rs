@@ -3,7 +3,8 @@
 
 use super::{Failed, copies, upkeep};
 use crate::batcher::{self, Limits};
-use crate::federation::{Shared, lock};
+use crate::federation::Shared;
+use crate::mutex::lock;
 use crate::raft::ProposeError;
 use futures::future::join_all;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Serves a request at the responsible cloud: the checks before Raft, and the waits for a quorum, copies or messages after it.
 
 use super::{Failed, Found, MAX_POLL, Published, QueueLeader, Task, Waiting, refusal, upkeep};
-use crate::federation::{Shared, lock};
+use crate::federation::Shared;
+use crate::mutex::lock;
 use crate::raft::{ProposeError, View};
 use std::time::Duration;
 use tercet_core::content::Content;

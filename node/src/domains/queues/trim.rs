@@ -4,10 +4,9 @@ use super::QueueLeader;
 use crate::federation::{Shared, all_know};
 use std::time::Duration;
 use tercet_core::records::Broken;
+use tercet_core::rules::TRIMMING_SINCE;
 use tokio::time::sleep;
 
-/// The register rules that came with trimming. A node that knows them can serve a trimmed journal.
-const TRIM_RULES: u32 = 6;
 /// Pages accumulate for this long, so that trimming takes few Raft entries.
 const DELAY: Duration = Duration::from_secs(10);
 
@@ -22,7 +21,7 @@ pub(super) async fn run(shared: &Shared, leader: &QueueLeader) -> Result<(), Bro
             continue;
         }
         sleep(DELAY).await;
-        if all_know(shared, TRIM_RULES).await {
+        if all_know(shared, TRIMMING_SINCE).await {
             let upto = read_by_all(shared, leader)?;
             while let Some(step) = next(upto)?
                 && leader.propose(shared, step).await.is_ok()

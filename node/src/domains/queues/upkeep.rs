@@ -11,11 +11,10 @@ use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::queues::{QueueName, Readings, Step};
 use tercet_core::records::Broken;
+use tercet_core::rules::QUORUM_TARGETS_SINCE;
 use tercet_core::time::WallMillis;
 use tokio::time::{sleep, timeout};
 
-/// The register rules that came with [`Step::Upgrade`]. A node that knows them can apply it.
-const UPGRADED_RULES: u32 = 5;
 /// Interval between clock comparisons while any message has a deadline, and the longest backoff.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The first backoff after a failed comparison. It doubles.
@@ -55,7 +54,7 @@ impl CloudRequest for ReadClock {
 /// Logs [`Step::Upgrade`] if it is missing and all nodes of this cloud can apply it. Returns whether it is logged.
 pub(super) async fn upgrade(shared: &Shared, leader: &QueueLeader) -> bool {
     shared.replica.read(|view| Ok(view.state.queues().is_upgraded())).unwrap_or(false)
-        || (all_know(shared, UPGRADED_RULES).await && leader.propose(shared, Step::Upgrade).await.is_ok())
+        || (all_know(shared, QUORUM_TARGETS_SINCE).await && leader.propose(shared, Step::Upgrade).await.is_ok())
 }
 
 pub(super) async fn run(shared: &Shared, leader: &QueueLeader) {

@@ -3,7 +3,8 @@
 //!
 //! Any node receives heartbeats, and the leader surveys, so the leader keeps the observations in memory.
 
-use crate::federation::{Shared, lock};
+use crate::federation::Shared;
+use crate::mutex::lock;
 use crate::peer::Method;
 use crate::raft::ProposeError;
 use crate::raft::leader::ForLeader;

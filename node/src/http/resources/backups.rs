@@ -1,6 +1,7 @@
 //! Backups of this cloud: taking one, and the record of the latest.
 
 use super::metrics::{Measure, Seconds};
+use crate::domains::backups::{Policy, policies};
 use crate::federation::NoBackup;
 use crate::http::Context;
 use crate::http::error::Problem;
@@ -106,8 +107,8 @@ pub struct RecordSearch {
 }
 
 /// The policies under which the caller may take backups.
-fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::domains::backups::Policy>, Problem> {
-    let mut policies = context.api.replica.read(|view| crate::domains::backups::policies(view.records))?;
+fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<Policy>, Problem> {
+    let mut policies = context.api.replica.read(|view| policies(view.records))?;
     if let Caller::Account(known) = caller {
         policies.retain(|policy| policy.spec.account == known.0.as_str());
     }
@@ -117,8 +118,7 @@ fn policies_of(context: &Context, caller: &Caller) -> Result<Vec<crate::domains:
     Ok(policies)
 }
 
-fn policy_named(context: &Context, caller: &Caller, name: &str) -> Result<crate::domains::backups::Policy, Problem> {
-    let policies = policies_of(context, caller)?;
+fn policy_named(policies: Vec<Policy>, name: &str) -> Result<Policy, Problem> {
     let names = Vec::from_iter(policies.iter().map(|it| it.name.as_str())).join(", ");
     policies.into_iter().find(|it| it.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
         let names = if names.is_empty() { "none" } else { &names };
@@ -130,7 +130,7 @@ fn policy_named(context: &Context, caller: &Caller, name: &str) -> Result<crate:
 }
 
 fn recipients(context: &Context, caller: &Caller, name: &str) -> Result<Vec<[u8; 32]>, Problem> {
-    let policy = policy_named(context, caller, name)?;
+    let policy = policy_named(policies_of(context, caller)?, name)?;
     policy.spec.recipients.iter().map(|text| backups::recipient(text).map_err(Problem::invalid)).collect()
 }
 
@@ -160,8 +160,8 @@ pub async fn record(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Backups>, Problem> {
-    policies_of(&context, &caller)?;
-    let policy = search.policy.map(|name| policy_named(&context, &caller, &name)).transpose()?;
+    let policies = policies_of(&context, &caller)?;
+    let policy = search.policy.map(|name| policy_named(policies, &name)).transpose()?;
     let record: BackupRecord = read_json(&headers, body, MAX_RECORD_BYTES).await?;
     if record.taken_at.0 > context.api.env.wall.now().0 + MAX_SKEW_MS {
         return Err(Problem::invalid("takenAt lies in the future; send the time in the backup's header"));

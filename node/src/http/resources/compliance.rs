@@ -62,7 +62,7 @@ pub async fn report(
         return Err(Problem::new(Code::StaleReport, detail));
     };
     if !context.api.federation.all_nodes_know(reported::SINCE).await {
-        return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+        return Err(Problem::older_node());
     }
     let command = Command::Services(measured::Command::Report { service, source: report.source, minute, requests });
     context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;

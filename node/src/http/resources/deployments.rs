@@ -72,7 +72,7 @@ pub async fn deploy(
     }
     if deployment.is_later_than(stored(&context, &tenant, &lease)?.deployment.as_ref()) {
         if !context.api.federation.all_nodes_know(Deployment::SINCE).await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let (tenant, lease) = (tenant.clone(), lease.clone());
         let deploy = match signed.map(|(_, signature)| DeploymentSignature::new(agent, signature)) {

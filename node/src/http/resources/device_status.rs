@@ -18,7 +18,6 @@ use tercet_api::schemas::Name;
 use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
 use tercet_core::register;
-use tercet_core::rejection::Code;
 use tercet_core::services::kind::DEVICE;
 use tercet_core::services::status::{MAX_REPORTED_REPLICAS, SINCE, StatusReport};
 use tercet_core::services::{self, DeviceId};
@@ -60,7 +59,7 @@ pub async fn status(
     let mark = || replica.read(|view| StatusReport::mark(view.records, &device, key.as_ref()));
     if mark()? < Some((boot, sequence)) {
         if !context.api.federation.all_nodes_know(SINCE).await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let command = Command::Services(match key {
             Some(key) => services::Command::SignedStatus { device: device.clone(), report, key },

@@ -142,7 +142,7 @@ pub async fn counts(
     let taken = minutes.len();
     if taken > 0 {
         if !context.api.federation.is_upgraded().await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let command = Command::Services(measured::Command::Count { device, boot, minutes });
         context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;

@@ -190,7 +190,7 @@ pub async fn health(
 }
 
 /// Whether a query string sets a flag. Health probes ignore unknown parameters, and accept a flag without a value.
-pub(super) fn has_flag(query: Option<&str>, flag: &str) -> bool {
+fn has_flag(query: Option<&str>, flag: &str) -> bool {
     let mut pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.any(|(name, value)| name == flag && value != "false")
 }

@@ -115,6 +115,13 @@ pub struct HistorySearch {
     limit: Option<u64>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ReleaseSearch {
+    /// The holder has died, so an alert is raised if nobody succeeds it.
+    abandoned: Option<bool>,
+}
+
 fn view(status: LeaseStatus) -> Lease {
     let LeaseStatus { lease, look, holds, .. } = status;
     let vote = lease.vote.as_ref();
@@ -295,10 +302,7 @@ pub async fn vote(
 /// Releases the role, so that the next candidate does not have to wait for the lease to expire.
 #[utoipa::path(
     post, path = "/v1/tenants/{tenant}/roles/{name}/release", tag = "roles",
-    params(
-        ("tenant" = Name, Path), ("name" = Name, Path),
-        ("abandoned" = Option<bool>, Query, description = "the holder has died, so an alert is raised if nobody succeeds it"),
-    ),
+    params(("tenant" = Name, Path), ("name" = Name, Path), ReleaseSearch),
     request_body = ReleaseRequest,
     responses(
         (status = 200, body = Released),
@@ -307,7 +311,7 @@ pub async fn vote(
 pub async fn release(
     State(context): State<Arc<Context>>,
     Params((tenant, lease)): Params<(TenantId, LeaseId)>,
-    axum::extract::RawQuery(query): axum::extract::RawQuery,
+    Search(search): Search<ReleaseSearch>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Released>, Problem> {
@@ -316,8 +320,8 @@ pub async fn release(
     if release.verify(&context.fed).is_err() {
         return Err(Problem::new(Code::BadSignature, "the release is not signed by the session that it names"));
     }
-    let is_abandoned = super::health::has_flag(query.as_deref(), "abandoned")
-        && context.api.federation.all_nodes_know(leases::ABANDON_SINCE).await;
+    let is_abandoned =
+        search.abandoned == Some(true) && context.api.federation.all_nodes_know(leases::ABANDON_SINCE).await;
     let command = if is_abandoned { leases::Command::Abandon } else { leases::Command::Release };
     context.propose_lease(None, command(release, context.api.env.wall.now())).await?;
     Ok(Json(Released { released: true }))

@@ -7,6 +7,7 @@ use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::routes::{Routes, routes};
+use crate::mutex::lock;
 use crate::raft::Replica;
 use axum::Json;
 use axum::extract::State;
@@ -14,7 +15,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_api::events::{EventPage, MAX_PAGE, level_name};
 use tercet_api::schemas::{CloudEvent, LevelName, Name};
@@ -225,7 +226,7 @@ impl Walks {
 
     fn sealed(&self) -> MutexGuard<'_, BTreeMap<TenantId, Stretches>> {
         // No code panics while it holds this lock, so poisoning is ignored.
-        self.sealed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sealed)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The progress of metering, malformed usage, and customers' limits. These routes are for the programs that report usage: operators of
 //! a meter's tenant may call them, so they show no cost.
 
-use crate::federation::lock;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::mutex::lock;
 use crate::raft::View;
 use axum::Json;
 use axum::extract::State;

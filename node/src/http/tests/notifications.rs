@@ -2,7 +2,7 @@
 
 use super::fixture::{Clouds, request};
 use crate::domains::alerts::notifications::{Config, Receiver, Sink, configure};
-use crate::federation::lock;
+use crate::mutex::lock;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};

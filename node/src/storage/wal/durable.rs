@@ -1,7 +1,8 @@
 //! Tracks the index up to which the log is durable.
 
 use super::Done;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::mutex::lock;
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// The index after the last durable entry. A truncation starts a new generation, and writes of earlier generations no
@@ -24,7 +25,7 @@ impl Durable {
     }
 
     fn generation(&self) -> MutexGuard<'_, u64> {
-        self.0.generation.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.generation)
     }
 
     /// Wraps `done`, so that a successful write advances the durable index to `next`.

@@ -3,9 +3,10 @@
 use super::{
     Done, Durable, Log, LogState, Position, Record, SavedVote, before_newest, invalid, next_index, take_bytes,
 };
+use crate::mutex::lock;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 #[derive(Default, Clone)]
@@ -32,29 +33,25 @@ impl MemoryLog {
     /// Returns an independent copy of the log, like a copied disk.
     #[cfg(test)]
     pub fn copied(&self) -> Self {
-        let inner = self.lock().clone();
+        let inner = lock(&self.inner).clone();
         Self { durable: Durable::new(next_index(inner.state.last)), inner: Arc::new(Mutex::new(inner)) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MemoryState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Log for MemoryLog {
     fn state(&self) -> LogState {
-        self.lock().state
+        lock(&self.inner).state
     }
 
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Record>> {
         if from >= to {
             return Ok(Vec::new());
         }
-        take_bytes(self.lock().entries.range(from..to).map(|(_, record)| Ok(record.clone())), max_bytes)
+        take_bytes(lock(&self.inner).entries.range(from..to).map(|(_, record)| Ok(record.clone())), max_bytes)
     }
 
     fn append(&self, records: Vec<Record>, done: Done) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         for (position, bytes) in records {
             if inner.state.last.is_some_and(|last| last.index + 1 != position.index) {
                 return Err(invalid("a log entry would leave a gap"));
@@ -69,19 +66,19 @@ impl Log for MemoryLog {
     }
 
     fn save_vote(&self, vote: SavedVote, done: Done) -> io::Result<()> {
-        self.lock().state.vote = Some(vote);
+        lock(&self.inner).state.vote = Some(vote);
         done.tell(Ok(()));
         Ok(())
     }
 
     fn save_mark(&self, mark: Option<Position>, done: Done) -> io::Result<()> {
-        self.lock().state.mark = mark;
+        lock(&self.inner).state.mark = mark;
         done.tell(Ok(()));
         Ok(())
     }
 
     fn save_committed(&self, position: Position) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if Some(position) > inner.state.committed && Some(position) <= inner.state.last {
             inner.state.committed = Some(position);
         }
@@ -89,7 +86,7 @@ impl Log for MemoryLog {
     }
 
     fn truncate_after(&self, last: Option<Position>) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if last >= inner.state.last {
             return Ok(());
         }
@@ -101,7 +98,7 @@ impl Log for MemoryLog {
     }
 
     fn purge(&self, upto: Position) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         inner.entries = inner.entries.split_off(&(upto.index + 1));
         inner.state.purged = inner.state.purged.max(Some(upto));
         if inner.state.last.is_none_or(|last| last.index <= upto.index) {
@@ -113,7 +110,7 @@ impl Log for MemoryLog {
     }
 
     fn before_newest(&self, bytes: u64) -> Option<u64> {
-        before_newest(self.lock().entries.values().rev(), bytes)
+        before_newest(lock(&self.inner).entries.values().rev(), bytes)
     }
 
     fn durable(&self) -> watch::Receiver<u64> {

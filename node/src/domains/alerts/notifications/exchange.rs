@@ -3,8 +3,9 @@
 use super::config::MAX_RECEIVERS;
 use super::ledger::Entries;
 use super::{Contact, TICK};
+use crate::federation::Shared;
 use crate::federation::requests::CloudRequest;
-use crate::federation::{Shared, lock};
+use crate::mutex::lock;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

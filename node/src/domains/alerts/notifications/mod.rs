@@ -20,7 +20,8 @@ pub(crate) use exchange::Exchange;
 #[cfg(test)]
 pub(crate) use sink::Sink;
 
-use crate::federation::{Federation, Shared, lock};
+use crate::federation::{Federation, Shared};
+use crate::mutex::lock;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! What this node has published to external name servers. A rollout stops a replica only after they have dropped its address.
 
+use crate::mutex::lock;
 use futures::future::BoxFuture;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tercet_dns::{Host, Publisher, Zone};
 use tokio::time::Instant;
@@ -83,10 +84,6 @@ impl fmt::Display for Tracked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.publisher.fmt(f)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

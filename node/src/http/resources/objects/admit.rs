@@ -6,9 +6,9 @@
 use super::super::{dry_runs, secrets};
 use super::height;
 use crate::domains::register_heights::{self, Heights};
-use crate::federation::lock;
 use crate::http::Context;
 use crate::http::error::Problem;
+use crate::mutex::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;

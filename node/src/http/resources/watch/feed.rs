@@ -1,13 +1,14 @@
 //! Serializes facts for watchers. Facts are grouped into pages, and each page is serialized once per filter, only while someone
 //! watches. Applying wakes one task however many watchers there are, and all watchers together get a bounded share of the node's time.
 
+use crate::mutex::lock;
 use crate::raft::{FactBatch, Replica};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
 use std::num::{NonZeroU32, NonZeroU64, ParseIntError};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::fact::Fact;
 use tercet_core::ids::TenantId;
@@ -88,7 +89,7 @@ impl Feed {
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
         // No code panics while it holds this lock, so poisoning is ignored.
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pages)
     }
 
     fn turn(&self, replica: &Replica) -> Turned {
@@ -199,7 +200,7 @@ impl Page {
     /// Returns the page's messages after the position `seen`, for one tenant or for all. `epoch` is the prefix of their
     /// ids.
     pub fn text(&self, tenant: &Option<TenantId>, epoch: &str, seen: Seen) -> Bytes {
-        let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut texts = lock(&self.texts);
         let text = match texts.get(tenant) {
             Some(text) => text,
             None => texts.entry(tenant.clone()).or_insert(Text::new(&self.batches, tenant.as_ref(), epoch)),
