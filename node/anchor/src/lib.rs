@@ -3,6 +3,8 @@
 //! [`Config`] reads `anchors.toml`. Each [`Anchor`] in it works in two steps, so that the caller can store the result of the first before
 //! any money is spent: [`Anchor::prepare`] has a transaction signed, and [`Anchor::advance`] broadcasts and follows it. This crate holds
 //! no chain keys and no state, and has no default endpoints. [`verify`] checks a proof without the network.
+//!
+//! Only [`verify`], with [`Authorities`] and [`Claim`], is meant for users. The other items serve Tercet's own programs.
 
 mod bitcoin;
 mod calendars;

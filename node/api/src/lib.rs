@@ -5,6 +5,9 @@
 //! node; fields added after the first version have defaults, so it can also read an older one.
 //!
 //! Types that the protocol defines, such as a tenant's signature or a trust bundle, come unchanged from `tercet-core`.
+//!
+//! The JSON types are meant for users. The hidden modules serve Tercet's own programs: the descriptors of object kinds, the OpenAPI
+//! schemas, and the rule for the cluster's health.
 
 pub mod agents;
 pub mod alerts;
@@ -26,6 +29,7 @@ pub mod erasure;
 pub mod events;
 pub mod evidence;
 pub mod health;
+#[doc(hidden)]
 pub mod kinds;
 pub mod leases;
 pub mod logs;
@@ -38,6 +42,7 @@ pub mod problem;
 pub mod queues;
 pub mod rollouts;
 #[cfg(feature = "schemas")]
+#[doc(hidden)]
 pub mod schemas;
 pub mod secrets;
 pub mod services;
@@ -46,6 +51,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tenants;
 pub mod traffic;
+#[doc(hidden)]
 pub mod verdict;
 pub mod watch;
 

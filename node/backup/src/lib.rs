@@ -3,9 +3,12 @@
 //!
 //! A file is a [`Header`], any number of batches of rows, and a [`Trailer`], each in one frame (`frames.rs`). A key may occur again
 //! in a later batch: the last value counts, and an empty one deletes it. docs/backup.md specifies the bytes.
+//!
+//! [`Reader`] and the types that it returns are meant for users who inspect a backup. The other items serve Tercet's own programs.
 
 mod age;
 mod cipher;
+#[doc(hidden)]
 pub mod envelope;
 mod frames;
 

@@ -1,5 +1,7 @@
 //! DNS for Tercet: a [`Server`] answers queries for [`Zone`]s, and a [`Publisher`] publishes a zone to an external name server.
 //! This crate makes no routing decisions: each host's endpoints and their weights follow from committed objects.
+//!
+//! This crate serves Tercet's own programs. None of its items is meant for users.
 
 mod content;
 mod publish;

@@ -3,6 +3,8 @@
 //! The value is encrypted under a random key. That key is split into three shares, of which two suffice (Shamir), and each share is
 //! sealed to one cloud (HPKE, RFC 9180). Splitting the key instead of the value keeps shares small, and lets them be renewed without
 //! reading the value.
+//!
+//! This crate serves Tercet's own programs. None of its items is meant for users.
 
 mod keys;
 #[cfg(test)]

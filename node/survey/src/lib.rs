@@ -2,6 +2,8 @@
 //!
 //! Each cloud computes these facts by itself, and the results must be identical. This crate therefore reads no clock, file or
 //! network, no result depends on the order of its inputs, and no error quotes the current time or a library's message.
+//!
+//! This crate serves Tercet's own programs. None of its items is meant for users.
 
 #![warn(clippy::indexing_slicing, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
