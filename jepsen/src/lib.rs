@@ -21,3 +21,8 @@ pub mod verdict;
 pub mod wgl;
 pub mod workload;
 pub mod world;
+
+/// Locks a mutex and ignores poisoning, so that a run can still report after one of its tasks has panicked.
+fn lock<T: ?Sized>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -5,6 +5,7 @@
 use super::federation::{Federation, NAMES, event_key, tenant_id};
 use super::rows::{Digest, SharedRows};
 use crate::invariants::{self, CloudView};
+use crate::lock;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -167,7 +168,7 @@ impl<K: Hash + Eq, V: Clone> Sharded<K, V> {
     fn shard(&self, key: &K) -> std::sync::MutexGuard<'_, HashMap<K, V>> {
         use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        self.0[hash as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0[hash as usize % SHARDS])
     }
 
     pub fn get(&self, key: &K) -> Option<V> {

@@ -8,11 +8,12 @@ use super::lane::Seat;
 use super::narrow::Narrow;
 use super::network::Network;
 use super::trace::Trace;
+use crate::lock;
 use crate::workload::billing;
 use axum::Router;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet_core::certificate::{TRUST_VERSION, TrustBundle};
 use tercet_core::epochs::Opening;
@@ -119,10 +120,6 @@ pub struct Cluster {
     narrow: Arc<OnceLock<u64>>,
     /// Processes that ended by themselves although their disk was sound.
     exits: Arc<Mutex<Vec<String>>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub fn key_of(name: &str) -> SigningKey {

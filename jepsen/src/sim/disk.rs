@@ -7,10 +7,11 @@
 mod engine;
 
 use super::trace::Trace;
+use crate::lock;
 use crate::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::records::MemoryRecords;
 use tercetd::storage::PIECE_BYTES;
@@ -135,7 +136,7 @@ impl Disk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// What a starting process finds. Earlier mounts are void.
@@ -269,10 +270,6 @@ struct Queue {
     waiting: Vec<(Option<(u64, u64)>, Done)>,
     syncing: bool,
     failed: bool,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn gone() -> io::Error {

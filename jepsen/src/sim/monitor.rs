@@ -7,9 +7,10 @@ use super::cluster::{CLOUDS, Cluster, Running};
 use super::lane::Seat;
 use super::views::{Checks, EVALUATED, HonestViews};
 use crate::history::{Recorder, What};
+use crate::lock;
 use levels::Levels;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::fact::{Fact, LedgerFact};
@@ -109,7 +110,7 @@ impl Monitor {
     }
 
     fn views(&self) -> MutexGuard<'_, HonestViews> {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.views)
     }
 
     /// Evaluates the invariants of states on what the honest clouds hold now.
@@ -146,7 +147,7 @@ impl Monitor {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     pub fn violated(&self, invariant: &str, why: String) {

@@ -2,8 +2,9 @@
 //! overloaded.
 
 use super::disk::Mount;
+use crate::lock;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercetd::storage::wal::{Done, Log, LogState, Position, Record, SavedVote};
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ impl Narrow {
 
     fn late(&self, bytes: u64, done: Done) -> Done {
         let due = {
-            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut busy_until = lock(&self.busy_until);
             let time = Duration::from_micros(bytes * 1_000_000 / self.bytes_per_s);
             *busy_until = (*busy_until).max(Instant::now()) + time;
             *busy_until

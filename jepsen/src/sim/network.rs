@@ -7,9 +7,10 @@ mod ends;
 
 use super::lane::{Lane, Seat, Tamper};
 use super::trace::Trace;
+use crate::lock;
 use crate::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercetd::env::Connection;
@@ -127,7 +128,7 @@ impl Network {
     }
 
     fn hub(&self) -> MutexGuard<'_, Hub> {
-        self.hub.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.hub)
     }
 
     /// Frames that were delivered anywhere, and frames and dials that cuts held up.

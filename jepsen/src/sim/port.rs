@@ -4,6 +4,7 @@
 use super::cluster::{Cluster, TOKEN};
 use super::lane::Seat;
 use crate::history::{Decided, Seen};
+use crate::lock;
 use crate::port::{Answer, CERTIFICATE_GONE, Event, Head, Port, Proof, tenant_of};
 use crate::random::Random;
 use crate::workload;
@@ -14,7 +15,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet::sign::Signer;
@@ -88,12 +89,12 @@ impl SimPort {
 
     /// Keeps clients away from these seats, until `admit` was called as often.
     pub fn keep_out(&self, seats: &[Seat]) {
-        let mut unreachable = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable = lock(&self.unreachable);
         seats.iter().for_each(|seat| *unreachable.entry(seat.clone()).or_default() += 1);
     }
 
     pub fn admit(&self, seats: &[Seat]) {
-        let mut unreachable = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable = lock(&self.unreachable);
         for seat in seats {
             match unreachable.get_mut(seat) {
                 Some(faults) if *faults > 1 => *faults -= 1,
@@ -104,7 +105,7 @@ impl SimPort {
 
     /// How many calls were kept away from these seats so far, although their processes ran.
     pub fn refused(&self, seats: &[Seat]) -> u64 {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = lock(&self.refused);
         seats.iter().filter_map(|seat| refused.get(seat)).sum()
     }
 
@@ -151,8 +152,8 @@ impl SimPort {
         body: Option<(&str, &[u8])>,
     ) -> Reply {
         let Some(running) = self.cluster.running(seat) else { return Reply::Unreachable };
-        if self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).contains_key(seat) {
-            *self.refused.lock().unwrap_or_else(PoisonError::into_inner).entry(seat.clone()).or_default() += 1;
+        if lock(&self.unreachable).contains_key(seat) {
+            *lock(&self.refused).entry(seat.clone()).or_default() += 1;
             return Reply::Unreachable;
         }
         let request = headers
@@ -185,7 +186,7 @@ impl SimPort {
     /// Asks the nodes of one cloud, in a random order, until one answers for good.
     async fn ask(&self, at: &str, method: Method, path: &str, body: Option<Vec<u8>>) -> Tried {
         let seats = self.cluster.seats_of(at);
-        let first = self.random.lock().unwrap_or_else(PoisonError::into_inner).below(seats.len());
+        let first = lock(&self.random).below(seats.len());
         self.ask_seats(&seats, first, method, path, body).await.0
     }
 
@@ -227,7 +228,7 @@ impl SimPort {
         let signature = self.signer(event.confirm).sign(&event.draft().content(&event.tenant()).expect("valid").hash());
         let body = event.draft().json(signature).get().as_bytes().to_vec();
         let path = format!("/v1/tenants/{}/events", event.tenant());
-        let first = self.random.lock().unwrap_or_else(PoisonError::into_inner).below(seats.len());
+        let first = lock(&self.random).below(seats.len());
         let (tried, repeated) = self.ask_seats(seats, first, Method::POST, &path, Some(body)).await;
         match tried {
             Tried::Ok(receipt, _) => Answer::Acknowledged {
@@ -365,7 +366,7 @@ impl Port for SimPort {
             let path = format!("/{}{query}", segments.join("/"));
             let body = call.body.as_ref().map(|(media_type, body)| (*media_type, body.as_ref()));
             let seats = self.cluster.seats_of(at);
-            let first = self.random.lock().unwrap_or_else(PoisonError::into_inner).below(seats.len());
+            let first = lock(&self.random).below(seats.len());
             let mut last = "unreachable".to_owned();
             for step in 0..seats.len() {
                 match self.call(&seats[(first + step) % seats.len()], &call.method, &path, &call.headers, body).await {

@@ -12,6 +12,7 @@ use super::views::Checks;
 use crate::history::run::SIM_LIMIT;
 use crate::history::{Record, Recorder, What};
 use crate::judge::{Judge, Library};
+use crate::lock;
 use crate::settle;
 use crate::workload;
 use crate::world::{Workload, World};
@@ -201,7 +202,7 @@ pub fn watch_panics() {
         if !simulates {
             return usual(info);
         }
-        let mut panics = PANICS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut panics = lock(&PANICS);
         panics.push((std::thread::current().id(), info.to_string()));
     }));
 }
@@ -209,12 +210,12 @@ pub fn watch_panics() {
 /// Whether a task of the run on this thread has panicked.
 pub(super) fn has_panicked() -> bool {
     let me = std::thread::current().id();
-    PANICS.lock().unwrap_or_else(std::sync::PoisonError::into_inner).iter().any(|(thread, _)| *thread == me)
+    lock(&PANICS).iter().any(|(thread, _)| *thread == me)
 }
 
 fn take_panics() -> Vec<String> {
     let me = std::thread::current().id();
-    let mut panics = PANICS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut panics = lock(&PANICS);
     let (own, others) = std::mem::take(&mut *panics).into_iter().partition(|(thread, _)| *thread == me);
     *panics = others;
     let own: Vec<_> = own;

@@ -1,10 +1,11 @@
 //! The trace of a run. It is hashed into a digest, which must be equal for equal seeds, and printed on request.
 
 use super::lane::Lane;
+use crate::lock;
 use bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Clones share one trace.
@@ -26,7 +27,7 @@ impl Trace {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// A message that arrived.

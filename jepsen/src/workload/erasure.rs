@@ -3,6 +3,7 @@
 
 mod check;
 
+use crate::lock;
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
 use super::queues::ask;
@@ -13,7 +14,7 @@ use check::Note;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_api::erasure::{EventErasure, Stage};
@@ -112,7 +113,7 @@ fn nobody_lies(world: &World) -> bool {
 
 impl Erasure {
     fn events(&self) -> MutexGuard<'_, Vec<Step>> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.events)
     }
 
     /// One client does everything in turn, so that the order of its notes is that of its requests.

@@ -1,6 +1,7 @@
 //! The register workload. A client at each cloud changes the same few objects, authorised by the root keys. A change
 //! reported as in force must stay in force, and all clouds must end with the same objects.
 
+use crate::lock;
 use crate::history::run::{Invariant, Run};
 use crate::history::{Record, What};
 use crate::random::Random;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_core::content::TenantSecret;
@@ -108,14 +109,14 @@ impl Objects {
         let is_told = send(world, cloud, &request).await;
         if is_told {
             world.note(NAME, &Note::Told { change: id, at: cloud.to_owned() });
-            self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+            lock(&self.told).insert(id);
         }
         is_told
     }
 
     /// Asks each cloud what became of every change that somebody was told of.
     async fn tell_ends(&self, world: &World) -> Result<(), String> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let told = lock(&self.told).clone();
         for cloud in &world.clouds {
             for change in &told {
                 let refused = patiently(|| became(world, cloud, *change)).await?;

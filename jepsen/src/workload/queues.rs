@@ -6,6 +6,7 @@ mod check;
 
 pub use check::deliveries;
 
+use crate::lock;
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
 use crate::history::run::Invariant;
@@ -19,7 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_api::queues::{Messages, Published, Queues};
@@ -106,7 +107,7 @@ impl Workload for Post {
 
 impl Post {
     fn book<T>(&self, queue: &'static str, with: impl FnOnce(&mut Book) -> T) -> T {
-        let mut books = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut books = lock(&self.0);
         with(books.entry(queue).or_default())
     }
 

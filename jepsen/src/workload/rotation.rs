@@ -1,6 +1,7 @@
 //! The key rotation workload: an operator replaces the signing keys of honest clouds, and a client keeps certificates from all along
 //! the run. In the end, each of them must verify under the trust bundle that the clouds serve then.
 
+use crate::lock;
 use super::objects::until;
 use crate::history::run::{Invariant, Run};
 use crate::port::Event;
@@ -12,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_api::signers::Signers;
@@ -180,8 +181,4 @@ fn check(run: &Run<'_>) -> Verdict {
         }
     }
     Verdict::Holds.if_exercised(has_rotated && has_verified, "no key was rotated, or no certificate was issued")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,9 @@
 
 use super::equivocate::Votes;
 use super::{Liar, PAUSE};
+use crate::lock;
 use crate::random::Random;
 use crate::sim::port::SimPort;
-use std::sync::PoisonError;
 use tercet_core::tenants::Confirm;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ impl Liar {
             let tag = tenant.secret.tag(&self.cluster.fed(), &tenant.id, &event.draft().key);
             let content = event.draft().content(&tenant.id).expect("a valid draft").hash();
             let salted = tenant.secret.salted_content(&content);
-            votes.lock().unwrap_or_else(PoisonError::into_inner).insert(tag, salted);
+            lock(votes).insert(tag, salted);
             let theirs = self.cluster.seats_of(&victim);
             tokio::join!(self.submit(&own, &id, 0), self.submit(&theirs, &id, 1));
         }

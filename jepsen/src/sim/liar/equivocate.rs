@@ -3,9 +3,10 @@
 
 use super::branch::Branch;
 use super::tamper::{Hands, Lying, Message, now};
+use crate::lock;
 use crate::sim::lane::Lane;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::ids::{CloudId, Hash, Tag};
 use tercet_core::mirrors::LogChunk;
@@ -51,7 +52,7 @@ impl Equivocate {
 
     fn forge(&self, hands: &mut Hands, leaf: Leaf) -> Leaf {
         let Leaf::Vote(mut vote) = leaf else { return leaf };
-        let chosen = self.votes.lock().unwrap_or_else(PoisonError::into_inner).get(&vote.tag).copied();
+        let chosen = lock(&self.votes).get(&vote.tag).copied();
         match (chosen, hands.random.below(6)) {
             (Some(content), _) => {
                 (vote.content, vote.verdict) = (content, Verdict::Confirm);

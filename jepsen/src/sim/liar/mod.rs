@@ -19,10 +19,11 @@ use super::monitor::Monitor;
 use super::port::SimPort;
 use super::swarm::Lie;
 use crate::history::{Recorder, What};
+use crate::lock;
 use crate::port::{Answer, Event};
 use crate::random::Random;
 use equivocate::{Equivocate, Votes};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tamper::{Done, Hands, Lying, Tamperer};
 use tercet_core::ids::CloudId;
@@ -91,7 +92,7 @@ impl Liar {
             Lie::Equivocate => drop(self.tell_two_contents(&mut random, until, &[victim], &votes).await),
             _ => self.tell_the_same(&mut random, until).await,
         }
-        let done = done.lock().unwrap_or_else(PoisonError::into_inner);
+        let done = lock(&done);
         let count: u64 = done.values().sum();
         let told: Vec<String> = done.iter().map(|(what, times)| format!("{times} {what}")).collect();
         self.lied(count, format!("{}: {}", lie.name(), told.join(", ")));

@@ -3,10 +3,11 @@
 
 use super::super::cluster::{Cluster, node_key};
 use super::super::lane::{Lane, Tamper};
+use crate::lock;
 use crate::random::Random;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::codec;
 use tercet_core::epochs::Opening;
@@ -73,7 +74,7 @@ impl Hands {
     }
 
     pub fn did(&self, what: &'static str) {
-        *self.done.lock().unwrap_or_else(PoisonError::into_inner).entry(what).or_default() += 1;
+        *lock(&self.done).entry(what).or_default() += 1;
     }
 
     pub fn once_in(&mut self, times: usize) -> bool {

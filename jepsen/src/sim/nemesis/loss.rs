@@ -1,13 +1,13 @@
 //! Failing disks, nodes that lose their data, and clouds that lose all of it.
 
 use super::{CLOUDS, Fault, LAST_RECOVERY, LOOK, MAX_ENDED, NOTICE, Nemesis, PATIENCE, RECOVERY, any_cloud};
+use crate::lock;
 use crate::random::Random;
 use crate::sim::disk::{Backup, Trouble};
 use crate::sim::lane::Seat;
 use crate::sim::port::CALL_LIMIT;
 use crate::sim::run::has_panicked;
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -94,11 +94,11 @@ impl Nemesis {
             // Not before it has caught up may another one lose data: until then it counts as lost.
             self.must(|| self.is_whole(&seats), "a cloud is whole again after a node lost its data", &seats).await;
         }
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(cloud);
+        lock(&self.damaged).remove(cloud);
     }
 
     pub(super) fn take(&self, cloud: &str) -> bool {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(cloud.to_owned())
+        lock(&self.damaged).insert(cloud.to_owned())
     }
 
     /// All nodes run, have applied the same, and take part in votes.
@@ -158,24 +158,24 @@ impl Nemesis {
         let taken: Vec<&str> = clouds.iter().copied().filter(|cloud| self.take(cloud)).collect();
         if taken == clouds && self.take_epoch() {
             self.end_epochs(&clouds, fault, restored, storm).await;
-            self.ended.lock().unwrap_or_else(PoisonError::into_inner).1 = false;
+            lock(&self.ended).1 = false;
         }
-        let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut damaged = lock(&self.damaged);
         damaged.retain(|cloud| !taken.contains(&cloud.as_str()));
     }
 
     fn was_renewed(&self, cloud: &str) -> bool {
-        self.renewed.lock().unwrap_or_else(PoisonError::into_inner).contains(cloud)
+        lock(&self.renewed).contains(cloud)
     }
 
     pub(super) fn renew(&self, cloud: &str) {
-        self.renewed.lock().unwrap_or_else(PoisonError::into_inner).insert(cloud.to_owned());
+        lock(&self.renewed).insert(cloud.to_owned());
         self.cluster.renew(cloud);
     }
 
     /// One loss at a time: what one cloud gives back, another may not have lost.
     pub(super) fn take_epoch(&self) -> bool {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ended = lock(&self.ended);
         let free = !ended.1 && ended.0 < MAX_ENDED;
         ended.1 |= free;
         free
@@ -200,7 +200,7 @@ impl Nemesis {
         tokio::time::sleep(CALL_LIMIT).await;
         let all_mirrored = || clouds.iter().all(|cloud| self.is_mirrored(cloud));
         if self.until(PATIENCE, all_mirrored).await {
-            self.ended.lock().unwrap_or_else(PoisonError::into_inner).0 += clouds.len();
+            lock(&self.ended).0 += clouds.len();
             let mut harm = self.begin_loss(fault, clouds, String::new());
             seats.iter().for_each(|seat| self.cluster.kill(seat));
             clouds.iter().for_each(|cloud| self.monitor.forget(cloud));

@@ -2,6 +2,7 @@
 //! has stored the last step, and often its leader is killed at that moment. The change must then complete by itself.
 
 use super::{CLOUDS, Nemesis};
+use crate::lock;
 use crate::port::Port;
 use crate::random::Random;
 use crate::sim::cluster::NODES_PER_CLOUD;
@@ -12,7 +13,6 @@ use axum::http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tercet::http::Call;
@@ -49,7 +49,7 @@ impl Nemesis {
             let cloud = if random.below(3) == 0 { *random.choose(&honest) } else { favourite };
             if self.take(cloud) {
                 self.change_once(cloud, &honest, &mut random).await;
-                self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(cloud);
+                lock(&self.damaged).remove(cloud);
             }
         }
     }

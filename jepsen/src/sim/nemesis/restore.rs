@@ -4,12 +4,13 @@
 //! holds everything. `restores.rs` loses them at any moment.
 
 use super::{CLOUDS, Fault, LOOK, Nemesis, PATIENCE, any_cloud};
+use crate::lock;
 use crate::random::Random;
 use crate::sim::backups::{self, Taken};
 use crate::sim::disk::Backup;
 use crate::sim::lane::Seat;
 use crate::sim::port::CALL_LIMIT;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -35,9 +36,9 @@ impl Nemesis {
                 Some((backup, disk)) => self.lose_and_restore(fault, &lost, (backup, &disk), storm).await,
                 None => self.port.admit(&seats),
             }
-            self.ended.lock().unwrap_or_else(PoisonError::into_inner).1 = false;
+            lock(&self.ended).1 = false;
         }
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).retain(|cloud| !taken.contains(&cloud.as_str()));
+        lock(&self.damaged).retain(|cloud| !taken.contains(&cloud.as_str()));
     }
 
     async fn back_up(&self, cloud: &str) -> Option<Arc<Taken>> {
@@ -52,7 +53,7 @@ impl Nemesis {
 
     /// A backup taken under load that the cloud has outgrown. Half of the time it is one from before an earlier restore.
     async fn old_backup(&self, cloud: &str, storm: Duration, random: &mut Random) -> Option<Arc<Taken>> {
-        let earlier = self.backups.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let earlier = lock(&self.backups).clone();
         if let Some(earlier) = earlier.into_iter().find(|it| it.cloud() == cloud).filter(|_| random.below(2) == 0) {
             return Some(earlier);
         }
@@ -95,7 +96,7 @@ impl Nemesis {
         storm: Duration,
     ) {
         let seats: Vec<Seat> = lost.iter().flat_map(|cloud| self.cluster.seats_of(cloud)).collect();
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner).0 += lost.len();
+        lock(&self.ended).0 += lost.len();
         let (cloud, epoch) = (backup.cloud(), backup.summary.epoch);
         let mut harm = self.begin_loss(fault, lost, format!("{cloud} is restored from a backup of epoch {epoch}"));
         seats.iter().for_each(|seat| self.cluster.kill(seat));
@@ -107,7 +108,7 @@ impl Nemesis {
             self.renew(cloud);
         }
         self.cluster.seats_of(cloud).iter().for_each(|seat| self.cluster.with(seat, |place| place.disk.restore(disk)));
-        self.backups.lock().unwrap_or_else(PoisonError::into_inner).push(backup.clone());
+        lock(&self.backups).push(backup.clone());
         sleep(storm / 4).await;
         for seat in &seats {
             self.restart(seat).await;

@@ -1,12 +1,13 @@
 //! The two ends of a connection, and the port where a process dials and accepts.
 
 use super::{Network, Process, Wire};
+use crate::lock;
 use crate::sim::lane::{Lane, Seat};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 use tercetd::env::{Connection, FrameSink, FrameSource, MAX_FRAME_BYTES, PeerNetwork};
@@ -157,7 +158,7 @@ impl Sink {
         let opens = self.lane.opens(&frame);
         let tamper = self.network.tamper_at(&self.lane.from, &self.lane).filter(|_| !opens);
         let frames = match tamper {
-            Some(tamper) => tamper.lock().unwrap_or_else(PoisonError::into_inner).sends(&self.lane, frame),
+            Some(tamper) => lock(&tamper).sends(&self.lane, frame),
             None => vec![(Duration::ZERO, frame)],
         };
         let mut hub = self.network.hub();
@@ -243,7 +244,7 @@ impl Source {
             hub.trace.frame(&self.lane, &frame);
         }
         match self.network.tamper_at(&self.lane.to, &self.lane) {
-            Some(tamper) => Some(tamper.lock().unwrap_or_else(PoisonError::into_inner).hears(&self.lane, frame)),
+            Some(tamper) => Some(lock(&tamper).hears(&self.lane, frame)),
             None => Some(frame),
         }
     }

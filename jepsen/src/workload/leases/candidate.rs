@@ -1,6 +1,7 @@
 //! Lease candidates with drifting clocks. They acquire, renew, release, crash, restart and pause, and write to
 //! resources that enforce fencing tokens.
 
+use crate::lock;
 use crate::history::What;
 use crate::port::{AUTO_TENANT, Port};
 use crate::random::Random;
@@ -412,8 +413,4 @@ impl Candidate {
             this.world.recorder.write(What::Wrote { lease, session, token, accepted: admitted.is_ok(), why });
         });
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,6 +1,7 @@
 //! Simulated devices. Each decides by the real device's rule (`Heights::agree`), and sends signed reports to every cloud.
 //! An image whose name starts with `crash` exits, and one that starts with `typo` cannot be pulled, so its release command fails.
 
+use crate::lock;
 use super::check::Note;
 use super::liar::Liar;
 use super::{NAME, SERVICE, TENANT, has_volume};
@@ -8,7 +9,7 @@ use crate::world::World;
 use axum::http::Method;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex};
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_api::devices::DeviceDetails;
@@ -247,8 +248,4 @@ fn is_honest(world: &World, cloud: &CloudId) -> bool {
 
 fn image(revision: &Revision) -> &str {
     revision.definition.image.as_deref().unwrap_or_default()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
