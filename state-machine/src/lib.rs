@@ -1,7 +1,26 @@
 //! Tercet's replicated state machine: the state that the three clouds agree on, and the rules by which they agree.
 //!
+//! # The API for users
+//!
+//! Programs use the client library, `tercet`. This crate has the types that appear in that library's API, and the
+//! verification of proofs, which needs no network:
+//!
+//! | purpose | items |
+//! |---|---|
+//! | Verify offline | [`certificate`] for events, [`leases::Grant`] for roles, [`evidence`] against a cloud, [`audit::bundle`] for the audit log and invoices |
+//! | Trust | [`certificate::TrustBundle`], [`genesis`], [`epochs::Opening`], [`epochs::SignerSet`], [`transparency`] |
+//! | Names, keys, time and errors | [`ids`], [`signature`], [`time`], [`rejection::Code`] |
+//! | Events | [`content`], [`cloudevents`], [`canonical`], [`events::Level`], [`events::Marks`], [`tenants`] |
+//! | Roles and agents | [`leases`], [`agents`] |
+//! | Objects | [`declared::ObjectId`], [`change`], [`accounts`], [`services`], [`queues`], [`billing`] |
+//!
+//! Modules that these pages do not show are public only for Tercet's own crates. So is every `Command` and `Fact`, and
+//! every function that takes the node's `State` or `Records`.
+//!
+//! # For contributors
+//!
 //! This crate is pure and deterministic: no clock, I/O, async, randomness or floats. Time arrives in each
-//! [`command::Entry`], records are read through [`records::Records`], and effects are reported as [`fact::Fact`]s.
+//! `command::Entry`, records are read through `records::Records`, and effects are reported as `fact::Fact`s.
 //! `node/` replicates it, `client/` verifies its output, and `jepsen/` runs the same code in simulation.
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
@@ -10,6 +29,7 @@ compile_error!("planted bugs never belong in a release build; use `--profile mut
 /// Whether a planted bug is switched on (see `mutants.rs`). Without the feature it is `false`, and the
 /// compiler drops the bug.
 #[cfg(not(feature = "mutants"))]
+#[doc(hidden)]
 #[macro_export]
 macro_rules! mutant {
     ($name:ident) => {
@@ -30,35 +50,44 @@ macro_rules! mutant {
 mod base;
 pub mod audit;
 pub mod billing;
+#[doc(hidden)]
 pub mod command;
 mod domains;
 mod election;
+#[doc(hidden)]
 pub mod erasure;
 mod finality;
 #[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutants;
 mod parts;
 pub mod queues;
+#[doc(hidden)]
 pub mod register;
 mod restore;
+#[doc(hidden)]
 pub mod state;
 
-pub use base::{
-    attributes, canonical, cloudevents, codec, consent, content, decision, declared, genesis, ids, limits, quote,
-    records, rejection, rules, secrecy, signature, text, time, transparency, wire,
-};
+#[doc(hidden)]
+pub use base::{attributes, codec, consent, decision, limits, quote, records, rules, secrecy, text, wire};
+pub use base::{canonical, cloudevents, content, declared, genesis, ids, rejection, signature, time, transparency};
 pub use domains::*;
-pub use finality::{backlog, certificate, epochs, events, evidence, mirrors, read};
+#[doc(hidden)]
+pub use finality::{backlog, mirrors, read};
+pub use finality::{certificate, epochs, events, evidence};
+#[doc(hidden)]
 pub use parts::{KINDS, may_become, needs_of};
-pub use register::accounts;
+#[doc(inline)]
+pub use register::{accounts, change};
 
 /// Facts: the change notifications that the state machine emits.
+#[doc(hidden)]
 pub mod fact {
     pub use crate::finality::ledger::Fact as LedgerFact;
     pub use crate::parts::Fact;
 }
 
-/// Agents, and the election of a lease's holder among them.
+/// Agents, and the election of a role's holder among them.
 pub mod agents {
     pub use crate::domains::agents::*;
     pub use crate::domains::leases::{Candidate, Election};

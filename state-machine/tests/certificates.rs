@@ -120,7 +120,7 @@ fn a_note_that_names_a_stranger_is_refused() {
     let mut body = certificate.notes[0].body.clone();
     body.audits.push(Audit { cloud: cloud("zed"), ..body.audits[0].clone() });
     certificate.notes[0] = scene.federation.sign(body);
-    assert_eq!(refusal(&certificate, &scene.trust()), "the note of aws names zed, which is no voter");
+    assert_eq!(refusal(&certificate, &scene.trust()), "the checkpoint of aws names zed, which is no voter");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn two_nodes_of_one_cloud_never_count_as_two_clouds() {
     twice.level = Level::Final;
     twice.notes = vec![scene.note("gcp"), again];
     twice.votes = vec![scene.proven("gcp"), scene.proven("gcp")];
-    assert_eq!(refusal(&twice, &trust), "a second note of gcp: a cloud counts once");
+    assert_eq!(refusal(&twice, &trust), "a second checkpoint of gcp: a cloud counts once");
     twice.notes.pop();
     assert_eq!(refusal(&twice, &trust), "a second vote of gcp: a cloud counts once");
     twice.votes.pop();
@@ -169,7 +169,7 @@ fn every_refusal_says_which_part_failed() {
     };
     let forged = refused(&|c| c.notes[2].signatures[0] = c.notes[2].body.sign(&node("gcp-1"), &seeded("thief")));
     let advice = "if the cloud has new keys, get a newer trust bundle";
-    assert_eq!(forged, format!("the note of gcp: the signature of node gcp-1 does not verify; {advice}"));
+    assert_eq!(forged, format!("the checkpoint of gcp: the signature of node gcp-1 does not verify; {advice}"));
     assert_eq!(refused(&|c| c.content.payload[0] ^= 1), "the vote of aws is for another content");
     assert_eq!(refused(&|c| c.content_salt.0[0] ^= 1), "the vote of aws is for another content");
     assert_eq!(refused(&|c| c.key_salt.0[0] ^= 1), "the vote of aws is for another event");
@@ -193,8 +193,8 @@ fn every_refusal_says_which_part_failed() {
         c.notes[0] = scene.federation.sign_by(c.notes[0].body.clone(), &["aws-1", "aws-2", "aws-3"].map(node))
     };
     assert!(refused(&third).contains("3 signatures, exactly 2 are needed"));
-    assert_eq!(refused(&|c| drop(c.notes.remove(0))), "the note of aws, which voted, is missing");
-    assert_eq!(refused(&|c| c.notes.swap(0, 1)), "the notes are not sorted by cloud");
+    assert_eq!(refused(&|c| drop(c.notes.remove(0))), "the checkpoint of aws, which voted, is missing");
+    assert_eq!(refused(&|c| c.notes.swap(0, 1)), "the checkpoints are not sorted by cloud");
     assert_eq!(refused(&|c| c.votes.swap(0, 1)), "the votes are not sorted by cloud");
 }
 
@@ -204,7 +204,7 @@ fn a_certificate_of_another_federation_or_an_unknown_epoch_is_refused() {
     let certificate = scene.certificate().expect("SEALED");
     let mut without = scene.trust();
     without.openings.retain(|opening| opening.cloud != cloud("gcp"));
-    assert!(refusal(&certificate, &without).starts_with("the note of gcp: the epoch "));
+    assert!(refusal(&certificate, &without).starts_with("the checkpoint of gcp: the epoch "));
     let mut elsewhere = Federation::new();
     elsewhere.genesis.nonce = [1; 32];
     let fed = elsewhere.fed();

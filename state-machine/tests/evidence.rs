@@ -177,14 +177,17 @@ fn what_differs_without_contradiction_convicts_nobody() {
     let aws = Log::new(&federation, "aws");
     let (with, without) = (federation.sign(log.body(vec![aws.audit()])), federation.sign(log.body(Vec::new())));
     let signed_by_others = federation.sign_by(without.body.clone(), &[node("gcp-2"), node("gcp-3")]);
-    assert_eq!(refused(&Evidence::fork_at_size(with, without.clone())), "the notes have the same root");
-    assert_eq!(refused(&Evidence::fork_at_size(signed_by_others, without.clone())), "the notes have the same root");
+    assert_eq!(refused(&Evidence::fork_at_size(with, without.clone())), "the checkpoints have the same root");
+    assert_eq!(
+        refused(&Evidence::fork_at_size(signed_by_others, without.clone())),
+        "the checkpoints have the same root"
+    );
     let shorter = federation.sign(log.body_at(3, Vec::new()));
-    assert_eq!(refused(&Evidence::fork_at_size(shorter, without.clone())), "the notes have different sizes");
+    assert_eq!(refused(&Evidence::fork_at_size(shorter, without.clone())), "the checkpoints have different sizes");
     let same = Statement { note: federation.sign(log.body(vec![aws.audit()])), ..at(2) };
     assert_eq!(refused(&Evidence::fork_at_index(same, at(2))), "the leaves are the same");
     let other = Evidence { cloud: cloud("aws"), ..Evidence::fork_at_size(federation.sign(aws.body(vec![])), without) };
-    assert_eq!(refused(&other), "a note is from gcp, not from aws");
+    assert_eq!(refused(&other), "a checkpoint is from gcp, not from aws");
 }
 
 #[test]
@@ -255,7 +258,7 @@ fn a_cloud_is_convicted_only_by_what_it_signed() {
     };
     let evidence = Evidence::fork_at_index(statement(&federation, &a, 2), claim(statement(&federation, &b, 2)));
     let refused = verify(&federation, &evidence).expect_err("the leaf is not in the log");
-    assert_eq!(refused, "leaf 2 is not in the log of 3 leaves that its note signs");
+    assert_eq!(refused, "leaf 2 is not in the log of 3 leaves that its checkpoint signs");
 
     let evidence = fork_at_size(&federation);
     let mut forged = federation.clone();

@@ -28,7 +28,9 @@ pub use tables::{Entry, Listed, StoredCut};
 
 pub mod anchors;
 pub mod bundle;
+#[doc(hidden)]
 pub mod rehash;
+#[doc(hidden)]
 pub mod schedule;
 pub mod snapshot;
 

@@ -11,8 +11,11 @@ use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
 use crate::register::{self, objects::Object};
 use serde::{Deserialize, Serialize};
 
+/// The object kind of the audit log's settings.
 pub const AUDIT: &str = "audit";
+/// The object kind of a request for a snapshot.
 pub const SNAPSHOT_REQUEST: &str = "snapshot-request";
+/// The object kind of snapshots.
 pub const SNAPSHOT: &str = "snapshot";
 /// The name of the one `audit` object and of the one `snapshot-request` object.
 pub const SINGLETON: &str = "cluster";
@@ -42,12 +45,14 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Encodes the snapshot. Its digest is the hash of these bytes.
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::SNAPSHOT).raw(&self.federation.0).u64(self.number).raw(&self.previous.0);
         let out = out.u64(self.cut).u64(self.time.0).raw(&self.cuts_root.0);
         out.u64(self.log_size).raw(&self.log_root.0).raw(&self.usage_root.0).raw(&self.ledger_root.0).finish()
     }
 
+    /// Decodes a snapshot without verifying it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes, domain::SNAPSHOT)?;
         let snapshot = Self {
@@ -154,6 +159,7 @@ fn singleton(id: &ObjectId) -> Result<Needs, String> {
     }
 }
 
+/// The id of the object that holds the snapshot with this number.
 pub fn id_of(number: u64) -> ObjectId {
     ObjectId::new(SNAPSHOT, number.to_string())
 }

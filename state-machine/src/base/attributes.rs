@@ -4,7 +4,7 @@
 //! A timestamp can be written in many ways. [`settled_time`] normalises it, so that an event resent by a different
 //! library is still the same event.
 
-use crate::base::quote::shown;
+use crate::base::quote::{shorten, shown};
 use crate::base::time::Timestamp;
 
 /// An invalid value of an event's CloudEvents attribute. Each error message says how to correct the value.
@@ -49,10 +49,6 @@ pub fn check_uri(name: &str, written: &str) -> Result<(), BadAttribute> {
     let encoded = percent_encoded(written);
     let spelling = if is_uri(name, &encoded) { encoded } else { format!("one such as {example}") };
     Err(BadAttribute::Uri { name: name.to_owned(), value: shorten(written), what, spelling })
-}
-
-fn shorten(value: &str) -> String {
-    value.chars().take(80).collect()
 }
 
 fn is_noncharacter(char: char) -> bool {

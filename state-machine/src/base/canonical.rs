@@ -40,6 +40,7 @@ pub struct JsonError {
     pub problem: Problem,
 }
 
+/// The reason why a text is not acceptable JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error("the text ends too early")]
@@ -91,6 +92,7 @@ pub fn parse(bytes: &[u8]) -> Result<Json<'_>, JsonError> {
 }
 
 impl<'a> Json<'a> {
+    /// The value's canonical encoding (RFC 8785).
     pub fn canonical(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
         self.write(&mut out);

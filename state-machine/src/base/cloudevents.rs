@@ -11,7 +11,7 @@ use crate::base::canonical::{self, Json, JsonError};
 use crate::base::consent::TenantSignature;
 use crate::base::content::{Content, ContentError};
 use crate::base::ids::{EventKey, InvalidId, TenantId};
-use crate::base::quote::shown;
+use crate::base::quote::{shorten, shown};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::borrow::Cow;
@@ -19,10 +19,12 @@ use std::collections::BTreeMap;
 
 /// The only CloudEvents version that is accepted.
 pub const SPEC_VERSION: &str = "1.0";
+/// The content type of a JSON payload.
 pub const JSON_TYPE: &str = "application/json";
 /// The CloudEvents attributes with which an event names the earlier event that it supersedes. They become
 /// `Content::supersedes`.
 pub const SUPERSEDES_ID: &str = "supersedesid";
+/// The attribute with the source of the superseded event; see [`SUPERSEDES_ID`].
 pub const SUPERSEDES_SOURCE: &str = "supersedessource";
 
 /// The reason why a request is not a valid event. Each message says what to change.
@@ -441,10 +443,6 @@ fn wrong_type(name: &str, expected: &'static str, found: &Json<'_>) -> EventErro
 
 fn text(value: &str) -> Json<'_> {
     Json::String(value.into())
-}
-
-fn shorten(value: &str) -> String {
-    value.chars().take(80).collect()
 }
 
 #[cfg(test)]

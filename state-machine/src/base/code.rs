@@ -21,12 +21,14 @@ const TIMED_OUT: u8 = 6;
 
 macro_rules! codes {
     ($($code:ident $text:literal $status:literal $exit:ident $again:ident $changed:ident $title:literal;)*) => {
+        /// The machine-readable code of an error, as the API returns it.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $(#[doc = $title] $code,)*
         }
 
         impl Code {
+            /// Every error code.
             pub const ALL: &[Self] = &[$(Self::$code),*];
 
             const fn row(self) -> Row {
@@ -69,8 +71,8 @@ codes! {
     Internal              "internal"                500   TIMED_OUT   FINAL  UNKNOWN  "An internal error";
     InvalidRequest        "invalid_request"         400   REFUSED     FINAL  NOTHING  "The request is not valid";
     KeyReused             "key_reused"              422   REFUSED     FINAL  NOTHING  "The Idempotency-Key named another request";
-    LeaseFixed            "lease_fixed"             409   REFUSED     FINAL  NOTHING  "This part of a lease never changes";
-    LeaseFrozen           "lease_frozen"            409   REFUSED     AGAIN  NOTHING  "The lease is frozen";
+    LeaseFixed            "lease_fixed"             409   REFUSED     FINAL  NOTHING  "This part of a role never changes";
+    LeaseFrozen           "lease_frozen"            409   REFUSED     AGAIN  NOTHING  "The role is frozen";
     LeaseHeld             "lease_held"              409   REFUSED     AGAIN  NOTHING  "Another candidate holds this cloud's vote";
     LoopDetected          "loop_detected"           508   NO_QUORUM   AGAIN  NOTHING  "The request was forwarded in a loop";
     MethodNotAllowed      "method_not_allowed"      405   REFUSED     FINAL  NOTHING  "The method is not allowed here";
@@ -97,7 +99,7 @@ codes! {
     UnknownAgent          "unknown_agent"           404   REFUSED     FINAL  NOTHING  "The agent is unknown";
     UnknownContent        "unknown_content"         404   REFUSED     FINAL  NOTHING  "The content is unknown";
     UnknownEvent          "unknown_event"           404   REFUSED     FINAL  NOTHING  "The event is unknown";
-    UnknownLease          "unknown_lease"           404   REFUSED     FINAL  NOTHING  "The lease is unknown";
+    UnknownLease          "unknown_lease"           404   REFUSED     FINAL  NOTHING  "The role is unknown";
     UnknownQueue          "unknown_queue"           404   REFUSED     FINAL  NOTHING  "The queue is unknown";
     UnknownTenant         "unknown_tenant"          404   REFUSED     FINAL  NOTHING  "The tenant is unknown";
     UnsupportedMediaType  "unsupported_media_type"  415   REFUSED     FINAL  NOTHING  "The content type is not supported";

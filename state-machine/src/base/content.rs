@@ -13,10 +13,11 @@ use std::cell::RefCell;
 
 /// The largest payload, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 256 << 10;
-/// The maximum number of an event's CloudEvents attributes other than id and source. The next two constants limit each
-/// attribute's name and value.
+/// The maximum number of an event's CloudEvents attributes other than id and source.
 pub const MAX_ATTRIBUTES: usize = 32;
+/// The longest name of an attribute, in bytes.
 pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
+/// The longest value of an attribute, in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 1024;
 /// The longest name of a region, in bytes.
 pub const MAX_REGION_BYTES: usize = 1024;
@@ -50,6 +51,7 @@ pub struct Envelope {
     pub created_at: WallMillis,
 }
 
+/// The reason why an event's content is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ContentError {
     #[error(
@@ -71,6 +73,7 @@ pub enum ContentError {
 }
 
 impl Content {
+    /// Checks the content against the limits and formats that every cloud enforces.
     pub fn check(&self) -> Result<(), ContentError> {
         if self.payload.len() > MAX_PAYLOAD_BYTES {
             return Err(ContentError::PayloadTooLarge(self.payload.len()));
@@ -164,14 +167,17 @@ impl std::fmt::Debug for TenantSecret {
 }
 
 impl TenantSecret {
+    /// The salt that hides an event's key in its tag.
     pub fn key_salt(&self, key: &EventKey) -> Hash {
         self.salt(Writer::new("k").lp(key.source().as_bytes()).lp(key.id().as_bytes()))
     }
 
+    /// The salt that hides a content hash in a vote.
     pub fn content_salt(&self, content: &Hash) -> Hash {
         self.salt(Writer::new("c").raw(&content.0))
     }
 
+    /// The salt that hides an envelope hash in a vote.
     pub fn envelope_salt(&self, envelope: &Hash) -> Hash {
         self.salt(Writer::new("e").raw(&envelope.0))
     }
@@ -188,6 +194,7 @@ impl TenantSecret {
         Hash(message.read(|bytes| mac.chain_update(bytes)).finalize().into_bytes().into())
     }
 
+    /// The salted hash that identifies an event in the clouds' logs.
     pub fn tag(&self, fed: &FedId, tenant: &TenantId, key: &EventKey) -> Tag {
         tag(fed, tenant, key, &self.key_salt(key))
     }

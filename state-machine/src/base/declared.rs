@@ -21,6 +21,7 @@ pub struct ObjectId {
 }
 
 impl ObjectId {
+    /// Names an object, without validating the kind or the name.
     pub fn new(kind: impl Into<String>, name: impl Into<String>) -> Self {
         Self { kind: kind.into(), name: name.into() }
     }

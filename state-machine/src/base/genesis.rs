@@ -36,24 +36,29 @@ pub struct Genesis {
 pub struct CloudSet(u8);
 
 impl CloudSet {
+    /// This set, plus the cloud at index `at` of the genesis.
     #[must_use]
     pub fn with(self, at: usize) -> Self {
         Self(self.0 | 1 << at)
     }
 
+    /// The clouds that are in either set.
     #[must_use]
     pub fn union(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
+    /// Whether the set has the cloud at index `at` of the genesis.
     pub fn contains(self, at: usize) -> bool {
         self.0 >> at & 1 == 1
     }
 
+    /// Whether this set includes every cloud of `others`.
     pub fn holds_all(self, others: Self) -> bool {
         others.0 & !self.0 == 0
     }
 
+    /// Whether the set has no cloud.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -75,6 +80,7 @@ impl FromIterator<usize> for CloudSet {
     }
 }
 
+/// The reason why a genesis is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
     #[error("a federation has exactly {CLOUDS} clouds, this one has {0}")]
@@ -127,18 +133,22 @@ impl Genesis {
         Ok(())
     }
 
+    /// The sum of all clouds' voting weights.
     pub fn total_weight(&self) -> u64 {
         self.voters.iter().map(|voter| u64::from(voter.weight)).sum()
     }
 
+    /// A cloud's voting weight, or 0 if the cloud is unknown.
     pub fn weight(&self, cloud: &CloudId) -> u64 {
         self.voter(cloud).map_or(0, |voter| u64::from(voter.weight))
     }
 
+    /// A cloud's entry in the genesis.
     pub fn voter(&self, cloud: &CloudId) -> Option<&Voter> {
         self.voters.iter().find(|voter| voter.cloud == *cloud)
     }
 
+    /// The names of all clouds.
     pub fn clouds(&self) -> impl Iterator<Item = &CloudId> {
         self.voters.iter().map(|voter| &voter.cloud)
     }
@@ -148,6 +158,7 @@ impl Genesis {
         self.clouds().position(|known| known == cloud)
     }
 
+    /// The set of all clouds.
     pub fn everybody(&self) -> CloudSet {
         (0..self.voters.len()).collect()
     }
@@ -183,6 +194,7 @@ impl Genesis {
         self.total_weight() + self.weight(cloud) < 2 * u64::from(self.quorum)
     }
 
+    /// The encoding from which the federation's id is computed.
     pub fn bytes(&self) -> Vec<u8> {
         let mut out = Writer::new(domain::GENESIS).raw(&self.nonce).u32(self.quorum).u32(self.voters.len() as u32);
         for voter in &self.voters {
@@ -191,6 +203,7 @@ impl Genesis {
         out.finish()
     }
 
+    /// The federation's id: the SHA-256 of the encoded genesis.
     pub fn fed_id(&self) -> FedId {
         FedId(crate::base::wire::sha256(&self.bytes()).0)
     }

@@ -1,7 +1,7 @@
 //! Identifiers, validated when they are constructed and again when they are decoded.
 
 use crate::base::hex_digits;
-use crate::base::quote::shown;
+use crate::base::quote::{shorten, shown};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
@@ -13,10 +13,6 @@ pub struct InvalidId {
     pub what: &'static str,
     pub value: String,
     pub rule: &'static str,
-}
-
-fn shorten(value: &str) -> String {
-    value.chars().take(80).collect()
 }
 
 /// Compares two byte arrays lexicographically, eight bytes at a time and without a call to `memcmp`: ids mostly differ
@@ -43,6 +39,7 @@ macro_rules! name_id {
             /// The maximum length of this kind of name, in bytes.
             pub const MAX_BYTES: usize = $max;
 
+            /// Validates a name: lowercase letters, digits and `-`, at most `MAX_BYTES` of them.
             pub fn new(value: impl AsRef<str>) -> Result<Self, $crate::base::ids::InvalidId> {
                 let value = value.as_ref();
                 let ok = !value.is_empty()
@@ -65,10 +62,12 @@ macro_rules! name_id {
                 })
             }
 
+            /// The name as text.
             pub fn as_str(&self) -> &str {
                 std::str::from_utf8(self.as_bytes()).expect("only ASCII is let in")
             }
 
+            /// The name's ASCII bytes.
             pub fn as_bytes(&self) -> &[u8] {
                 &self.bytes[..usize::from(self.len)]
             }
@@ -172,6 +171,7 @@ impl EventKey {
     /// The longest id and the longest source, in bytes each.
     pub const MAX_BYTES: usize = 256;
 
+    /// Validates an event's source and id. The source may be empty.
     pub fn new(source: impl Into<String>, id: impl Into<String>) -> Result<Self, InvalidId> {
         let (source, id) = (source.into(), id.into());
         // The `fold` has no early exit, so the compiler can check many bytes at once.
@@ -195,10 +195,12 @@ impl EventKey {
         Ok(Self { source, id })
     }
 
+    /// The event's source, which may be empty.
     pub fn source(&self) -> &str {
         &self.source
     }
 
+    /// The event's id, which is unique within its tenant and source.
     pub fn id(&self) -> &str {
         &self.id
     }

@@ -33,6 +33,7 @@ pub struct Opening {
     pub root_signature: Signature,
 }
 
+/// The reason why an epoch certificate or a signer set is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpeningError {
     #[error("cloud {0} is not a voter of this federation")]
@@ -60,15 +61,18 @@ impl Opening {
         out.finish()
     }
 
+    /// The epoch's id: the first 16 bytes of the SHA-256 of its encoding.
     pub fn id(&self, fed: &FedId) -> EpochId {
         let hash = crate::base::wire::sha256(&self.bytes(fed));
         EpochId(hash.0[..16].try_into().expect("16 of 32 bytes"))
     }
 
+    /// A node's public key in this epoch.
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
 
+    /// Checks the limits, the list of keys and the signature of the cloud's root key.
     pub fn check(&self, genesis: &Genesis) -> Result<(), OpeningError> {
         let voter = genesis.voter(&self.cloud).ok_or_else(|| OpeningError::UnknownCloud(self.cloud.clone()))?;
         if self.epoch_number() >= MAX_EPOCHS || self.serial() > MAX_SIGNER_SETS {

@@ -44,6 +44,11 @@ pub fn shown(text: &str) -> String {
 /// The maximum length of an error message in bytes, however much input it quotes.
 pub const MAX_REFUSAL_BYTES: usize = 2_048;
 
+/// The first 80 characters of an input, for an error that quotes it.
+pub(crate) fn shorten(text: &str) -> String {
+    text.chars().take(80).collect()
+}
+
 /// Cuts the middle out of an error message if it is longer than [`MAX_REFUSAL_BYTES`]. Both ends are kept, because the
 /// start names the fault and the end names the remedy.
 pub fn abridge(text: String) -> String {

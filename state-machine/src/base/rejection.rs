@@ -52,20 +52,20 @@ pub enum Rejection {
     #[error("the command exceeds a limit: {0}")]
     TooLarge(String),
     #[error(
-        "tenant {tenant} has no lease {lease} here; create it on every cloud with `tercet role create {lease} --tenant {tenant}`"
+        "tenant {tenant} has no role {lease} here; create it on every cloud with `tercet role create {lease} --tenant {tenant}`"
     )]
     UnknownLease { tenant: TenantId, lease: LeaseId },
-    #[error("the scope and duration of lease {lease} of tenant {tenant} cannot be changed; create another lease")]
+    #[error("the scope and lease of role {lease} of tenant {tenant} cannot be changed; create another role")]
     LeaseFixed { tenant: TenantId, lease: LeaseId },
-    #[error("tenant {0} has reached the limit of {max} leases; delete a role first", max = MAX_LEASES)]
+    #[error("tenant {0} has reached the limit of {max} roles; delete a role first", max = MAX_LEASES)]
     TooManyLeases(TenantId),
     #[error("{0}")]
     BadLease(String),
-    #[error("{holder} holds lease {lease} with token {token}; retry when the lease has expired")]
+    #[error("{holder} holds role {lease} with token {token}; retry when its lease has expired")]
     LeaseHeld { lease: LeaseId, holder: HolderId, token: u64 },
-    #[error("that fencing token of lease {lease} is stale; a new tenure needs {least} or more")]
+    #[error("that fencing token of role {lease} is stale; a new tenure needs {least} or more")]
     StaleToken { lease: LeaseId, least: u64 },
-    #[error("lease {0} is frozen: it cannot get a new holder until an operator thaws it")]
+    #[error("role {0} is frozen: it cannot get a new holder until an operator thaws it")]
     LeaseFrozen(LeaseId),
     #[error("the grant was refused: {0}")]
     BadGrant(String),
@@ -84,12 +84,12 @@ pub enum Rejection {
     ForgedReport(HolderId),
     #[error("agent {agent} already reported up to boot {boot}, sequence {sequence}; a report is accepted only once")]
     ReplayedReport { agent: HolderId, boot: u64, sequence: u64 },
-    #[error("{0} is a witness: it only reports, and cannot hold a lease")]
+    #[error("{0} is a witness: it only reports, and cannot hold a role")]
     Witness(HolderId),
-    #[error("this cloud may have forgotten a vote on lease {lease}; retry in {left_ms} ms")]
+    #[error("this cloud may have forgotten a vote on role {lease}; retry in {left_ms} ms")]
     LeaseWaits { lease: LeaseId, left_ms: u64 },
     #[error(
-        "this cloud does not vote on leases yet: since this node started, no other cloud has reported how much of \
+        "this cloud does not vote on roles yet: since this node started, no other cloud has reported how much of \
          this cloud's log it holds; check the network links to the other clouds"
     )]
     NothingShown,
@@ -109,6 +109,11 @@ pub(crate) enum Error {
 
 pub(crate) type Answer<T = ()> = Result<T, Error>;
 
+/// Refuses a command with this code and text.
+pub(crate) fn refuse<T>(code: Code, detail: String) -> Answer<T> {
+    Err(Rejection::Refused { code, detail }.into())
+}
+
 /// Separates a rejection, which is returned to the client (inner result), from a failure that stops the node (outer
 /// result).
 pub(crate) fn reply<T>(answer: Answer<T>) -> Result<Result<T, Rejection>, Broken> {
@@ -120,6 +125,7 @@ pub(crate) fn reply<T>(answer: Answer<T>) -> Result<Result<T, Rejection>, Broken
 }
 
 impl Rejection {
+    /// The error code that the API returns for this rejection.
     pub fn code(&self) -> Code {
         match self {
             Self::UnknownTenant(_) => Code::UnknownTenant,

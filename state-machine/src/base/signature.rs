@@ -24,6 +24,7 @@ static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 
+/// The reason why a key or a signature is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
     #[error("the public key is not 32 bytes that encode a point of Ed25519")]
@@ -33,6 +34,7 @@ pub enum SignatureError {
 }
 
 impl PublicKey {
+    /// Decodes and validates an Ed25519 public key.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, SignatureError> {
         let key = Self(*bytes);
         key.point().map(|_| key)
@@ -52,10 +54,12 @@ impl PublicKey {
         Ok(point)
     }
 
+    /// The key's 32-byte encoding.
     pub fn to_bytes(&self) -> [u8; 32] {
         self.0
     }
 
+    /// Verifies that this key signed `message`.
     pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), SignatureError> {
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
         // Strict verification rejects a signature whose point `R` has small order (PROTOCOL.md section 1); without this
@@ -129,14 +133,17 @@ impl SigningKey {
         Self(DalekSigningKey::from_bytes(seed))
     }
 
+    /// The secret bytes from which the key derives.
     pub fn seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
+    /// The public key that verifies this key's signatures.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
+    /// Signs `message` with Ed25519.
     pub fn sign(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
     }

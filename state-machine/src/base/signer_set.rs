@@ -42,6 +42,7 @@ impl SignerSet {
         Self { cloud, epoch, serial, keys, threshold, root_signature: Signature([0; 64]) }
     }
 
+    /// Signs the set with its cloud's root key.
     #[must_use]
     pub fn signed_by(self, fed: &FedId, root: &SigningKey) -> Self {
         Self { root_signature: root.sign(&self.bytes(fed)), ..self }
@@ -58,10 +59,12 @@ impl SignerSet {
         Opening::from(self.clone()).check(genesis)
     }
 
+    /// The nodes that have a key in this set.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.keys.iter().map(|(node, _)| node)
     }
 
+    /// A node's public key in this set.
     pub fn key(&self, node: &NodeId) -> Option<&PublicKey> {
         self.keys.iter().find(|(id, _)| id == node).map(|(_, key)| key)
     }
@@ -89,10 +92,12 @@ impl Opening {
         self.serial() == 0
     }
 
+    /// The number of the epoch that these keys belong to.
     pub fn epoch_number(&self) -> u32 {
         self.number & EPOCH_MASK
     }
 
+    /// The number of the signer set within its epoch, or 0 for the epoch's first keys.
     pub fn serial(&self) -> u32 {
         self.number >> EPOCH_BITS
     }

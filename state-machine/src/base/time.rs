@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The number of milliseconds in a day.
 pub const DAY_MS: u64 = 86_400_000;
 
 /// Logged time: the clock of the Raft log, in milliseconds. It starts at zero with the cluster and advances only with a
@@ -47,6 +48,7 @@ pub(crate) struct Timestamp<'a> {
 const DAY: i64 = 24 * 60;
 
 impl<'a> Timestamp<'a> {
+    /// Parses an RFC 3339 timestamp. Returns `None` for any other text.
     pub fn parse(text: &'a str) -> Option<Self> {
         // A valid timestamp is ASCII, so the byte offsets below are also character positions.
         let bytes = text.as_bytes();

@@ -8,6 +8,7 @@ pub mod economics;
 pub(crate) mod erased;
 pub mod invoices;
 mod layer;
+#[doc(hidden)]
 pub mod ledger;
 mod meter;
 mod money;

@@ -14,22 +14,29 @@ macro_rules! decimal {
         pub struct $name(pub i128);
 
         impl $name {
+            /// The number of decimal places that are stored.
             pub const DECIMALS: u32 = $decimals;
+            /// The amount 0.
             pub const ZERO: Self = Self(0);
+            /// The amount 1.
             pub const ONE: Self = Self(10_i128.pow($decimals));
 
+            /// An amount of whole units.
             pub const fn whole(units: i64) -> Self {
                 Self(units as i128 * Self::ONE.0)
             }
 
+            /// Whether the amount is 0.
             pub const fn is_zero(self) -> bool {
                 self.0 == 0
             }
 
+            /// The sum, or `None` if it is out of range.
             pub fn checked_add(self, other: Self) -> Option<Self> {
                 self.0.checked_add(other.0).map(Self)
             }
 
+            /// The difference, or `None` if it is out of range.
             pub fn checked_sub(self, other: Self) -> Option<Self> {
                 self.0.checked_sub(other.0).map(Self)
             }

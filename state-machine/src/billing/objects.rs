@@ -19,7 +19,7 @@ pub fn spec_at<T: DeserializeOwned>(
     height: u64,
 ) -> Result<Option<T>, Broken> {
     let id = ObjectId::new(kind, name);
-    parse(&id, register::object_at(records, &id, height)?)
+    parse(&id, register::object_at(records, &id, height)?.as_ref())
 }
 
 /// The version that deleted an object, and the object's last spec before it. Returns `None` unless the object's latest
@@ -34,7 +34,7 @@ pub(super) fn deletion_at<T: DeserializeOwned>(
     let Some(deletion) = register::object_at(records, &id, height)?.filter(|object| object.spec.is_none()) else {
         return Ok(None);
     };
-    Ok(parse(&id, register::version(records, &id, deletion.version - 1)?)?.map(|spec| (deletion, spec)))
+    Ok(parse(&id, register::version(records, &id, deletion.version - 1)?.as_ref())?.map(|spec| (deletion, spec)))
 }
 
 /// Reads the first `limit` objects of a kind whose names sort after `after`, as of a register height.
@@ -53,7 +53,7 @@ pub fn specs_at<T: DeserializeOwned>(
         for (id, newest) in page {
             let object =
                 if newest.height <= height { Some(newest) } else { register::object_at(records, &id, height)? };
-            found.extend(parse(&id, object)?.map(|spec| (id.name.clone(), spec)));
+            found.extend(parse(&id, object.as_ref())?.map(|spec| (id.name.clone(), spec)));
             after = Some(id);
         }
         if is_last {
@@ -67,7 +67,7 @@ pub fn settings(records: &dyn Records, height: u64) -> Result<BillingSpec, Broke
     Ok(spec_at(records, BILLING, SETTINGS, height)?.unwrap_or_default())
 }
 
-fn parse<T: DeserializeOwned>(id: &ObjectId, object: Option<Object>) -> Result<Option<T>, Broken> {
-    let spec = object.and_then(|object| object.spec).map(|spec| serde_json::from_slice(&spec));
+pub(super) fn parse<T: DeserializeOwned>(id: &ObjectId, object: Option<&Object>) -> Result<Option<T>, Broken> {
+    let spec = object.and_then(|object| object.spec.as_deref()).map(serde_json::from_slice);
     spec.transpose().map_err(|error| Broken(format!("{id} was checked and cannot be read: {error}")))
 }

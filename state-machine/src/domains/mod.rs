@@ -3,13 +3,19 @@
 //! through its [`Scope`](scope::Scope), and `state.rs` derives effects on other parts from its facts.
 
 pub mod agents;
+#[doc(hidden)]
 pub mod alerts;
+#[doc(hidden)]
 pub mod backups;
 pub mod leases;
+#[doc(hidden)]
 pub mod members;
 pub(crate) mod scope;
+#[doc(hidden)]
 pub mod secrets;
 pub mod services;
+#[doc(hidden)]
 pub mod sets;
 pub mod tenants;
+#[doc(hidden)]
 pub mod traffic;

@@ -11,9 +11,12 @@ use crate::register::object;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The object kind of queues.
 pub const QUEUE: &str = "queue";
+/// The object kind that names a queue's home.
 pub const HOME: &str = "home";
 
+/// The delivery guarantee of a queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
@@ -23,6 +26,7 @@ pub enum Guarantee {
     GlobalQuorum,
 }
 
+/// The declared settings of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueueSpec {

@@ -9,14 +9,17 @@
 
 mod catch_up;
 mod clock;
+#[doc(hidden)]
 pub mod copies;
 mod declared;
+#[doc(hidden)]
 pub mod forget;
 mod line;
 pub mod message;
 mod quorum;
 mod read;
 mod request;
+#[doc(hidden)]
 pub mod route;
 mod serve;
 mod store;

@@ -23,8 +23,9 @@ pub const KEY_OF: &str = "key-of-";
 /// The wildcard that grants a right in all tenants.
 pub const ALL_TENANTS: &str = "*";
 
-/// The object kind of accounts. `ADMINISTRATORS` is the kind of the single object that lists the administrators.
+/// The object kind of accounts.
 pub const ACCOUNT: &str = "account";
+/// The kind of the single object that lists the cluster administrators.
 pub const ADMINISTRATORS: &str = "administrators";
 /// The name of an object that exists once per cluster, such as the list of administrators.
 pub const CLUSTER: &str = "cluster";

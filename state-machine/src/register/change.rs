@@ -45,6 +45,7 @@ pub struct Operation {
     pub spec: Option<Box<RawValue>>,
 }
 
+/// A signature by one cloud's root key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RootSignature {
@@ -53,6 +54,7 @@ pub struct RootSignature {
 }
 
 impl Operation {
+    /// The object that the operation writes or deletes.
     pub fn id(&self) -> ObjectId {
         ObjectId::new(&self.kind, &self.name)
     }

@@ -4,12 +4,12 @@
 //! Under earlier rules the account that was written last became the owner, so stored data may list a credential in several accounts.
 
 use super::accounts::{self, ACCOUNT, Account, AccountId, CREDENTIALS};
-use super::execute::{read, refuse};
+use super::execute::read;
 use super::rights::Author;
 use super::{history, objects};
 use crate::base::declared::{Edit, ObjectId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::signature::PublicKey;
 use std::collections::BTreeMap;
 

@@ -12,7 +12,7 @@ use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::time::WallMillis;
 use crate::domains::traffic::grants;
 use serde::de::DeserializeOwned;
@@ -335,8 +335,4 @@ fn write(records: &mut dyn RecordsMut, id: &ObjectId, new: &Staged, at: &Context
         _ => {}
     }
     Ok(())
-}
-
-pub(super) fn refuse<T>(code: Code, detail: String) -> Answer<T> {
-    Err(Rejection::Refused { code, detail }.into())
 }

@@ -1,11 +1,10 @@
 //! Limits on the number of objects of a kind, enforced from rules 5 on. Counters make the check independent of how many objects exist.
 //! Stored data may exceed a limit already, so only a change that raises a count above its limit is refused.
 
-use super::execute::refuse;
 use super::{Kinds, objects};
 use crate::base::declared::{Edit, ObjectId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 
 use super::accounts::{self, ACCOUNT, Account, AccountId, Right};
 use super::change::Change;
-use super::execute::{Context, read, refuse};
+use super::execute::{Context, read};
 use super::objects::{OBJECTS, key};
 use super::roots::reach_quorum;
 use super::{motion, needing, rules};
@@ -13,7 +13,7 @@ use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers};
 use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{FedId, TenantId};
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::rules::BOUNDED_SINCE;
 use crate::domains::agents::AGENT;
 use crate::domains::services::ServiceDefinition;
@@ -114,8 +114,9 @@ impl Author {
             let detail = format!("{id}: a token's name may have at most {MAX_TOKEN_NAME_BYTES} bytes; shorten it");
             return refuse(Code::TooLarge, detail);
         }
-        // A device runs the services of all tenants, and authenticates with its agent's secret, so a tenant must not
-        // control that agent. Any object that depends on an agent is a device.
+        // A device runs the services of all tenants, and authenticates with the secret of its agent object. So a
+        // tenant's administrator must not change an agent that a device uses. Only devices refer to agents, so any
+        // reference to this agent shows that a device uses it.
         if id.kind == AGENT && !needing(records, id, 1)?.is_empty() {
             return refuse(
                 Code::Forbidden,

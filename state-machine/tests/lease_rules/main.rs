@@ -398,15 +398,15 @@ fn a_grant_that_proves_nothing_is_refused_with_its_reason() {
     assert_eq!(changed(|grant| grant.scope = leases::Scope::Strict), form);
     assert!(changed(|grant| grant.votes[0].vote.epoch.0[0] ^= 1).contains("is not in the trust bundle"));
     let few = |scope: &str, voters: &[&str]| reason(world.grant(&ada, scope, voters));
-    assert_eq!(few("global", &[]), "the votes of nobody are not enough to grant a lease with scope global");
-    assert_eq!(few("global", &["gcp"]), "the votes of gcp are not enough to grant a lease with scope global");
+    assert_eq!(few("global", &[]), "the votes of nobody are not enough to grant a role with scope global");
+    assert_eq!(few("global", &["gcp"]), "the votes of gcp are not enough to grant a role with scope global");
     assert_eq!(
         few("strict", &["aws", "gcp"]),
-        "the votes of aws and gcp are not enough to grant a lease with scope strict"
+        "the votes of aws and gcp are not enough to grant a role with scope strict"
     );
     assert_eq!(
         few("cloud:azure", &["aws", "gcp"]),
-        "the votes of aws and gcp are not enough to grant a lease with scope cloud:azure"
+        "the votes of aws and gcp are not enough to grant a role with scope cloud:azure"
     );
 }
 

@@ -21,6 +21,7 @@ const LEDGER_ROW: u8 = 2;
 const OMISSION: u8 = 3;
 
 impl Bundle {
+    /// Encodes the bundle.
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::BUNDLE).raw(&self.federation.0).lp(&self.certificate);
         let out = write_list(write_subject(out, &self.subject), &self.later, |out, it| out.lp(&it.bytes()));

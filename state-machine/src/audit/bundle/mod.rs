@@ -20,8 +20,10 @@ use crate::register::motion::Motion;
 pub const MEDIA_TYPE: &str = "application/vnd.tercet.bundle";
 /// The maximum number of later snapshots that a bundle may include to link its snapshot to an anchored one.
 pub const MAX_LATER: usize = 8_192;
+/// The maximum number of anchors' proofs in one bundle.
 pub const MAX_RECEIPTS: usize = 16;
 
+/// An offline proof that a snapshot contains an event or an invoice, or wrongly omits an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
     pub federation: FedId,
@@ -49,6 +51,7 @@ pub enum Subject {
     Omission(Omission),
 }
 
+/// A row of the ledger of closed invoices, with its Merkle path to the root that a snapshot states.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerRow {
     pub row: Vec<u8>,
@@ -85,6 +88,7 @@ pub struct Verified {
     pub receipts: Vec<(Snapshot, Receipt)>,
 }
 
+/// The subject of a verified bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proven {
     Event {
@@ -99,6 +103,7 @@ pub enum Proven {
     },
 }
 
+/// The reason why a bundle fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BundleError {

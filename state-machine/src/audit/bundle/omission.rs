@@ -12,6 +12,7 @@ use crate::finality::certificate::ProvenVote;
 /// The maximum number of cuts in one proof of omission.
 pub const MAX_CUTS: usize = 4_096;
 
+/// A proof that the audit log lacks an event which it had to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Omission {
     /// The event's certificate.

@@ -54,6 +54,7 @@ pub struct Vote {
     pub envelope: Hash,
 }
 
+/// A cloud's answer to an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {

@@ -25,6 +25,7 @@ impl Frontier {
         Ok(Self { size, peaks: levels.map(|level| nodes.node(level, (size >> level) - 1)).collect::<Result<_, _>>()? })
     }
 
+    /// The number of leaves.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -50,6 +51,7 @@ impl Frontier {
         self.size += 1;
     }
 
+    /// The Merkle root of all leaves.
     pub fn root(&self) -> Hash {
         let mut peaks = self.peaks.iter().rev();
         let Some(&last) = peaks.next() else {
@@ -59,10 +61,12 @@ impl Frontier {
     }
 }
 
+/// The hash of a leaf (RFC 6962).
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
     crate::base::wire::sha256_of(&[&[0], leaf])
 }
 
+/// The hash of an inner node (RFC 6962).
 pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     let mut bytes = [1; 65];
     bytes[1..33].copy_from_slice(&left.0);
@@ -191,6 +195,7 @@ pub fn consistency_proof(nodes: &dyn Nodes, old: u64, new: u64) -> Result<Vec<Ha
     Ok(path)
 }
 
+/// Whether `proof` shows that the tree of `new` leaves extends the tree of `old` leaves.
 pub fn verify_consistency(old: u64, new: u64, old_root: &Hash, new_root: &Hash, proof: &[Hash]) -> bool {
     if old == new {
         return proof.is_empty() && old_root == new_root;

@@ -3,6 +3,7 @@
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, EpochId, FedId, Hash, NodeId};
 use crate::base::opening::{Closing, Opening, OpeningError};
+use crate::base::quote::shorten;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::wire::sha256;
 use base64::Engine as _;
@@ -53,6 +54,7 @@ pub struct NoteBody {
     pub closings: Vec<Closing>,
 }
 
+/// One node's signature on a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSignature {
     pub node: NodeId,
@@ -69,13 +71,14 @@ pub struct SignedNote {
     pub signatures: Vec<NodeSignature>,
 }
 
+/// The reason why a signed checkpoint is malformed or fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
-    #[error("not a note: {0}")]
+    #[error("not a checkpoint: {0}")]
     Malformed(String),
-    #[error("the note is from {found}, not from {expected}")]
+    #[error("the checkpoint is from {found}, not from {expected}")]
     OtherOrigin { found: String, expected: String },
-    #[error("the note carries {found} signatures, exactly {threshold} are needed")]
+    #[error("the checkpoint carries {found} signatures, exactly {threshold} are needed")]
     WrongCount { found: usize, threshold: u32 },
     #[error("node {0} is not a signer of this epoch, or signs twice")]
     UnknownNode(NodeId),
@@ -169,6 +172,7 @@ impl NoteBody {
         self.origin == other.origin && !self.grew_from(other) && !other.grew_from(self)
     }
 
+    /// Signs this checkpoint with one node's key.
     pub fn sign(&self, node: &NodeId, key: &SigningKey) -> NodeSignature {
         let key_id = key_id(&self.origin.key_name(node), &key.public());
         NodeSignature { node: node.clone(), key_id, signature: key.sign(self.text().as_bytes()) }
@@ -369,8 +373,4 @@ fn parse_size(text: &str) -> Result<u64, NoteError> {
 fn parse_root(text: &str) -> Result<Hash, NoteError> {
     let bytes = BASE64.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
     bytes.map(Hash).ok_or_else(|| NoteError::Malformed(format!("{:?} is not a root in base64", shorten(text))))
-}
-
-fn shorten(text: &str) -> String {
-    text.chars().take(80).collect()
 }

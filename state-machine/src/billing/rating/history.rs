@@ -6,6 +6,7 @@ use crate::base::records::{Broken, Records};
 use crate::base::time::WallMillis;
 use crate::billing::CORRECTIONS_SINCE;
 use crate::billing::calendar::{Day, Month};
+use crate::billing::objects::parse;
 use crate::register::{self, objects::Object};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ impl<T: DeserializeOwned> History<T> {
                 days.entry(day.next()).or_insert(None);
                 object = version(records, id, object.version - 1)?;
             }
-            days.insert(day, parse(id, &object)?);
+            days.insert(day, parse(id, Some(&object))?);
             next = last_before(records, id, object.version, day.start())?;
         }
         Ok(Self(days))
@@ -52,7 +53,7 @@ impl<T: DeserializeOwned> History<T> {
         for number in 1..=newest {
             let object = version(records, id, number)?;
             let (day, open) = (Day::of(object.time), Month::open_at(object.time));
-            let Some(spec) = parse(id, &object)? else {
+            let Some(spec) = parse(id, Some(&object))? else {
                 deleted = Some(day);
                 continue;
             };
@@ -112,7 +113,7 @@ pub(crate) fn spans<T: DeserializeOwned>(
     let (mut found, mut end) = (Vec::new(), within.end);
     while let Some(object) = next.filter(|_| end > within.start) {
         let start = object.time.max(within.start);
-        found.extend(parse(id, &object)?.map(|spec| (start..end, spec)));
+        found.extend(parse(id, Some(&object))?.map(|spec| (start..end, spec)));
         end = start;
         next = (object.version > 1).then(|| version(records, id, object.version - 1)).transpose()?;
     }
@@ -134,9 +135,4 @@ fn last_before(records: &dyn Records, id: &ObjectId, newest: u64, time: WallMill
 
 fn version(records: &dyn Records, id: &ObjectId, number: u64) -> Result<Object, Broken> {
     register::version(records, id, number)?.ok_or_else(|| Broken(format!("version {number} of {id} is gone")))
-}
-
-fn parse<T: DeserializeOwned>(id: &ObjectId, object: &Object) -> Result<Option<T>, Broken> {
-    let spec = object.spec.as_deref().map(serde_json::from_slice).transpose();
-    spec.map_err(|error| Broken(format!("{id} was checked and cannot be read: {error}")))
 }

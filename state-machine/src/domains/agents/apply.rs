@@ -85,7 +85,7 @@ fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&Public
     }
     let sorted = standing.windows(2).all(|pair| pair[0].lease < pair[1].lease);
     if standing.len() > MAX_STANDING || !sorted {
-        return refuse(format!("a report names at most {MAX_STANDING} leases, each once, in alphabetical order"));
+        return refuse(format!("a report names at most {MAX_STANDING} roles, each once, in alphabetical order"));
     }
     let container = |s: &Standing| s.owns.as_ref().and_then(|owned| owned.container.as_ref()).map_or(0, String::len);
     if standing.iter().any(|standing| container(standing) > MAX_CONTAINER_BYTES) {

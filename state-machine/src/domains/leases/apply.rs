@@ -140,8 +140,8 @@ fn take_release(scope: &mut Scope<'_, Fact>, release: &Release, at: WallMillis, 
         holder = Some(claim.holder.clone());
         lease.released = Some(release.to.clone());
     }
-    // The release also ends a tenure that this cloud knows only from a grant. Ending that tenure does not free a vote
-    // which the cloud gave to another tenure.
+    // This cloud may have recorded the released tenure from a grant, while its own vote went to a rival. The recorded
+    // tenure then ends, but the vote for the rival stays in effect.
     if let Some(tenure) = lease.tenure.as_mut().filter(|it| (it.token, it.session) == named && !it.released) {
         (tenure.ends, tenure.released) = (scope.now, true);
         let holder = holder.insert(tenure.holder.clone());
@@ -170,7 +170,7 @@ fn show(scope: &mut Scope<'_, Fact>, grant: &Grant, at: WallMillis) -> Answer {
     // The grant must have the lease's scope. Otherwise one Byzantine cloud could name any holder with a grant of scope
     // `cloud` (PROTOCOL.md section 14, "Fencing").
     if grant.scope != lease.spec.scope {
-        let why = format!("its scope is {}, but the lease has scope {}", grant.scope, lease.spec.scope);
+        let why = format!("its scope is {}, but the role has scope {}", grant.scope, lease.spec.scope);
         return Err(Rejection::BadGrant(why).into());
     }
     let now = scope.now;
@@ -296,7 +296,7 @@ pub(crate) fn history(records: &dyn Records, lease: &Lease, limit: u64) -> Resul
     let oldest = lease.changes.saturating_sub(limit.min(MAX_HISTORY));
     let kept = |number| {
         let change = CHANGES.get(records, &place(tenant, name, number))?;
-        change.ok_or_else(|| Broken(format!("change {number} of lease {name} is not stored")))
+        change.ok_or_else(|| Broken(format!("change {number} of role {name} is not stored")))
     };
     (oldest..lease.changes).rev().map(kept).collect()
 }

@@ -107,6 +107,7 @@ impl Scope {
 }
 
 impl Grant {
+    /// Encodes the grant (PROTOCOL.md section 14).
     pub fn bytes(&self) -> Vec<u8> {
         let out = self.claim.write(Writer::new(domain::LEASE_GRANT));
         let mut out = self.scope.write(out).u32(self.votes.len() as u32);

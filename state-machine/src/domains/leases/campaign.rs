@@ -78,6 +78,7 @@ impl Campaign {
         Self { genesis, openings, spec, holder, key, token: 1, round: None, held: None }
     }
 
+    /// The settings of the role that this process competes for.
     pub fn spec(&self) -> &Spec {
         &self.spec
     }

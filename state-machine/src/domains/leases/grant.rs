@@ -47,7 +47,7 @@ pub enum NotGranted {
     Vote(#[from] NotVoted),
     #[error("its votes are not sorted by cloud, are not all for its claim and scope, or a cloud votes twice")]
     Form,
-    #[error("the votes of {voters} are not enough to grant a lease with scope {scope}")]
+    #[error("the votes of {voters} are not enough to grant a role with scope {scope}")]
     TooFew { voters: String, scope: Scope },
     #[error("it is not a grant: {0}")]
     Malformed(String),
@@ -73,6 +73,7 @@ pub struct Granted {
 }
 
 impl Vote {
+    /// Signs this vote with one node's key.
     pub fn sign(&self, fed: &FedId, key: &SigningKey) -> Signature {
         key.sign(&self.message(fed))
     }
@@ -165,6 +166,7 @@ impl Grant {
         BASE64.encode(self.bytes())
     }
 
+    /// Decodes a grant's text form, without verifying the grant.
     pub fn from_text(text: &str) -> Result<Self, NotGranted> {
         let bytes = BASE64.decode(text.trim()).map_err(|error| NotGranted::Malformed(error.to_string()))?;
         Self::decode(&bytes).map_err(|error| NotGranted::Malformed(error.0))

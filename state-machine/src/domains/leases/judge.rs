@@ -58,7 +58,7 @@ impl Lease {
             && other != cloud.id
         {
             return Err(Rejection::BadLease(format!(
-                "{} is a lease of cloud {other} only; send the claim to that cloud",
+                "{} is a role of cloud {other} only; send the claim to that cloud",
                 spec.lease
             )));
         }
@@ -79,18 +79,19 @@ impl Lease {
         }
         let least = self.least_token(cloud);
         let floor = floor(cloud);
-        // A cloud that missed the start of a tenure, or backed the loser of a split vote, may vote for that tenure's
-        // renewals once it was shown the grant (PROTOCOL.md section 14, "Voting", third case). This is safe because the
-        // grant's quorum votes for no other claim with that fencing token. A tenure from before a cloud's new epoch
-        // gets no such vote, because the votes for its successors may have been lost.
+        // A cloud may not have voted for the current holder, because it was unreachable or voted for a rival. Once it
+        // has seen the holder's grant, it may vote for that holder's renewals (PROTOCOL.md section 14, "Voting", third
+        // case). This is safe because the grant's quorum votes for no other claim with that fencing token. The
+        // exception is a tenure that began before some cloud's latest epoch: that cloud may have voted for a successor
+        // and forgotten it.
         let shown = self.tenure.as_ref().is_some_and(|tenure| tenure.is_of(claim));
         let joins = shown && claim.token > floor && known.is_none_or(|vote| vote.claim.ballot() < claim.ballot());
         if claim.token < least && !joins {
             return Err(Rejection::StaleToken { lease: spec.lease.clone(), least });
         }
-        // The fencing token has an upper bound (PROTOCOL.md section 14, "Voting"). Without it, one claim could exhaust
-        // the token range, or reach into the range reserved for after a cloud's next new epoch, and tokens could then
-        // repeat.
+        // A claim's fencing token may be only slightly above the lowest acceptable one (PROTOCOL.md section 14,
+        // "Voting"). A cloud that loses its data later resumes at a fixed, much higher token. Without the bound, one
+        // claim could take a token in that higher range, and the same token could be granted again.
         let most = least.saturating_add(2 * TOKEN_SPREAD).min(floor.saturating_add(TOKENS_BETWEEN_RENEWALS - 1));
         if !joins && claim.token > most {
             return Err(Rejection::BadLease(format!(
@@ -114,9 +115,9 @@ impl Lease {
         }
     }
 
-    /// The lowest fencing token for a new tenure. It is above the start of the current token range and above every
-    /// token that this cloud has voted for or was shown (PROTOCOL.md section 14, "Voting"); otherwise two tenures could
-    /// share a token, and fencing would fail.
+    /// The lowest fencing token that this cloud accepts for a new tenure (PROTOCOL.md section 14, "Voting"). It exceeds
+    /// every token that the cloud has voted for or seen in a grant, and every token that could have been granted before
+    /// some cloud's latest epoch began. Otherwise two tenures could share a token, and fencing would fail.
     pub fn least_token(&self, cloud: &Cloud<'_>) -> u64 {
         let voted = self.vote.as_ref().map_or(0, |vote| vote.claim.token);
         let shown = self.tenure.as_ref().map_or(0, |tenure| tenure.token);
@@ -128,8 +129,8 @@ impl Lease {
     }
 }
 
-/// The start of the current range of fencing tokens. A cloud that lost its state forgot which tokens it voted for, so
-/// each renewal of a cloud moves the range above all tokens that could have been granted before.
+/// The number that every new fencing token must exceed. A cloud that lost its data has forgotten the tokens that it
+/// voted for, so each new epoch of any cloud raises this number above all tokens that could have been granted before.
 fn floor(cloud: &Cloud<'_>) -> u64 {
     if mutant!(LeaseFloorIgnored) {
         return 0;

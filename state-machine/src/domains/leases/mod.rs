@@ -34,8 +34,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The shortest and the longest duration of a lease, in milliseconds.
+/// The shortest duration of a lease, in milliseconds.
 pub const MIN_DURATION_MS: u32 = 200;
+/// The longest duration of a lease, in milliseconds.
 pub const MAX_DURATION_MS: u32 = 600_000;
 /// The maximum number of rows in the history of one lease. Older ones are overwritten.
 pub const MAX_HISTORY: u64 = 1_000;
@@ -192,6 +193,7 @@ pub struct Change {
     pub what: What,
 }
 
+/// The event that one row of a role's history records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum What {
@@ -260,6 +262,7 @@ pub struct Election {
 }
 
 impl Election {
+    /// The highest-ranked candidate.
     pub fn leader(&self) -> Option<&HolderId> {
         self.candidates.first().map(|first| &first.agent)
     }
@@ -400,6 +403,7 @@ fn token_floor(numbers: impl Iterator<Item = u32>) -> u64 {
 }
 
 impl Claim {
+    /// The claim's fencing token and renewal number.
     pub fn ballot(&self) -> Ballot {
         Ballot { token: self.token, renewal: self.renewal }
     }
@@ -411,6 +415,7 @@ impl Claim {
         (self.token, &self.holder) == (other.token, &other.holder) && same_session
     }
 
+    /// Signs the claim with the key of the claiming process.
     pub fn sign(self, fed: &FedId, key: &SigningKey) -> SignedClaim {
         let signature = key.sign(&self.message(fed));
         SignedClaim { claim: self, signature }
@@ -418,12 +423,14 @@ impl Claim {
 }
 
 impl SignedClaim {
+    /// Verifies the signature by the key of the claiming process.
     pub fn verify(&self, fed: &FedId) -> Result<(), SignatureError> {
         self.claim.session.verify(&self.claim.message(fed), &self.signature)
     }
 }
 
 impl Release {
+    /// Builds and signs the release of the tenure that `claim` belongs to. `to` names a successor.
     pub fn sign(fed: &FedId, claim: &Claim, to: Option<HolderId>, key: &SigningKey) -> Self {
         let Claim { tenant, lease, token, session, .. } = claim.clone();
         let mut release = Self { tenant, lease, token, session, to, signature: Signature([0; 64]) };
@@ -431,6 +438,7 @@ impl Release {
         release
     }
 
+    /// Verifies the signature by the key of the process that sent it.
     pub fn verify(&self, fed: &FedId) -> Result<(), SignatureError> {
         self.session.verify(&self.message(fed), &self.signature)
     }

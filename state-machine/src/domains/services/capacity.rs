@@ -4,12 +4,12 @@
 //! Only specs of register rules 6 reserve or limit anything, so these checks never refuse what earlier rules accepted.
 
 use super::container::{Port, Protocol};
-use super::declared::{DeviceDefinition, PlacementSpec, refuse};
+use super::declared::{DeviceDefinition, PlacementSpec};
 use super::device::DeviceId;
 use super::kind::{DEVICE, MOVE, PLACEMENT, SERVICE};
 use super::service::ServiceDefinition;
 use crate::base::declared::{ObjectId, Objects};
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};

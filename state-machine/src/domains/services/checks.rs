@@ -2,10 +2,9 @@
 //! for values that a change introduces, so a stored mistake never blocks another change.
 
 use super::ROLLOUTS_SINCE;
-use super::declared::refuse;
 use crate::base::declared::{Edit, Objects};
 use crate::base::quote::shown;
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use std::net::IpAddr;
 
 /// Accepts an IP address or a host name.

@@ -12,7 +12,7 @@ use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, checks, kind, volumes};
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, since_unless};
 use crate::base::ids::{CloudId, HolderId};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeSet;
@@ -324,10 +324,6 @@ fn find<T: Declared + DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> An
 
 pub(super) fn look<T: Declared>(others: Others<'_>, id: &ObjectId) -> Answer<Option<T>> {
     Ok(others.get(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
-}
-
-pub(super) fn refuse<T>(code: Code, detail: String) -> Answer<T> {
-    Err(Rejection::Refused { code, detail }.into())
 }
 
 pub(super) fn short(text: Option<&str>) -> Result<(), String> {

@@ -21,6 +21,7 @@ macro_rules! texts {
     };
 }
 
+#[doc(hidden)]
 pub mod agreement;
 mod atlas;
 mod bounds;
@@ -36,6 +37,7 @@ mod device;
 mod fleet;
 mod groups;
 mod level;
+#[doc(hidden)]
 pub mod measured;
 mod numbered;
 mod obstacle;
@@ -44,6 +46,7 @@ mod rebalance;
 mod region;
 mod requirements;
 mod revision;
+#[doc(hidden)]
 pub mod rollout;
 mod search;
 mod secrets;

@@ -1,14 +1,14 @@
 //! The `service` kind.
 
 use super::container::{HealthCheck, Port, Volume};
-use super::declared::{SINCE, refuse, short};
+use super::declared::{SINCE, short};
 use super::device::Label;
 use super::tier::Standard;
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, capacity, kind, survey, tier};
 use crate::base::address::Probe;
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, since_unless};
 use crate::base::ids::{HolderId, LeaseId};
-use crate::base::rejection::{Answer, Code};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::wire::sha256;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,7 @@ pub struct Disclosed {
 }
 
 impl Disclosed {
+    /// Derives the salts of an event from its tenant's secret.
     pub fn new(content: Content, envelope: Envelope, secret: &TenantSecret) -> Self {
         let content_hash = content.hash();
         Self {

@@ -19,6 +19,7 @@ const FINAL: u8 = 1;
 const SEALED: u8 = 2;
 
 impl Certificate {
+    /// Encodes the certificate (PROTOCOL.md section 11).
     pub fn bytes(&self) -> Vec<u8> {
         let level = match self.level {
             Level::Final => FINAL,

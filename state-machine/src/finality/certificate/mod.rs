@@ -67,6 +67,7 @@ pub struct Verified {
     pub trust_version: u32,
 }
 
+/// The reason why a certificate or a trust bundle fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("refused: {0}")]
 pub struct Refused(pub String);
@@ -87,7 +88,7 @@ impl Certificate {
                 );
                 let is_unknown = is_of_keys && !trust.openings.iter().any(|set| note.names_keys_of(set));
                 let advice = if is_unknown { "; if the cloud has new keys, get a newer trust bundle" } else { "" };
-                Refused(format!("the note of {cloud}: {error}{advice}"))
+                Refused(format!("the checkpoint of {cloud}: {error}{advice}"))
             })?;
         }
         let proven = certificate.prove(&trust.genesis)?;

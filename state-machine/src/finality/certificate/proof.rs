@@ -33,7 +33,7 @@ impl Level {
 impl Certificate {
     /// Checks the certificate by PROTOCOL.md section 11, except for signatures, and returns the level that it proves.
     pub(super) fn prove(&self, genesis: &Genesis) -> Result<Proven, Refused> {
-        check_order("note", self.notes.iter().map(|note| &note.body.origin.cloud), genesis)?;
+        check_order("checkpoint", self.notes.iter().map(|note| &note.body.origin.cloud), genesis)?;
         check_order("vote", self.votes.iter().map(|vote| &vote.cloud), genesis)?;
         self.check_names(genesis)?;
         self.check_votes(genesis)?;
@@ -41,11 +41,11 @@ impl Certificate {
         let voters: Vec<CloudId> = self.votes.iter().map(|vote| vote.cloud.clone()).collect();
         let auditors: Vec<CloudId> = self.notes.iter().map(|note| note.body.origin.cloud.clone()).collect();
         if let Some(cloud) = voters.iter().find(|cloud| !auditors.contains(cloud)) {
-            return refuse(format!("the note of {cloud}, which voted, is missing"));
+            return refuse(format!("the checkpoint of {cloud}, which voted, is missing"));
         }
         let level = if genesis.clouds().all(|cloud| auditors.contains(cloud)) { Level::Sealed } else { Level::Final };
         if let Some(cloud) = auditors.iter().find(|cloud| level == Level::Final && !voters.contains(cloud)) {
-            return refuse(format!("the note of {cloud} is not needed"));
+            return refuse(format!("the checkpoint of {cloud} is not needed"));
         }
         for vote in &self.votes {
             self.check_proofs(vote)?;
@@ -59,7 +59,10 @@ impl Certificate {
             let audited = note.body.audits.iter().map(|audit| &audit.cloud);
             let mut named = audited.chain(note.body.closings.iter().map(|closing| &closing.cloud));
             if let Some(stranger) = named.find(|cloud| genesis.voter(cloud).is_none()) {
-                return refuse(format!("the note of {} names {stranger}, which is no voter", note.body.origin.cloud));
+                return refuse(format!(
+                    "the checkpoint of {} names {stranger}, which is no voter",
+                    note.body.origin.cloud
+                ));
             }
         }
         Ok(())
@@ -122,7 +125,7 @@ impl Certificate {
             let own = by == cloud;
             let Some((size, root)) = head_in(note, vote) else {
                 return match own {
-                    true => refuse(format!("the note of {cloud} is of another epoch than its vote")),
+                    true => refuse(format!("the checkpoint of {cloud} is of another epoch than its vote")),
                     false => refuse(format!("{by} has not audited the epoch of the vote of {cloud}")),
                 };
             };

@@ -27,6 +27,7 @@ pub struct TrustBundle {
 }
 
 impl TrustBundle {
+    /// Builds a trust bundle without verifying it; [`Self::check`] does that.
     pub fn new(genesis: Genesis, mut openings: Vec<Opening>) -> Self {
         openings.sort_by_key(|opening| !opening.is_epoch());
         let version =

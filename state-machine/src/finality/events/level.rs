@@ -7,6 +7,8 @@ use crate::base::transparency::Verdict;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+/// How far the clouds have agreed on an event. FINAL means that a quorum confirmed it and audited those votes, SEALED
+/// that every cloud audited them, and QUARANTINED that no content can reach a quorum any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Level {
@@ -16,6 +18,7 @@ pub enum Level {
     Sealed,
 }
 
+/// Flags beside an event's level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
     /// The event's level would be lower without the votes and audits of a convicted cloud.

@@ -13,6 +13,7 @@ const DIVERGING_NOTES: u8 = 4;
 const DOUBLE_LEASE_VOTE: u8 = 5;
 
 impl Evidence {
+    /// Encodes the evidence (PROTOCOL.md section 12).
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::EVIDENCE).lp(self.cloud.as_str().as_bytes());
         match &self.lie {
@@ -26,6 +27,7 @@ impl Evidence {
         }
     }
 
+    /// Decodes evidence without verifying it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes, domain::EVIDENCE)?;
         let cloud = CloudId::new(reader.text(CloudId::MAX_BYTES)?).map_err(|error| WireError(error.to_string()))?;

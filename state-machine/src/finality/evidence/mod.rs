@@ -59,12 +59,14 @@ pub enum Lie {
     DoubleLeaseVote(Box<SignedVote>, Box<SignedVote>),
 }
 
+/// An offline proof that a cloud signed two contradictory statements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
     pub cloud: CloudId,
     pub lie: Lie,
 }
 
+/// The reason why evidence fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("this evidence does not prove that a cloud lied: {0}")]
 pub struct NotEvidence(pub String);
@@ -81,18 +83,21 @@ impl Evidence {
         Self { cloud, lie: Lie::DoubleVote(Box::new(a), Box::new(b)) }
     }
 
+    /// Builds evidence from two checkpoints of one log with the same size and different roots.
     pub fn fork_at_size(a: SignedNote, b: SignedNote) -> Self {
         let cloud = a.body.origin.cloud.clone();
         let (a, b) = ordered(a, b, |note| note.text().into_bytes());
         Self { cloud, lie: Lie::ForkAtSize(Box::new(a), Box::new(b)) }
     }
 
+    /// Builds evidence from two checkpoints of one log, neither of which extends the other.
     pub fn diverging_notes(a: SignedNote, b: SignedNote) -> Self {
         let cloud = a.body.origin.cloud.clone();
         let (a, b) = ordered(a, b, |note| note.text().into_bytes());
         Self { cloud, lie: Lie::DivergingNotes(Box::new(a), Box::new(b)) }
     }
 
+    /// Builds evidence from two contradictory votes of one cloud on a role.
     pub fn double_lease_vote(a: SignedVote, b: SignedVote) -> Self {
         let cloud = a.vote.cloud.clone();
         let (a, b) = ordered(a, b, SignedVote::bytes);
@@ -115,6 +120,7 @@ impl Evidence {
         a.body.diverges_from(&b.body).then(|| Self::diverging_notes(first, second))
     }
 
+    /// Builds evidence from two different leaves at the same index of one log.
     pub fn fork_at_index(a: Statement, b: Statement) -> Self {
         let cloud = a.note.body.origin.cloud.clone();
         let (a, b) = ordered(a, b, Statement::bytes);
@@ -132,7 +138,7 @@ impl Evidence {
         for note in self.notes() {
             note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
             if note.body.origin.cloud != self.cloud {
-                return refuse(format!("a note is from {}, not from {}", note.body.origin.cloud, self.cloud));
+                return refuse(format!("a checkpoint is from {}, not from {}", note.body.origin.cloud, self.cloud));
             }
         }
         for signed in self.lease_votes() {
@@ -204,7 +210,7 @@ impl Statement {
     /// Verifies the note's signatures and the leaf's inclusion proof.
     pub fn verify(&self, genesis: &Genesis, openings: &[Opening]) -> Result<(), NotEvidence> {
         self.note.verify_among(genesis, openings).map_err(|error| NotEvidence(error.to_string()))?;
-        if self.is_proven() { Ok(()) } else { refuse("the leaf is not in the log that its note signs".into()) }
+        if self.is_proven() { Ok(()) } else { refuse("the leaf is not in the log that its checkpoint signs".into()) }
     }
 
     /// Whether this statement proves a vote from a forked branch, against exactly the size and root of that branch as
@@ -246,13 +252,13 @@ fn verify_double_vote(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
 /// and audits are not compared, because they may differ between an honest cloud's notes.
 fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
-        return refuse("the notes are from different epochs".into());
+        return refuse("the checkpoints are from different epochs".into());
     }
     if a.body.size != b.body.size {
-        return refuse("the notes have different sizes".into());
+        return refuse("the checkpoints have different sizes".into());
     }
     if a.body.root == b.body.root {
-        return refuse("the notes have the same root".into());
+        return refuse("the checkpoints have the same root".into());
     }
     Ok(())
 }
@@ -261,13 +267,13 @@ fn verify_fork_at_size(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence
 /// cloud's earlier and later note could convict it.
 fn verify_diverging_notes(a: &SignedNote, b: &SignedNote) -> Result<(), NotEvidence> {
     if a.body.origin != b.body.origin {
-        return refuse("the notes are from different epochs".into());
+        return refuse("the checkpoints are from different epochs".into());
     }
     if a.body.size == b.body.size && a.body.root != b.body.root {
-        return refuse("the notes have the same size and different roots, which is a fork at a size".into());
+        return refuse("the checkpoints have the same size and different roots, which is a fork at a size".into());
     }
     if !a.body.diverges_from(&b.body) {
-        return refuse("one of the notes extends the other".into());
+        return refuse("one of the checkpoints extends the other".into());
     }
     Ok(())
 }
@@ -306,7 +312,7 @@ fn verify_proofs(a: &Statement, b: &Statement) -> Result<(), NotEvidence> {
     match [a, b].into_iter().find(|statement| !statement.is_proven()) {
         None => Ok(()),
         Some(Statement { note, index, .. }) => {
-            refuse(format!("leaf {index} is not in the log of {} leaves that its note signs", note.body.size))
+            refuse(format!("leaf {index} is not in the log of {} leaves that its checkpoint signs", note.body.size))
         }
     }
 }
