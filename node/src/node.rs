@@ -5,7 +5,8 @@ use crate::config::{
     Address, ClusterFile, Config, Directory, NodeEntry, RAFT_DIR, STATE_DIR, latest_opening, read_lists,
 };
 use crate::controllers::Controllers;
-use crate::domains::alerts::local::LocalAlerts;
+use crate::domains::alerts::{local::LocalAlerts, notifications};
+use crate::domains::audit::anchors;
 use crate::domains::traffic::dns::Published;
 use crate::env::{Env, Os};
 use crate::federation::Federation;
@@ -184,12 +185,8 @@ pub async fn run(config: Config, keys: NodeKeys, stop: impl Future<Output = ()>)
         core.published.clone(),
     );
     let _dns = AbortOnDropHandle::new(tokio::spawn(dns));
-    let _anchors = AbortOnDropHandle::new(tokio::spawn(crate::domains::audit::anchors::run(
-        core.federation.clone(),
-        config.root.clone(),
-    )));
-    let receivers =
-        crate::domains::alerts::notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
+    let _anchors = AbortOnDropHandle::new(tokio::spawn(anchors::run(core.federation.clone(), config.root.clone())));
+    let receivers = notifications::follow_file(core.federation.clone(), config.root.clone(), looked);
     let _receivers = AbortOnDropHandle::new(tokio::spawn(receivers));
     let api = Api {
         directory,

@@ -15,7 +15,7 @@ use crate::mutex::lock;
 use crate::raft::Replica;
 use gate::{Gate, Log};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tercet_core::ids::CloudId;
 use tercet_core::records::Broken;
@@ -80,16 +80,11 @@ impl Admission {
         admission
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Poisoning is harmless: no code panics under this lock, and the state is valid after every statement.
-        lock(&self.inner)
-    }
-
     /// Admits a request of this size, or refuses it with a time to retry after.
     pub async fn enter(self: &Arc<Self>, bytes: usize) -> Result<Pass, Problem> {
         let bytes = bytes as u64 + REQUEST_BYTES;
         let mut turn = {
-            let mut inner = self.inner();
+            let mut inner = lock(&self.inner);
             if inner.queue.is_empty() && inner.gate.enter(bytes) {
                 return Ok(self.pass(bytes));
             }
@@ -105,7 +100,7 @@ impl Admission {
         }
         turn.close();
         // The request may have been admitted just as the timeout expired.
-        turn.try_recv().map_err(|_| Problem::busy(self.inner().gate.refuse(bytes, Instant::now())))
+        turn.try_recv().map_err(|_| Problem::busy(lock(&self.inner).gate.refuse(bytes, Instant::now())))
     }
 
     /// Waits for a permit for the CPU-heavy work of a request: parsing and verifying.
@@ -115,11 +110,11 @@ impl Admission {
 
     /// The fraction of the admission capacity that is in use, from 0 to 1.
     pub fn load(&self) -> f64 {
-        self.inner().gate.load()
+        lock(&self.inner).gate.load()
     }
 
     pub fn wait(&self) -> Wait {
-        let (inner, now) = (self.inner(), Instant::now());
+        let (inner, now) = (lock(&self.inner), Instant::now());
         let refuses = inner.gate.refused.is_some_and(|at| now - at < REFUSES);
         Wait { latest: inner.gate.took, oldest: inner.gate.oldest(now), refuses }
     }
@@ -131,7 +126,7 @@ impl Admission {
     /// Admits waiting requests, in order, while there is capacity.
     fn call(self: &Arc<Self>) {
         loop {
-            let next = self.inner().next();
+            let next = lock(&self.inner).next();
             let Some((bytes, tell)) = next else { return };
             // If the request has just given up, the send fails, and dropping the pass releases its capacity.
             let _ = tell.send(self.pass(bytes));
@@ -155,7 +150,7 @@ impl Pass {
     pub fn committed(mut self, replica: &Replica) -> Result<(), Broken> {
         let end = replica.read(|view| Ok(view.state.own_size()))?;
         let bytes = std::mem::take(&mut self.bytes);
-        self.admission.inner().gate.commit(bytes, self.since, end, Instant::now());
+        lock(&self.admission.inner).gate.commit(bytes, self.since, end, Instant::now());
         self.admission.committed.send_replace(());
         Ok(())
     }
@@ -164,7 +159,7 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.admission.inner().gate.leave(self.bytes, self.since, Instant::now());
+            lock(&self.admission.inner).gate.leave(self.bytes, self.since, Instant::now());
         }
         self.admission.call();
     }
@@ -186,7 +181,7 @@ async fn look(admission: Weak<Admission>, mut commits: watch::Receiver<()>, repl
         while waits {
             sleep(LOOK).await;
             let (Some(admission), Ok(log)) = (admission.upgrade(), log_of(&replica, &me)) else { return };
-            waits = admission.inner().gate.look(log, Instant::now());
+            waits = lock(&admission.inner).gate.look(log, Instant::now());
             admission.call();
         }
     }

@@ -39,8 +39,9 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tercet_core::command::Command;
 use tercet_core::erasure;
-use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, TenantId};
+use tercet_core::ids::{CloudId, EventKey, FedId, Hash, NodeId, RequestId, TenantId};
 use tercet_core::quote::shown;
 use tercet_core::register::values;
 use tercet_core::rejection::{Code, Rejection};
@@ -306,6 +307,14 @@ impl Context {
     async fn applied_up_to(&self, index: u64) {
         let mut applied = self.api.replica.applied();
         let _ = timeout(READ_YOUR_WRITES, applied.wait_for(|applied| *applied >= index)).await;
+    }
+
+    /// Proposes a command, and waits until this node has applied it, so that the client's next request here sees it.
+    async fn commit(&self, request_id: Option<RequestId>, command: Command) -> Result<(), Problem> {
+        let committed = self.submits.propose(request_id, command).await.map_err(|error| self.refused(error))?;
+        committed.reply?;
+        self.applied_up_to(committed.index).await;
+        Ok(())
     }
 
     /// A failed proposal as an answer that names the leader's address.

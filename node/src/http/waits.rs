@@ -8,7 +8,7 @@ use crate::mutex::lock;
 use crate::raft::Replica;
 use serde::Deserialize;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tercet_core::events::Level;
 use tercet_core::fact::{Fact, LedgerFact};
@@ -85,17 +85,12 @@ impl Waiters {
         waiters
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
-        // Poisoning is harmless: no code panics under this lock, and the table is valid after every statement.
-        lock(&self.0)
-    }
-
     pub fn count(&self) -> usize {
-        self.table().count
+        lock(&self.0).count
     }
 
     fn enter(&self, tag: Tag) -> Result<Waiter<'_>, Problem> {
-        let mut table = self.table();
+        let mut table = lock(&self.0);
         if table.count >= MAX_WAITERS {
             return Err(Problem::overloaded("waiting requests", MAX_WAITERS));
         }
@@ -106,7 +101,7 @@ impl Waiters {
     }
 
     fn wake(&self, facts: &[Fact]) {
-        let table = self.table();
+        let table = lock(&self.0);
         for fact in facts {
             if let Fact::Ledger(LedgerFact::LevelChanged { tag, .. }) = fact
                 && let Some((changed, _)) = table.by_tag.get(tag)
@@ -117,13 +112,13 @@ impl Waiters {
     }
 
     fn wake_all(&self) {
-        self.table().by_tag.values().for_each(|(changed, _)| changed.notify_waiters());
+        lock(&self.0).by_tag.values().for_each(|(changed, _)| changed.notify_waiters());
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut table = self.waiters.table();
+        let mut table = lock(&self.waiters.0);
         table.count -= 1;
         if let Some((_, users)) = table.by_tag.get_mut(&self.tag) {
             *users -= 1;

@@ -1,6 +1,6 @@
 //! The storage checkpoint, or checkpoint file: a snapshot of a one-node cloud's state, beside its Raft log. It is unrelated to the signed
-//! checkpoints that clouds exchange. The only node of a cloud has no peer to fetch a
-//! snapshot from, so it purges its log only up to the checkpoint file, and rebuilds a damaged state from the two.
+//! checkpoints that clouds exchange. The only node of a cloud has no peer to fetch a snapshot from, so it purges its log only up to
+//! the checkpoint file, and rebuilds a damaged state from the two.
 //!
 //! The file is a sequence of chunks, each behind its length and checksum (`spool.rs`): the format's name, the snapshot's pieces, an
 //! empty chunk, and the number of pieces with the snapshot's position in the log. It replaces the previous checkpoint file only after it

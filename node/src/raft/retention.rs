@@ -3,8 +3,7 @@
 //!
 //! The log is purged by size and by age, because entries hold payloads, and wholly after an erasure (`scrub.rs`). A
 //! one-node group purges only up to its checkpoint file, the second copy of its state (`checkpoint.rs`).
-//! A node whose log is empty has no timer for
-//! purging.
+//! A node whose log is empty has no timer for purging.
 
 use super::Shared;
 use super::apply::Store;

@@ -17,8 +17,8 @@ use futures::future;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 
@@ -41,10 +41,6 @@ struct Upto {
 }
 
 impl Acknowledged {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Upto>> {
-        lock(&self.0)
-    }
-
     pub fn note(
         &self,
         member: u64,
@@ -57,7 +53,7 @@ impl Acknowledged {
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
         };
         let (term, next) = (request.vote.leader_id.term, upto.map_or(0, |id| id.index + 1));
-        let mut all = self.all();
+        let mut all = lock(&self.0);
         let known = all.entry(member).or_default();
         if (term, next) > (known.term, known.next) {
             *known = Upto { term, next };
@@ -66,7 +62,7 @@ impl Acknowledged {
 
     /// Returns the index after the last entry that `member` acknowledged in `term`, or 0.
     fn next(&self, member: u64, term: u64) -> u64 {
-        let known = self.all().get(&member).copied().unwrap_or_default();
+        let known = lock(&self.0).get(&member).copied().unwrap_or_default();
         if known.term == term { known.next } else { 0 }
     }
 }
@@ -114,7 +110,7 @@ pub async fn check_refusal(
     let raft = shared.raft.get().ok_or_else(|| io::Error::other("this node is starting"))?;
     let allowed = raft.trigger().allow_next_revert(&member, true).await.map_err(io::Error::other)?;
     allowed.map_err(io::Error::other)?;
-    shared.acknowledged.all().insert(member, Upto { term, next: 0 });
+    lock(&shared.acknowledged.0).insert(member, Upto { term, next: 0 });
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::vec;
 use tercet_core::mutant;
@@ -104,10 +104,6 @@ impl Sessions {
         Self { open: Mutex::default(), opened: Notify::new(), spool_dir, entropy }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Session>> {
-        lock(&self.open)
-    }
-
     /// Begins a snapshot transfer, and returns its id. The id is random, so that a receiver cannot continue a transfer
     /// from before this node restarted. If the leader offers the snapshot, `log_after` is the lowest Raft index that
     /// the snapshot can have.
@@ -117,7 +113,7 @@ impl Sessions {
         let id = u64::from_le_bytes(id);
         let changed = Spool::create(self.spool_dir.as_deref(), &format!("changes-{id}"))?;
         let reader = Arc::new(Mutex::new(Reader::new(changed)));
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         if open.len() >= MAX_SESSIONS {
             return Err(io::Error::other("too many snapshots are being read; retry later"));
         }
@@ -137,28 +133,28 @@ impl Sessions {
     }
 
     pub fn close(&self, id: u64) {
-        self.lock().remove(&id);
+        lock(&self.open).remove(&id);
     }
 
     pub fn close_all(&self) {
-        self.lock().clear();
+        lock(&self.open).clear();
     }
 
     /// Returns the lowest index after which the receiver of a snapshot will need the Raft log.
     pub fn log_after(&self) -> Option<u64> {
-        self.lock().values().filter_map(|session| session.log_after).min()
+        lock(&self.open).values().filter_map(|session| session.log_after).min()
     }
 
     /// Returns how long a snapshot transfer has been idle, or `None` if the transfer is closed.
     pub fn idle(&self, id: u64) -> Option<Idle> {
-        let open = self.lock();
+        let open = lock(&self.open);
         let session = open.get(&id)?;
         Some(Idle { since: session.last_used.elapsed(), reading: matches!(session.stage, Stage::Reading) })
     }
 
     /// Records that the receiving member has installed the Raft snapshot, and continues with log replication.
     pub fn installed(&self, id: u64) {
-        if let Some(session) = self.lock().get_mut(&id) {
+        if let Some(session) = lock(&self.open).get_mut(&id) {
             session.stage = Stage::Installed;
             session.last_used = Instant::now();
         }
@@ -166,7 +162,7 @@ impl Sessions {
 
     /// Closes idle snapshot transfers, and unblocks flushes that a transfer has blocked for too long.
     pub fn sweep(&self) {
-        self.lock().retain(|_, session| {
+        lock(&self.open).retain(|_, session| {
             session.flush_lock = session.flush_lock.take().filter(|(_, since)| since.elapsed() < HOLD_FLUSH);
             let idle_timeout = match session.stage {
                 Stage::Reading | Stage::Installed => READER_IDLE,
@@ -184,7 +180,7 @@ impl Sessions {
         };
         // A transfer's cursor may be locked while it reads a chunk, so the map of transfers is unlocked before waiting
         // for any cursor.
-        let readers: Vec<_> = self.lock().iter().filter_map(reading).collect();
+        let readers: Vec<_> = lock(&self.open).iter().filter_map(reading).collect();
         for (id, reader) in readers {
             if let Err(error) = lock(&reader).note(rows) {
                 tracing::warn!(session = id, %error, "aborting a snapshot transfer");
@@ -195,7 +191,7 @@ impl Sessions {
 
     /// Keeps a snapshot transfer open while the receiving member is still installing the snapshot.
     pub fn still_installing(&self, id: u64) {
-        if let Some(session) = self.lock().get_mut(&id).filter(|session| matches!(session.stage, Stage::Read)) {
+        if let Some(session) = lock(&self.open).get_mut(&id).filter(|session| matches!(session.stage, Stage::Read)) {
             session.last_used = Instant::now();
         }
     }
@@ -203,7 +199,7 @@ impl Sessions {
     async fn read(&self, store: &Store, id: u64, piece: u64) -> io::Result<Piece> {
         let closed = || io::Error::other("this snapshot is closed; start again");
         let (reader, turn) = {
-            let mut open = self.lock();
+            let mut open = lock(&self.open);
             let session = open.get_mut(&id).ok_or_else(closed)?;
             session.last_used = Instant::now();
             (session.reader.clone(), session.turn.clone())
@@ -211,7 +207,7 @@ impl Sessions {
         let _turn = turn.lock().await;
         loop {
             let flush_lock = {
-                let mut open = self.lock();
+                let mut open = lock(&self.open);
                 let session = open.get_mut(&id).ok_or_else(closed)?;
                 let first = session.next - session.recent.len() as u64;
                 if let Some(again) = piece.checked_sub(first).and_then(|place| session.recent.get(place as usize)) {
@@ -225,7 +221,7 @@ impl Sessions {
             };
             // An error loses the rows that were just read, so the snapshot transfer cannot continue.
             let (read, flush_lock) = next_piece(store, &reader, flush_lock).await.inspect_err(|_| self.close(id))?;
-            let mut open = self.lock();
+            let mut open = lock(&self.open);
             let session = open.get_mut(&id).ok_or_else(closed)?;
             session.last_used = Instant::now();
             session.flush_lock = flush_lock;
@@ -245,7 +241,7 @@ impl Sessions {
 pub async fn sweep(store: Arc<Store>) {
     loop {
         store.sessions.opened.notified().await;
-        while !store.sessions.lock().is_empty() {
+        while !lock(&store.sessions.open).is_empty() {
             tokio::time::sleep(SWEEP).await;
             store.sessions.sweep();
         }

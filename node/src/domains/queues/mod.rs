@@ -40,6 +40,7 @@ pub const MAX_POLL: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// The earlier name of [`ForwardedRequest`].
+#[deprecated(note = "use `ForwardedRequest`")]
 pub type Errand = ForwardedRequest;
 
 /// A client's request to a queue, with its route through the clouds.

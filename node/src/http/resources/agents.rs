@@ -113,9 +113,7 @@ pub async fn put(
     keeps_declared_secret(&context, &declared, &agent)?;
     let request_id = context.request_id(&headers, ("agent", &tenant, &id), &agent)?;
     let command = Command::Agents(Box::new(agents::Command::Put(agent)));
-    let committed = context.submits.propose(request_id, command).await.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    context.applied_up_to(committed.index).await;
+    context.commit(request_id, command).await?;
     let found = context.api.replica.read(|view| Ok((view.state.agent(view.records, &tenant, &id)?, view.now)))?;
     let (Some(record), now) = found else { return Err(Rejection::UnknownAgent { tenant, agent: id }.into()) };
     Ok(Json(AgentAnswer { agent: view(record, now) }))

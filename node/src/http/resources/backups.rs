@@ -172,9 +172,7 @@ pub async fn record(
         Some(policy) => backups::Command::RecordUnder(policy.name, backup),
         None => backups::Command::Record(backup),
     });
-    let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    context.applied_up_to(committed.index).await;
+    context.commit(None, command).await?;
     get(State(context)).await
 }
 

@@ -63,10 +63,7 @@ pub async fn decide(
     };
     let decision = events::Command::Decide { tenant: tenant.clone(), key: key.clone(), content, verdict };
     // A decision needs no idempotency key: repeating it changes nothing, and a different decision is refused.
-    let committed = context.submits.propose(None, Command::Events(decision)).await;
-    let committed = committed.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    context.applied_up_to(committed.index).await;
+    context.commit(None, Command::Events(decision)).await?;
     Ok(Json(Answered {
         tenant,
         id: key.id().to_owned(),

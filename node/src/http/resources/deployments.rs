@@ -79,10 +79,7 @@ pub async fn deploy(
             Some(signed) => agents::Command::SignedDeploy { tenant, lease, deployment, signed },
             None => agents::Command::Deploy { tenant, lease, deployment },
         };
-        let proposed = context.submits.propose(None, Command::Agents(Box::new(deploy))).await;
-        let committed = proposed.map_err(|error| context.refused(error))?;
-        committed.reply?;
-        context.applied_up_to(committed.index).await;
+        context.commit(None, Command::Agents(Box::new(deploy))).await?;
     }
     stored(&context, &tenant, &lease).map(Json)
 }

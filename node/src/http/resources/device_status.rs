@@ -65,9 +65,7 @@ pub async fn status(
             Some(key) => services::Command::SignedStatus { device: device.clone(), report, key },
             None => services::Command::Status { device: device.clone(), report },
         });
-        let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
-        committed.reply?;
-        context.applied_up_to(committed.index).await;
+        context.commit(None, command).await?;
     }
     Ok(Json(DeviceStatusAnswer::new(mark()?.map_or(boot, |(stored, _)| stored.max(boot)))))
 }

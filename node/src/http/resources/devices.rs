@@ -2,6 +2,7 @@
 
 use super::objects::{expect_seen, height, unknown};
 use crate::domains::services::assignments::{assignments, changed, is_key};
+use crate::domains::services::device_addresses;
 use crate::domains::services::fleet::{Reports, around_device};
 use crate::http::Context;
 use crate::http::error::Problem;
@@ -95,10 +96,7 @@ pub async fn get(
 fn reasons(context: &Context, fleet: &Fleet, device: &Device) -> Result<Vec<Reason>, Broken> {
     let mut reasons = fleet.reasons(device);
     let surveyed = fleet.surveys.get(&device.id).and_then(|survey| survey.address.as_ref()?.trim().parse().ok());
-    let claimed = context
-        .api
-        .replica
-        .read(|view| crate::domains::services::device_addresses::claimed(view.records, &device.id))?;
+    let claimed = context.api.replica.read(|view| device_addresses::claimed(view.records, &device.id))?;
     if let Some(address) = claimed.filter(|claimed| Some(*claimed) != surveyed) {
         let is_derived = |field| matches!(field, Field::Vendor | Field::PowerRegion | Field::Interconnection);
         for reason in reasons.iter_mut().filter(|reason| !is_derived(reason.field)) {

@@ -108,8 +108,6 @@ pub async fn accuse(
     verified.map_err(|error| refused(error.to_string()))?;
     let accused = view(&accusation);
     let command = Command::Evidence(evidence::Command::Accuse(Box::new(accusation)));
-    let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    context.applied_up_to(committed.index).await;
+    context.commit(None, command).await?;
     Ok(Json(accused))
 }

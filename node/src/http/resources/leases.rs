@@ -167,11 +167,7 @@ impl Context {
     }
 
     async fn propose_lease(&self, request_id: Option<RequestId>, command: leases::Command) -> Result<(), Problem> {
-        let committed = self.submits.propose(request_id, Command::Leases(Box::new(command))).await;
-        let committed = committed.map_err(|error| self.refused(error))?;
-        committed.reply?;
-        self.applied_up_to(committed.index).await;
-        Ok(())
+        self.commit(request_id, Command::Leases(Box::new(command))).await
     }
 }
 

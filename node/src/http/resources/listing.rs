@@ -15,7 +15,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_api::events::{EventPage, MAX_PAGE, level_name};
 use tercet_api::schemas::{CloudEvent, LevelName, Name};
@@ -190,14 +190,14 @@ impl Walks {
     /// Skips the SEALED events that follow `after`, and returns the position of the last one. It uses the cache or one
     /// short scan, and does not take the state lock.
     async fn pass_sealed(&self, replica: &Replica, tenant: &TenantId, after: u64) -> Result<u64, Broken> {
-        let known = self.sealed().get(tenant).map_or(after, |known| known.skip(after));
+        let known = lock(&self.sealed).get(tenant).map_or(after, |known| known.skip(after));
         if known > after {
             return Ok(known);
         }
         let look = || replica.read_flushed(|records| sealed_upto(records, tenant, after, LOOK_RUN));
         let upto = self.take_turn(replica, look).await?;
         if upto > after {
-            self.sealed().entry(tenant.clone()).or_default().add(after, upto);
+            lock(&self.sealed).entry(tenant.clone()).or_default().add(after, upto);
         }
         Ok(upto)
     }
@@ -222,11 +222,6 @@ impl Walks {
         }
         *effort = Effort { spent: Duration::ZERO, applied };
         found
-    }
-
-    fn sealed(&self) -> MutexGuard<'_, BTreeMap<TenantId, Stretches>> {
-        // No code panics while it holds this lock, so poisoning is ignored.
-        lock(&self.sealed)
     }
 }
 

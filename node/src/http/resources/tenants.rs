@@ -69,10 +69,7 @@ pub async fn put(
     let request_id = context.request_id(&headers, ("tenant", &tenant.id), &tenant)?;
     let view = view(&tenant);
     let command = Command::Tenants(tenants::Command::Put(tenant));
-    let committed = context.submits.propose(request_id, command).await.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    // Wait until this node has applied the entry, so that the client's next request here finds the tenant.
-    context.applied_up_to(committed.index).await;
+    context.commit(request_id, command).await?;
     Ok(Json(TenantAnswer { tenant: view }))
 }
 

@@ -77,10 +77,10 @@ async fn requests_and_copies_go_round_a_cut_link_as_far_as_hops_last() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_comes_back_is_refused_and_counted() {
-    use crate::federation::queues::{Errand, Task};
+    use crate::domains::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
     let route = tercet_core::queues::route::Route { hops: 4, path: vec!["gcp".parse().unwrap()] };
-    let errand = Errand { queue: "post/jobs".parse().unwrap(), route, task: Task::Stats };
+    let errand = ForwardedRequest { queue: "post/jobs".parse().unwrap(), route, task: Task::Stats };
     let refused = clouds.nodes["aws-1"].api.federation.run(errand).await.unwrap_err();
     assert!(refused.to_string().contains("gcp > aws > gcp"), "{refused}");
     assert!(clouds.get("gcp-1", "/metrics").await.text().contains("queue_requests_stopped{code=\"loop_detected\"} 1"));
@@ -241,11 +241,11 @@ async fn a_leader_election_does_not_lengthen_a_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn the_probe_for_clocks_is_a_request_that_an_older_cloud_refuses() {
-    use crate::federation::queues::{Errand, Task};
+    use crate::domains::queues::{ForwardedRequest, Task};
     let clouds = declared("at-least-once").await;
     // A request that starts here takes the path that an older node gives every forwarded one.
     let route = tercet_core::queues::route::Route::new(0);
-    let probe = Errand { queue: "system/clock".parse().unwrap(), route, task: Task::Stats };
+    let probe = ForwardedRequest { queue: "system/clock".parse().unwrap(), route, task: Task::Stats };
     let refused = clouds.nodes["aws-1"].api.federation.run(probe).await.unwrap_err();
     assert!(refused.to_string().contains("queue system/clock does not exist"), "{refused}");
 }

@@ -2,7 +2,7 @@
 
 use super::Done;
 use crate::mutex::lock;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 /// The index after the last durable entry. A truncation starts a new generation, and writes of earlier generations no
@@ -24,16 +24,12 @@ impl Durable {
         self.0.next.subscribe()
     }
 
-    fn generation(&self) -> MutexGuard<'_, u64> {
-        lock(&self.0.generation)
-    }
-
     /// Wraps `done`, so that a successful write advances the durable index to `next`.
     pub fn when_done(&self, next: u64, done: Done) -> Done {
-        let (this, issued) = (self.clone(), *self.generation());
+        let (this, issued) = (self.clone(), *lock(&self.0.generation));
         Done::new(move |result| {
             if result.is_ok() {
-                let generation = this.generation();
+                let generation = lock(&this.0.generation);
                 if *generation == issued {
                     this.raise(next);
                 }
@@ -51,7 +47,7 @@ impl Durable {
     }
 
     pub fn truncate(&self, next: u64) {
-        *self.generation() += 1;
+        *lock(&self.0.generation) += 1;
         self.0.next.send_if_modified(|current| {
             *current = next.min(*current);
             false

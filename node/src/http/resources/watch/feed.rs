@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
 use std::num::{NonZeroU32, NonZeroU64, ParseIntError};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet_core::fact::Fact;
 use tercet_core::ids::TenantId;
@@ -78,7 +78,7 @@ pub enum Next {
 impl Feed {
     /// Registers a watcher, and starts the task that builds pages if needed. The receiver is notified of each new page.
     pub fn join(self: &Arc<Self>, replica: &Replica) -> signal::Receiver<()> {
-        let mut pages = self.pages();
+        let mut pages = lock(&self.pages);
         let watcher = self.turned.subscribe();
         if !pages.are_made {
             *pages = Pages { are_made: true, upto: *replica.applied().borrow(), ..Pages::default() };
@@ -87,13 +87,8 @@ impl Feed {
         watcher
     }
 
-    fn pages(&self) -> MutexGuard<'_, Pages> {
-        // No code panics while it holds this lock, so poisoning is ignored.
-        lock(&self.pages)
-    }
-
     fn turn(&self, replica: &Replica) -> Turned {
-        let mut pages = self.pages();
+        let mut pages = lock(&self.pages);
         let watchers = self.turned.receiver_count() as u32;
         if watchers == 0 {
             // A watcher that joins now waits for this lock, and then starts a new task.
@@ -111,7 +106,7 @@ impl Feed {
 
     pub fn next(&self, replica: &Replica, seen: u64) -> Next {
         {
-            let pages = self.pages();
+            let pages = lock(&self.pages);
             if seen >= pages.upto {
                 return Next::Wait;
             }
@@ -156,7 +151,7 @@ async fn make_pages(feed: Arc<Feed>, replica: Replica) {
             }
         }
     }
-    feed.pages().are_made = false;
+    lock(&feed.pages).are_made = false;
 }
 
 /// The result of an attempt to build the next page.
