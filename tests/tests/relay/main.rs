@@ -56,7 +56,11 @@ fn the_script_runs_every_command_and_dashboard_action_or_says_why_not() {
 fn commands(above: &[&str]) -> Vec<String> {
     let help = Cli::offline().run(&[above, &["--help"]].concat()).ok().text();
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    // The top-level help has a group of commands on each line, and a noun's help has one command.
+    let names = listed.flat_map(|line| match above {
+        [] => line.split_once(':').unwrap().1.trim().split(", ").collect(),
+        _ => Vec::from_iter(line.strip_prefix("  ").and_then(|line| line.split(' ').next())),
+    });
     let names: Vec<&str> = names.filter(|name| !["", "help"].contains(name)).collect();
     if names.is_empty() {
         return vec![above.join(" ")];
