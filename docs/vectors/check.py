@@ -7,7 +7,7 @@
     check.py grant FILE TRUST           verify the bytes of a lease's grant against a trust bundle (JSON)
     check.py bundle FILE TRUST          verify a bundle of the audit log, except for its anchors' receipts
     check.py invoice FILE TRUST         verify an invoice's bundle, and work out its amounts again
-    check.py change FILE LINK TRUST     verify the certificates of a change, and of the link that puts it into its place
+    check.py change FILE BLOCK TRUST    verify the certificates of a change, and of the block that puts it into its place
 
 It shares no code with the Rust implementation, so that the two can catch each other's mistakes.
 """
