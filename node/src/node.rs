@@ -107,7 +107,7 @@ impl Core {
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases };
         let published = Published::default();
-        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run_with(published.clone())));
+        let controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run(published.clone())));
         let server = PeerServer::start_with(env, same_cloud, methods, federation.streams(), Some(members));
         Ok(Self { replica, federation, controllers, membership, published, _server: server })
     }

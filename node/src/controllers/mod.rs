@@ -92,13 +92,7 @@ pub(crate) struct Round<'a> {
 }
 
 impl Controllers {
-    /// Runs the controllers without tracking external name servers.
-    #[cfg(test)]
-    pub async fn run(self) {
-        self.run_with(Published::default()).await;
-    }
-
-    pub async fn run_with(self, published: Published) {
+    pub async fn run(self, published: Published) {
         tokio::join!(self.run_while_leading(&published), unapplied::run(&self.replica));
     }
 

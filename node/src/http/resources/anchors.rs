@@ -1,7 +1,7 @@
 //! Anchors of snapshots: their states, requests to send one now, and the anchors that cover an event.
 
 use super::decisions::SourceSearch;
-use crate::domains::audit::anchors;
+use crate::domains::audit::anchors::config;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, expect_plain};
@@ -31,7 +31,7 @@ pub fn routes() -> Routes {
 #[utoipa::path(get, path = "/v1/audit/anchors", tag = "anchors", responses((status = 200, body = Anchors)))]
 pub async fn list(State(context): State<Arc<Context>>, caller: Caller) -> Result<Json<Anchors>, Problem> {
     caller.expect_administrator(ADMINISTRATION)?;
-    let config = anchors::config(&context.api.federation.shared).await;
+    let config = config(&context.api.federation.shared).await;
     let mut all = Anchors::default();
     context.api.replica.read(|view| {
         all.snapshot = snapshot::latest(view.records)?.map(|latest| latest.number);
@@ -79,7 +79,7 @@ pub async fn send(
             format!("there is no snapshot {number}; `tercet audit list` shows them"),
         ));
     };
-    if !anchors::config(&context.api.federation.shared).await.anchor(method).is_some_and(Anchor::sends) {
+    if !config(&context.api.federation.shared).await.anchor(method).is_some_and(Anchor::sends) {
         return Err(Problem::invalid(format!("{FILE} of node {} does not send to {method}", context.api.node)));
     }
     let attempt = Attempt::new(method, number, snapshot.digest(), context.api.env.wall.now());

@@ -23,7 +23,7 @@ use tercet_api::leases::{
 use tercet_api::leases::{Leases, ReleaseRequest, Released, VoteAnswer};
 use tercet_api::schemas::{IdempotencyKey, Name};
 use tercet_core::command::Command;
-use tercet_core::ids::{HolderId, LeaseId, RequestId, TenantId};
+use tercet_core::ids::{HolderId, LeaseId, TenantId};
 use tercet_core::leases::{self, Asked, Grant};
 use tercet_core::rejection::{Code, Rejection};
 use utoipa::IntoParams;
@@ -165,10 +165,6 @@ impl Context {
             other => Err(refusal(other)),
         }
     }
-
-    async fn propose_lease(&self, request_id: Option<RequestId>, command: leases::Command) -> Result<(), Problem> {
-        self.commit(request_id, Command::Leases(Box::new(command))).await
-    }
 }
 
 fn refusal(answer: LeaseAnswer) -> Problem {
@@ -207,7 +203,7 @@ pub async fn put(
     let asked = Asked { by, why: request.why, at: context.api.env.wall.now() };
     asked.check().map_err(Problem::invalid)?;
     let request_id = context.request_id(&headers, ("lease", &tenant, &name), (&spec, &asked.by, &asked.why))?;
-    context.propose_lease(request_id, leases::Command::Put(spec, asked)).await?;
+    context.commit(request_id, Command::Leases(Box::new(leases::Command::Put(spec, asked)))).await?;
     context.lease(tenant, name, None).await
 }
 
@@ -319,7 +315,7 @@ pub async fn release(
     let is_abandoned =
         search.abandoned == Some(true) && context.api.federation.all_nodes_know(leases::ABANDON_SINCE).await;
     let command = if is_abandoned { leases::Command::Abandon } else { leases::Command::Release };
-    context.propose_lease(None, command(release, context.api.env.wall.now())).await?;
+    context.commit(None, Command::Leases(Box::new(command(release, context.api.env.wall.now())))).await?;
     Ok(Json(Released { released: true }))
 }
 
@@ -348,6 +344,6 @@ pub async fn show(
         );
         return Err(refused(detail));
     }
-    context.propose_lease(None, leases::Command::Show(grant, context.api.env.wall.now())).await?;
+    context.commit(None, Command::Leases(Box::new(leases::Command::Show(grant, context.api.env.wall.now())))).await?;
     context.lease(tenant, name, None).await
 }

@@ -203,7 +203,7 @@ impl Clouds {
         let server = PeerServer::start(env.clone(), same_cloud, methods, federation.streams());
         let controllers =
             Controllers { replica: replica.clone(), federation: federation.clone(), env: env.clone(), databases: None };
-        let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run()));
+        let _controllers = AbortOnDropHandle::new(tokio::spawn(controllers.run(Default::default())));
         let token_hash = sha256(TOKEN.as_bytes()).0;
         let api = Api { directory, node: node.clone(), replica, federation, env, token_hash };
         Node { router: router(api.clone()), api, wall, log, _server: server, _controllers }

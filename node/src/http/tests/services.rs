@@ -286,7 +286,8 @@ async fn a_month_in_which_a_service_fell_silent_is_credited_after_its_end() {
             measured::Command::Count { device: "a".parse().unwrap(), boot: 1, minutes: vec![yesterday.clone()] };
         replica.propose(None, Command::Services(count)).await.unwrap().reply.unwrap();
         tokio::spawn(
-            Controllers { replica, federation, env: Env { wall: Arc::new(NewYear), ..env }, databases: None }.run(),
+            Controllers { replica, federation, env: Env { wall: Arc::new(NewYear), ..env }, databases: None }
+                .run(Default::default()),
         );
     }
     play(&clouds, 5, "abcd", "abc").await;
