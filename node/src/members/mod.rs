@@ -187,7 +187,7 @@ impl Members {
     /// Verifies lists from any source, and uses the newer ones once they are on disk. Invalid ones are ignored.
     pub(crate) fn merge(&self, offered: Vec<MemberList>) -> io::Result<()> {
         let Inner { configured, cloud, current, save, .. } = &*self.0;
-        let save = lock(&save);
+        let save = lock(save);
         let (mut lists, mut is_changed) = (self.lists(), false);
         for list in offered.into_iter().take(CLOUDS) {
             if lists.lacks(&list) && is_acceptable(configured, cloud, &list) {
