@@ -166,7 +166,11 @@ fn an_operator_decides(cluster: &Cluster, holds: &str) {
     let got = cli.run(&["event", "get", "order-1"]).ok();
     assert!(got.text().contains("CONFLICT") && got.stderr.contains("event contents order-1 "), "{}", got.stderr);
     let shown = cli.run(&["event", "contents", "order-1"]).ok();
-    assert!(shown.text().contains("two contents are FINAL") && shown.text().contains("gcp (convicted)"), "{}", shown.text());
+    assert!(
+        shown.text().contains("two contents are FINAL") && shown.text().contains("gcp (convicted)"),
+        "{}",
+        shown.text()
+    );
     assert!(shown.stderr.contains("event decide order-1 "), "{}", shown.stderr);
     let contents = |cloud: &str| cli.json(&["event", "contents", "order-1", "--cloud", cloud]);
     for cloud in HONEST {
