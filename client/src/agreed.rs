@@ -40,6 +40,7 @@ impl<T> Agreed<T> {
         Some(Self(answers.swap_remove(found).1))
     }
 
+    /// Returns the value that the clouds agreed on.
     pub fn into_inner(self) -> T {
         self.0
     }

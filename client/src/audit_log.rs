@@ -53,6 +53,7 @@ impl Client {
 
     /// One page of a tenant's part of the audit log, from a position on. If a cloud lacks the event at that position, the others that
     /// the route allows are asked.
+    #[deprecated(note = "use `Client::audit_log_with_erased`")]
     pub async fn audit_log(
         &self,
         route: &Route,
@@ -63,7 +64,8 @@ impl Client {
         Ok(self.audit_log_with_erased(route, tenant, from, limit).await?.page)
     }
 
-    /// Like [`Self::audit_log`], with the tenant's erased events in the same range.
+    /// One page of a tenant's part of the audit log, from a position on, with the tenant's erased events in the same range. If a cloud
+    /// lacks the event at that position, the others that the route allows are asked.
     pub async fn audit_log_with_erased(
         &self,
         route: &Route,

@@ -191,6 +191,7 @@ impl Client {
         &self.clouds()[self.start].name
     }
 
+    /// The transport, which sends one request to one node.
     pub fn transport(&self) -> &Transport {
         &self.transport
     }
@@ -199,6 +200,7 @@ impl Client {
         &self.lanes
     }
 
+    /// How long, and whether, a call retries by default.
     pub fn patience(&self) -> Patience {
         self.patience
     }
@@ -209,6 +211,7 @@ impl Client {
         Self { patience, ..self.clone() }
     }
 
+    /// The cloud with this name. It fails if the context has none.
     pub fn cloud(&self, name: &CloudId) -> Result<&Cloud, Error> {
         let known = || self.clouds().iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
         let found = self.clouds().iter().find(|cloud| cloud.name == *name);

@@ -15,6 +15,7 @@ impl Client {
         self.send(&Route::Only(cloud.clone()), &call).await.map(drop)
     }
 
+    /// Reads the requests that were reported for a service, which is named `TENANT/NAME`.
     pub async fn reported_requests(&self, route: &Route, service: &str) -> Result<ReportedRequests, Error> {
         self.send(route, &of_service(Method::GET, service, &["requests"])?).await?.json()
     }

@@ -12,6 +12,7 @@ use tercet_core::content::Content;
 use tercet_core::events::{Level, Marks};
 use tercet_core::ids::{EventKey, Hash, TenantId};
 
+/// The contents that compete for one event key, as one cloud sees them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ContentsView {
@@ -42,6 +43,7 @@ pub struct ContentView {
     pub extra: Map<String, Value>,
 }
 
+/// An operator's choice between two FINAL contents.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DecisionView {
@@ -63,6 +65,7 @@ impl ContentsView {
 }
 
 impl Client {
+    /// Reads the contents that compete for an event key.
     pub async fn contents(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<ContentsView, Error> {
         let path = ["v1", "tenants", tenant.as_str(), "events", key.id(), "contents"];
         self.send(route, &Call::get(&path).query_unless_empty("source", key.source())).await?.json()

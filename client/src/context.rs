@@ -17,6 +17,7 @@ pub const ENV: &str = "TERCET_CONTEXT";
 /// The largest file that a context refers to, in bytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
+/// Why a context, or a file that it names, cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ContextError {
     #[error(
@@ -97,6 +98,7 @@ impl Context {
         Self::read(&found.ok_or_else(|| ContextError::NotFound(from.to_owned()))?)
     }
 
+    /// Reads the context file at this path.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let text = text(path, read_bounded(path)?)?;
         let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };
@@ -119,6 +121,7 @@ impl Context {
         self.path.parent().unwrap_or(Path::new(""))
     }
 
+    /// Reads the certificate authority of the nodes, as PEM.
     pub fn ca_pem(&self) -> Result<Vec<u8>, ContextError> {
         const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
         let bytes = read_bounded(&self.ca)?;
@@ -133,6 +136,7 @@ impl Context {
         }
     }
 
+    /// Reads the API token from the token file.
     pub fn token(&self) -> Result<String, ContextError> {
         let path = &self.token_file;
         let text = text(path, read_secret(path)?)?;
@@ -143,6 +147,7 @@ impl Context {
         Ok(token.to_owned())
     }
 
+    /// Reads the trust bundle, which holds the cluster's public keys.
     pub fn trust_bundle(&self) -> Result<TrustBundle, ContextError> {
         let Some(path) = &self.trust else {
             let why = "it names no trust bundle; add trust = \"trust.json\"".into();

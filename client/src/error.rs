@@ -10,6 +10,7 @@ pub(crate) fn follows_a_lost_attempt(refusal: &mut Problem) {
     refusal.detail += " (an earlier attempt brought no answer and may have taken effect)";
 }
 
+/// Why a call failed. The variant says whether the request may have taken effect.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]

@@ -49,6 +49,7 @@ pub struct Draft {
     pub supersedes: Option<EventKey>,
 }
 
+/// The payload of an event that is about to be submitted.
 #[derive(Debug, Clone)]
 pub enum Payload {
     None,
@@ -114,6 +115,7 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// The value of the API's `wait` parameter.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Final => "final",
@@ -121,6 +123,7 @@ impl Wait {
         }
     }
 
+    /// Whether an event at this level ends the wait.
     pub fn is_met_by(self, level: Level) -> bool {
         match self {
             Self::Final => is_final(level),
@@ -249,6 +252,7 @@ impl Client {
         Ok(results.into_iter().map(split).collect())
     }
 
+    /// Reads an event as one cloud sees it.
     pub async fn event(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<EventView, Error> {
         self.send(route, &event_call(tenant, key, &[])).await?.json()
     }

@@ -23,11 +23,13 @@ impl From<Evidence> for EvidenceSummary {
 }
 
 impl Client {
+    /// Lists the evidence that one cloud holds.
     pub async fn evidence_list(&self, route: &Route) -> Result<Vec<EvidenceSummary>, Error> {
         let held: EvidenceList = self.send(route, &Call::get(&["v1", "evidence"])).await?.json()?;
         Ok(held.evidence.into_iter().map(EvidenceSummary::from).collect())
     }
 
+    /// Downloads one piece of evidence, without verifying it.
     pub async fn evidence(&self, route: &Route, id: &str) -> Result<Bytes, Error> {
         Ok(self.send(route, &Call::get(&["v1", "evidence", id])).await?.body)
     }

@@ -87,6 +87,7 @@ impl Call {
         self
     }
 
+    /// A request without a body, to the path with these segments.
     pub fn new(method: Method, path: &[&str]) -> Self {
         Self {
             method,
@@ -98,10 +99,12 @@ impl Call {
         }
     }
 
+    /// A GET request to the path with these segments.
     pub fn get(path: &[&str]) -> Self {
         Self::new(Method::GET, path)
     }
 
+    /// Adds a query parameter.
     #[must_use]
     pub fn query(mut self, name: &'static str, value: impl ToString) -> Self {
         self.query.push((name, value.to_string()));
@@ -114,6 +117,7 @@ impl Call {
         if value.is_empty() { self } else { self.query(name, value) }
     }
 
+    /// Sets a JSON body.
     #[must_use]
     pub fn json(mut self, body: &impl serde::Serialize) -> Self {
         let bytes = serde_json::to_vec(body).expect("our request types have string keys and no failing serialisers");
@@ -124,12 +128,11 @@ impl Call {
     /// Adds a random idempotency key, so that a retry gets the first result instead of being executed again.
     #[must_use]
     pub fn once(mut self) -> Self {
-        let mut key = [0; 16];
-        getrandom::fill(&mut key).expect("the operating system has random bytes");
-        self.headers.push(("idempotency-key", hex::encode(key)));
+        self.headers.push(("idempotency-key", hex::encode(crate::random::<16>())));
         self
     }
 
+    /// Sets the timeout of one attempt at one node.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
@@ -149,6 +152,7 @@ impl Call {
 }
 
 impl Answer {
+    /// Parses the body as JSON.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body)
             .map_err(|error| Error::Protocol { node: self.node.clone(), why: error.to_string() })

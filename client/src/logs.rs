@@ -3,6 +3,7 @@
 use crate::client::{Client, Patience, Route};
 use crate::error::Error;
 use crate::http::Call;
+use crate::services::of_service;
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use std::time::Duration;
@@ -17,13 +18,13 @@ const HEAD_START: Duration = Duration::from_secs(2);
 impl Client {
     /// The devices that may have logs of a service, which is named `TENANT/NAME`.
     pub async fn log_devices(&self, route: &Route, service: &str) -> Result<LogDevices, Error> {
-        self.send(route, &call(Method::GET, service, &["logs", "devices"])?).await?.json()
+        self.send(route, &of_service(Method::GET, service, &["logs", "devices"])?).await?.json()
     }
 
     /// Returns a page, and the cloud that relayed it. The device may not reach every cloud that this client does, so unless the route
     /// names only one, the others are asked too when the first one is slow or fails.
     pub async fn logs(&self, route: &Route, service: &str, query: &LogQuery) -> Result<(LogPage, CloudId), Error> {
-        let call = call(Method::POST, service, &["logs"])?.json(query).attempt_timeout(ANSWER);
+        let call = of_service(Method::POST, service, &["logs"])?.json(query).attempt_timeout(ANSWER);
         let first = match route {
             Route::Any => self.preferred(),
             Route::Prefer(cloud) | Route::Only(cloud) => cloud,
@@ -52,11 +53,6 @@ impl Client {
         let page = self.send_for(&Route::Only(cloud.clone()), call, Patience::once(ANSWER)).await?.json()?;
         Ok((page, cloud.clone()))
     }
-}
-
-fn call(method: Method, service: &str, end: &[&str]) -> Result<Call, Error> {
-    let (tenant, name) = service.split_once('/').ok_or_else(|| Error::Invalid(format!("write TENANT/{service}")))?;
-    Ok(Call::new(method, &[&["v1", "tenants", tenant, "services", name], end].concat()))
 }
 
 #[cfg(test)]

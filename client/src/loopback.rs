@@ -68,9 +68,7 @@ fn normalized(scheme: &str, host: &str) -> String {
 
 /// Generates a token: 32 random bytes in hexadecimal.
 pub fn token() -> String {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the operating system has random bytes");
-    hex::encode(bytes)
+    hex::encode(crate::random::<32>())
 }
 
 /// Compares two secrets in constant time.

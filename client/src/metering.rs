@@ -22,6 +22,7 @@ pub fn import_source(event_type: &str, customer: &str) -> String {
 }
 
 impl Client {
+    /// Reads how far a cloud has counted usage.
     pub async fn metering(&self, route: &Route) -> Result<Metering, Error> {
         self.send(route, &Call::get(&["v1", "metering"])).await?.json()
     }

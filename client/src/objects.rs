@@ -50,6 +50,7 @@ pub struct Draft {
 }
 
 impl Author {
+    /// An author that signs changes of this federation with an account's key.
     pub fn new(fed: FedId, key: SigningKey) -> Self {
         Self { fed, key, roots: Vec::new() }
     }
@@ -76,6 +77,7 @@ impl Author {
         Ok(Self::new(context.trust_bundle()?.genesis.fed_id(), read_signing_key(&path)?))
     }
 
+    /// The public key of the account.
     pub fn public(&self) -> PublicKey {
         self.key.public()
     }
@@ -86,10 +88,14 @@ impl Author {
 
     pub(crate) fn sign(&self, draft: Draft) -> ChangeRequest {
         let Draft { after, operations, secrets, why } = draft;
-        let mut nonce = [0; 16];
-        getrandom::fill(&mut nonce).expect("the operating system has random bytes");
-        let mut change =
-            Change { after, key: self.key.public(), nonce: RequestId(nonce), operations, roots: Vec::new(), why };
+        let mut change = Change {
+            after,
+            key: self.key.public(),
+            nonce: RequestId(crate::random()),
+            operations,
+            roots: Vec::new(),
+            why,
+        };
         if !self.roots.is_empty() {
             let message = change.root_message(&self.fed);
             let sign = |(cloud, key): &(CloudId, SigningKey)| RootSignature {

@@ -37,6 +37,7 @@ const MAX_EJECTION: Duration = Duration::from_secs(300);
 /// not carry the load.
 const MAX_EJECTED_PERCENT: usize = 50;
 
+/// How a [`Picker`] chooses among endpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
     /// Draws two endpoints by weight, and takes the cheaper by latency (a peak-EWMA) and this client's requests in
@@ -48,6 +49,7 @@ pub enum Policy {
     LeastLatencyPlusLoad,
 }
 
+/// A destination for requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The caller's name for the endpoint, such as its address.
@@ -58,6 +60,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// An endpoint with weight 1 and no country.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), weight: 1, country: None }
     }
@@ -72,11 +75,13 @@ pub struct Pick {
 }
 
 impl Pick {
+    /// The name of the chosen endpoint.
     pub fn name(&self) -> &str {
         &self.name
     }
 }
 
+/// A load balancer. Report the outcome of each [`Pick`] to it, so that it learns.
 #[derive(Debug)]
 pub struct Picker {
     policy: Policy,
@@ -139,6 +144,7 @@ impl Picker {
         Some(Pick { name: place.name.clone(), begun: now })
     }
 
+    /// Records that the request succeeded at `now`.
     pub fn succeeded(&mut self, pick: Pick, now: Instant) {
         if let Some(place) = self.place(&pick.name) {
             place.failures = 0;

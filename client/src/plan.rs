@@ -30,6 +30,7 @@ pub struct Edit {
     pub after: Option<Spec>,
 }
 
+/// What an [`Edit`] does to its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
@@ -49,6 +50,7 @@ pub struct Difference {
 }
 
 impl Edit {
+    /// An edit from the agreed object to a new spec. An `after` of `None` deletes the object.
     pub fn new(id: ObjectId, before: Option<Agreed<Object>>, after: Option<Spec>) -> Self {
         Self { id, before, after }
     }
@@ -58,10 +60,12 @@ impl Edit {
         spec_of(self.before.as_deref())
     }
 
+    /// Whether the new spec differs from the stored one.
     pub fn changes(&self) -> bool {
         self.held() != self.after
     }
 
+    /// Classifies the edit, for a plan that a user reads.
     pub fn action(&self) -> Action {
         match (self.held(), &self.after) {
             (None, _) => Action::Create,
@@ -70,6 +74,7 @@ impl Edit {
         }
     }
 
+    /// The fields that the edit changes.
     pub fn differences(&self) -> Vec<Difference> {
         differences(self.held().as_ref(), self.after.as_ref())
     }

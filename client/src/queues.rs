@@ -84,6 +84,7 @@ impl Client {
         })))
     }
 
+    /// Reads a queue's settings and message counts.
     pub async fn queue_stats(&self, route: &Route, name: &QueueName) -> Result<QueueStats, Error> {
         self.send(route, &call(Method::GET, name, &[])).await?.json()
     }
@@ -108,10 +109,12 @@ pub fn payload(message: &Message) -> Result<Vec<u8>, Error> {
 }
 
 impl Queue {
+    /// The queue's tenant and name.
     pub fn name(&self) -> &QueueName {
         &self.0.name
     }
 
+    /// The guarantee that the queue had when it was opened.
     pub fn guarantee(&self) -> Guarantee {
         self.0.guarantee
     }

@@ -78,9 +78,7 @@ impl NewSecret {
         let id = ObjectId::new(SECRET, name);
         let any_spec = serde_json::to_vec(&SecretSpec::new(Hash([0; 32]))).expect("specs are plain JSON");
         tercet_core::needs_of(&id, &any_spec).transpose().map_err(Error::Invalid)?;
-        let mut salt = [0; 32];
-        getrandom::fill(&mut salt).expect("the operating system has random bytes");
-        let value = SaltedValue::new(salt, value).map_err(Error::Invalid)?;
+        let value = SaltedValue::new(crate::random(), value).map_err(Error::Invalid)?;
         Ok(Self {
             id,
             value,

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 const PROVISION_TURN: Duration = Duration::from_secs(1);
 
 impl Client {
+    /// Lists the services with their status.
     pub async fn services(&self, route: &Route) -> Result<Vec<Service>, Error> {
         self.pages(route, "services", |page: Services| (page.services, page.next)).await
     }
@@ -45,6 +46,7 @@ impl Client {
         self.send(route, &of_service(Method::GET, service, &["rollout"])?).await?.json()
     }
 
+    /// Reads how well a service, which is named `TENANT/NAME`, meets its SLA.
     pub async fn compliance(&self, route: &Route, service: &str) -> Result<Compliance, Error> {
         self.send(route, &of_service(Method::GET, service, &["compliance"])?).await?.json()
     }
@@ -80,10 +82,12 @@ impl Client {
         self.pages(route, "tiers", |list: TierList| (list.constraints, list.page.next)).await
     }
 
+    /// Lists the SLA tiers by name.
     pub async fn tiers(&self, route: &Route) -> Result<BTreeMap<String, Tier>, Error> {
         self.pages(route, "tiers", |page: Tiers| (page.tiers, page.next)).await
     }
 
+    /// Reads a device's facts and status.
     pub async fn device(&self, route: &Route, device: &DeviceId) -> Result<DeviceView, Error> {
         self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
     }
@@ -93,6 +97,7 @@ impl Client {
         self.send(route, &Call::get(&["v1", "devices", device.as_str()])).await?.json()
     }
 
+    /// Lists the active alerts that one node knows.
     pub async fn alerts(&self, route: &Route) -> Result<Vec<Alert>, Error> {
         self.pages(route, "alerts", |page: Alerts| (page.alerts, page.next)).await
     }

@@ -36,6 +36,7 @@ struct Keys {
 }
 
 impl Signer {
+    /// A signer for a tenant's events. `key` is `None` for a tenant that accepts unsigned events.
     pub fn new(fed: FedId, tenant: TenantId, key: Option<SigningKey>) -> Self {
         let filed = key.as_ref().map(SigningKey::public);
         let keys = Keys { current: key.map(Arc::new), former: None, filed, read_at: Instant::now() };
@@ -88,6 +89,7 @@ impl Signer {
         true
     }
 
+    /// The tenant whose events this signs.
     pub fn tenant(&self) -> &TenantId {
         &self.tenant
     }

@@ -50,6 +50,7 @@ impl Client {
     }
 
     /// A page of the entries that a snapshot covers, with their stored bodies if asked. Only for administrators.
+    #[deprecated(note = "use `Client::audit_rows_with_erased`")]
     pub async fn audit_rows(
         &self,
         route: &Route,
@@ -61,7 +62,8 @@ impl Client {
         Ok(self.audit_rows_with_erased(route, snapshot, from, limit, bodies).await?.0)
     }
 
-    /// Like [`Self::audit_rows`], and also returns the entries that the cloud reports as erased.
+    /// A page of the entries that a snapshot covers, with their stored bodies if asked, and the entries that the cloud reports as
+    /// erased. Only for administrators.
     pub async fn audit_rows_with_erased(
         &self,
         route: &Route,

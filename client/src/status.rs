@@ -102,6 +102,7 @@ pub struct ClusterStatus {
     pub clock: Option<Clock>,
 }
 
+/// One cloud, as its own nodes and the other clouds report it.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CloudStatus {
@@ -131,6 +132,7 @@ fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result
     serializer.collect_map([("convicted", is_convicted), ("flagged", is_convicted)])
 }
 
+/// Another cloud's copy of a cloud's log.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MirrorStatus {
@@ -141,6 +143,7 @@ pub struct MirrorStatus {
     pub connected: bool,
 }
 
+/// The status of one node, or the reason why it reports none.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeLine {

@@ -6,6 +6,7 @@ use crate::context::{Context, ContextError};
 use crate::error::Error;
 use crate::files::{self, Readers};
 use crate::http::Call;
+use crate::random;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::Value;
@@ -188,12 +189,6 @@ impl Client {
         let answer = self.send(&Route::Only(cloud.clone()), &Call::get(&["v1", "tenants"])).await?;
         Ok(answer.json::<Tenants>()?.tenants)
     }
-}
-
-fn random() -> [u8; 32] {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the operating system has random bytes");
-    bytes
 }
 
 /// Writes a file that only its owner may read. It never overwrites, because a lost key would mean a lost tenant.

@@ -1,4 +1,4 @@
-//! Messages on stderr. They often quote text that other users chose, so it is escaped here, on output.
+//! Text for people: numbers, and messages on stderr. Messages often quote text that other users chose, so it is escaped here, on output.
 
 use std::io::Write;
 use tercet_core::quote::escape_lines;
@@ -11,6 +11,16 @@ pub fn tell(message: &str) {
 /// Escapes control characters, and indents every line after the first, so that quoted text cannot pose as a message of its own.
 pub fn escape_message(message: &str) -> String {
     escape_lines(message).replace('\n', "\n  ")
+}
+
+/// Adds thousands separators: 1234567 becomes 1,234,567.
+pub fn grouped(number: u64) -> String {
+    if number < 1_000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1_000), number % 1_000) }
+}
+
+/// Formats a count with its noun, such as `1 queue` or `2 queues`.
+pub fn plural(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

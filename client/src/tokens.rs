@@ -3,6 +3,7 @@
 use crate::client::{Client, Route};
 use crate::error::Error;
 use crate::http::Call;
+use crate::random;
 use tercet_api::credentials::TokenStatus;
 use tercet_core::ids::FedId;
 use tercet_core::register::tokens::SecretToken;
@@ -31,12 +32,6 @@ impl Client {
         crate::tell!(
             "warning: the clouds are too old for bound tokens, so any one of them can use this token at the others"
         );
-        Ok(hex::encode(random()))
+        Ok(hex::encode(random::<32>()))
     }
-}
-
-fn random() -> [u8; 32] {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the operating system has random bytes");
-    bytes
 }

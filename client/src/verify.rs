@@ -16,6 +16,7 @@ const IN_TRANSIT: &str = "it was changed in transit or cut short, so its signatu
 /// The length of a file's start that holds its domain, even after conversion to UTF-32.
 const HEAD_BYTES: usize = 128;
 
+/// Why a file was not verified.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     #[error("the trust bundle cannot be used: {0}")]
@@ -39,6 +40,7 @@ pub enum Checked {
     Evidence(CheckedEvidence),
 }
 
+/// Verified evidence, which convicts a cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CheckedEvidence {
     pub id: Hash,

@@ -40,6 +40,7 @@ pub struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
+    /// Watches one cloud, optionally for one tenant. With `last_id`, the stream resumes after that message.
     pub fn new(client: &'a Client, cloud: CloudId, tenant: Option<TenantId>, last_id: Option<String>) -> Self {
         let parser = Parser::default();
         Self { client, cloud, tenant, last_id, stream: None, parser, node: 0, interrupted: None, is_live: false }

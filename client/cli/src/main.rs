@@ -1,5 +1,5 @@
 //! The `tercet` command line. Commands are a noun and a verb. Data goes to stdout and all other output to stderr. The logic is in the
-//! library; this program parses arguments, prints results and chooses the exit code.
+//! library; this program parses arguments, prints results and chooses the exit code. It has no Rust API.
 
 mod commands;
 mod declared;

@@ -15,6 +15,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::LazyLock;
 use tercet::files::{self, Readers};
+pub use tercet::terminal::grouped;
 use tercet_core::events::Level;
 use tercet_core::quote::{escape, escape_lines, word};
 use tercet_core::time::WallMillis;
@@ -230,19 +231,6 @@ pub fn level(level: Level) -> String {
         Level::Quarantined => Colour::Red,
     };
     paint(colour, tercet::events::level_name(level))
-}
-
-/// Adds thousands separators: 1234567 becomes 1,234,567.
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
 }
 
 /// Adds thousands separators to a decimal: `-1234.5` becomes `-1,234.5`.

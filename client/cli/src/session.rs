@@ -34,7 +34,7 @@ pub struct Globals {
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_timeout)]
     pub timeout: Option<Duration>,
     /// Send writes to this cloud first, and reads to this cloud only
-    #[arg(long, global = true, value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(long, global = true, value_name = "CLOUD")]
     pub cloud: Option<CloudId>,
     /// The warning about the first stale answer that this command got. With `-o json`, its first warning of any kind.
     #[arg(skip)]
@@ -44,7 +44,7 @@ pub struct Globals {
 #[derive(Debug, Clone, Args)]
 pub struct TenantArgs {
     /// The tenant [default: the context's]
-    #[arg(long, value_name = "NAME", value_parser = parse_tenant)]
+    #[arg(long, value_name = "NAME")]
     pub tenant: Option<TenantId>,
 }
 
@@ -222,12 +222,4 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     tercet::duration::parse_at_least(text, Duration::from_millis(1))
-}
-
-pub fn parse_cloud(text: &str) -> Result<CloudId, String> {
-    CloudId::new(text).map_err(|error| error.to_string())
-}
-
-pub fn parse_tenant(text: &str) -> Result<TenantId, String> {
-    TenantId::new(text).map_err(|error| error.to_string())
 }

@@ -2,6 +2,10 @@
 //!
 //! The nodes and agents are the real programs. Only the container engine is replaced (`engine.rs`), by one that runs each replica as a
 //! local process (`replica.rs`). The demo writes nothing outside its folder (`folder.rs`), and reads no context of the user.
+//!
+//! This crate is a part of the `tercet` program, and has no API for users. They use the library `tercet`.
+
+#![doc(hidden)]
 
 mod engine;
 mod folder;
@@ -18,12 +22,12 @@ use layout::{CLOUDS, DEVICES, HOSTS, Layout, QUEUE, ROLE, SCHEDULERS, TENANT};
 use processes::{Process, Programs};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
 use tercet::sign::Signer;
-use tercet::{Client, Context};
+use tercet::{Client, Context, lock};
 use tercet_core::ids::CloudId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -243,8 +247,4 @@ fn known(cloud: &CloudId) -> Result<&'static str, String> {
 
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,6 +6,10 @@
 //!
 //! Each arrow up to the auditor is an HTTP request that is answered with an empty 204. This crate does not talk to a cluster, and
 //! prints nothing.
+//!
+//! This crate is a part of the `tercet` program, and has no API for users. They use the library `tercet`.
+
+#![doc(hidden)]
 
 pub mod auditor;
 pub mod failover;

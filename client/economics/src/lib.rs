@@ -3,6 +3,10 @@
 //! [`analyse`] applies a scenario to a month's [`Books`]. The figures per customer are exact, and come from
 //! `tercet_core::billing::economics`. This crate adds what needs floats or randomness, the suggested changes, and the HTML report. It
 //! does no I/O and decides nothing.
+//!
+//! This crate is a part of the `tercet` program, and has no API for users. They use the library `tercet`.
+
+#![doc(hidden)]
 
 mod analysis;
 mod changes;

@@ -2,6 +2,10 @@
 //!
 //! `listener` and `server` decide who may connect. Each domain has one file of routes, and `cluster` holds what they share: the client,
 //! the keys and the two ways of verifying an answer. Payloads stay JSON text from end to end, so no number passes through a float.
+//!
+//! This crate is a part of the `tercet` program, and has no API for users. They use the library `tercet`.
+
+#![doc(hidden)]
 
 mod cluster;
 mod error;
@@ -22,7 +26,4 @@ mod usage;
 pub use listener::Listener;
 pub use server::{Options, Proxy};
 
-/// Locks a mutex whose holder never panics halfway through a change.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
+use tercet::lock;

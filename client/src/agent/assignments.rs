@@ -155,7 +155,7 @@ impl Assignments {
         }));
         let mut answered = Vec::new();
         for (cloud, served) in shown.await.into_iter().flatten() {
-            // `merge` accepts only openings signed by their cloud's root key (PROTOCOL.md, "Epoch openings"), so one
+            // `merge` accepts only openings signed by their cloud's root key (PROTOCOL.md, "Epoch certificates"), so one
             // cloud cannot fake a renewal of all clouds and make the device forget the register heights that protect it
             // from a rollback.
             self.trust.merge(served.openings);

@@ -98,9 +98,7 @@ impl AgentKey {
         if path.exists() {
             return Ok((Self::read(path)?, false));
         }
-        let mut secret = [0; 32];
-        getrandom::fill(&mut secret).expect("the operating system has random bytes");
-        let key = Self { agent: agent.clone(), secret: AgentSecret(secret) };
+        let key = Self { agent: agent.clone(), secret: AgentSecret(crate::random()) };
         key.write(path)?;
         Ok((key, true))
     }
@@ -109,6 +107,7 @@ impl AgentKey {
         write_secret(path, &serde_json::to_vec_pretty(self).expect("a key has string keys and no failing serialisers"))
     }
 
+    /// Reads an agent's key file, which only its owner may be able to read.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let bytes = crate::context::read_secret(path)?;
         let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };

@@ -35,13 +35,16 @@ mod secrets;
 mod serve;
 mod socket;
 mod tenure;
+#[doc(hidden)]
 pub mod watchdog;
 mod wish;
 
 pub use config::{Config, ContainerConfig, RoleConfig, Standby};
+#[doc(hidden)]
 pub use engine::Engine;
 pub use key::AgentKey;
 pub use placed::{Containers, Placed};
+#[doc(hidden)]
 pub use socket::Error as EngineError;
 pub use tercet_core::services::standing_name;
 
@@ -208,6 +211,7 @@ impl Shared {
 }
 
 /// Runs the agent until `stop` becomes true, and then releases every role.
+#[deprecated(note = "use `run_with_key_file`")]
 pub async fn run(
     client: Arc<Client>,
     trust: TrustBundle,
@@ -220,7 +224,9 @@ pub async fn run(
     run_with(client, trust, tenant, Secret::new(key, None)?, config, token, stop).await
 }
 
-/// Like [`run`], but reads the agent's HMAC secret from `key_file`, and again whenever a cloud refuses the secret. Only
+/// Runs the agent until `stop` becomes true, and then releases every role.
+///
+/// It reads the agent's HMAC secret from `key_file`, and again whenever a cloud refuses the secret. Only
 /// this function uses the agent's signing key, which is stored next to that file.
 pub async fn run_with_key_file(
     client: Arc<Client>,

@@ -65,12 +65,14 @@ struct Replicas {
 }
 
 impl Placed {
-    /// Runs the agent until `stop` becomes true. Containers keep running afterwards, so that the agent can be upgraded
-    /// without an outage.
+    /// Runs the agent without a key file, and with the default options for containers.
+    #[deprecated(note = "use `Placed::run_with_key_file`")]
     pub async fn run(self, client: Arc<Client>, trust: TrustBundle, stop: watch::Receiver<bool>) -> Result<(), Error> {
-        self.run_with(Containers::default(), client, trust, stop).await
+        self.run_with_key_file(None, Containers::default(), client, trust, stop).await
     }
 
+    /// Runs the agent without a key file.
+    #[deprecated(note = "use `Placed::run_with_key_file`")]
     pub async fn run_with(
         self,
         containers: Containers,
@@ -81,7 +83,10 @@ impl Placed {
         self.run_with_key_file(None, containers, client, trust, stop).await
     }
 
-    /// Like `run_with`, but reads the agent's HMAC secret again from `key_file` whenever a cloud refuses the secret. A
+    /// Runs the agent until `stop` becomes true. Containers keep running afterwards, so that the agent can be upgraded
+    /// without an outage.
+    ///
+    /// It reads the agent's HMAC secret again from `key_file` whenever a cloud refuses the secret. A
     /// device with a signing key needs `key_file`, because the signing key is read from the file next to that one.
     pub async fn run_with_key_file(
         self,

@@ -107,7 +107,7 @@ pub async fn run(
                 Err(why) => Ended::Failed(why),
             }
         };
-        // A holder may act only until its lease expires (PROTOCOL.md, "Leases", Time). The deadline is watched
+        // A holder may act only until its lease expires (PROTOCOL.md, "Roles", Time). The deadline is watched
         // concurrently with the work, so that a hung container engine or cloud cannot leave two leaders running. The
         // agent stops with a quarter of the lease left; the watchdog process takes over with an eighth left.
         let reserve = held.duration() / 8;

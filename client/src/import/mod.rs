@@ -55,6 +55,7 @@ const RESEND_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// outage.
 const COLLECT: Duration = Duration::from_secs(5);
 
+/// The settings of an import.
 pub struct Options {
     pub batch: usize,
     pub wait: Option<Wait>,
@@ -81,6 +82,7 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// The refusal that the import has recorded, if any.
     pub fn refusal(&self) -> Option<String> {
         lock(&self.refusal).clone()
     }
@@ -441,6 +443,7 @@ impl Run {
 }
 
 impl Progress {
+    /// The counts so far.
     pub fn summary(&self) -> Summary {
         Summary {
             total: self.total.load(Relaxed),

@@ -22,7 +22,7 @@ use tercet_core::leases::{Asked, Change, Grant, Release, SignedClaim, SignedVote
 /// the lease's duration, and the holder's workload is stopped after three quarters.
 const RESEND_DIVISOR: u32 = 8;
 
-/// A lease's holder and candidates, as one cloud knows them. This is separate from [`Leader`], whose extra fields would
+/// A role's holder and candidates, as one cloud knows them. This is separate from [`Leader`], whose extra fields would
 /// break programs that destructure this type.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -149,11 +149,12 @@ impl Client {
         self.leader_within(tenant, lease, self.patience()).await
     }
 
-    /// The holder and the candidates of every lease that the token may see, as one cloud knows them.
+    /// The holder and the candidates of every role that the token may see, as one cloud knows them.
     pub async fn leaders(&self, route: &Route) -> Result<Vec<ListedLeader>, Error> {
         self.pages_at(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
     }
 
+    /// Like [`Client::leader`], with another timeout than the client's.
     pub async fn leader_within(
         &self,
         tenant: &TenantId,

@@ -105,8 +105,7 @@ impl Candidate {
         holder: HolderId,
     ) -> Result<Self, Error> {
         let spec = spec(&client, &trust, &tenant, &lease).await?;
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).expect("the operating system has random bytes");
+        let seed: [u8; 32] = crate::random();
         let duration = Duration::from_millis(u64::from(spec.duration_ms));
         let (genesis, openings) = (trust.genesis.clone(), trust.openings.clone());
         let is_strict = spec.scope == tercet_core::leases::Scope::Strict;

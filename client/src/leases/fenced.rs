@@ -84,6 +84,7 @@ impl FencedResource {
         }
     }
 
+    /// The highest fencing token that was admitted.
     pub fn highest(&self) -> Option<u64> {
         self.highest.map(|(token, _)| token)
     }

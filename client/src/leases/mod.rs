@@ -1,4 +1,4 @@
-//! Leader election for services. [`Candidate`] acquires a lease, [`Held`] renews it, and [`FencedResource`] protects a resource that
+//! Leader election for services. [`Candidate`] acquires a role, [`Held`] renews its lease, and [`FencedResource`] protects a resource that
 //! only the holder may use. They are built on the calls in `api`.
 //!
 //! A holder calls [`Held::check`] before each action. An action that must never happen twice also needs the fencing token, because the

@@ -192,6 +192,7 @@ impl Views {
         Err(OperationError::Refused(format!("{why}, which never change; create another role")))
     }
 
+    /// The role's scope, according to the prevailing view.
     pub fn scope(&self) -> Scope {
         self.prevailing().scope.clone()
     }

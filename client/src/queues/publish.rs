@@ -25,6 +25,7 @@ pub struct Outgoing {
     content: Hash,
 }
 
+/// The options for publishing messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Publishing {
     /// Whether a message counts as accepted only once a second cloud holds it.
@@ -35,6 +36,7 @@ pub struct Publishing {
     pub quorum_timeout: Option<Duration>,
 }
 
+/// The receipt for a published message.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Accepted {
@@ -55,12 +57,14 @@ impl Queue {
             .await
     }
 
+    /// Publishes one message. Concurrent calls share a request.
     pub async fn publish(&self, message: &NewMessage) -> Result<Accepted, Error> {
         let queue = self.clone();
         let send = |all: Vec<Outgoing>| async move { queue.publish_all(&all, Publishing::default()).await };
         self.0.publishing.call(self.prepare(message)?, send).await
     }
 
+    /// Checks a message and prepares it for [`Queue::publish_all`].
     pub fn prepare(&self, message: &NewMessage) -> Result<Outgoing, Error> {
         self.read(&serde_json::to_string(message).map_err(invalid)?)
     }
@@ -76,9 +80,7 @@ impl Queue {
         if let Json::Object(members) = &mut json
             && !members.iter().any(|(name, _)| name == "id" || name == "specversion")
         {
-            let mut id = [0; 16];
-            getrandom::fill(&mut id).expect("the operating system has random bytes");
-            members.push(("id".into(), Json::String(hex::encode(id).into())));
+            members.push(("id".into(), Json::String(hex::encode(crate::random::<16>()).into())));
         }
         let text = serde_json::from_slice(&json.canonical()).map_err(invalid)?;
         let content = self.name().read(json, String::new).map_err(Error::Invalid)?;

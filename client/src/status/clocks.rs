@@ -37,6 +37,7 @@ impl Clock {
         Self { ahead_ms: self.ahead_ms - other.ahead_ms, error_ms: self.error_ms + other.error_ms }
     }
 
+    /// Whether the offset exceeds the tolerance, even after allowing for the measurement's error.
     pub fn is_wrong(self) -> bool {
         self.ahead_ms.unsigned_abs() > self.error_ms + TOLERANCE_MS
     }

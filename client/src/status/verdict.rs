@@ -6,6 +6,7 @@ use crate::http::Call;
 use tercet_api::alerts::Alert;
 use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth, SystemStatus};
 
+/// The health of one cloud.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloudState {
     Healthy,
@@ -22,6 +23,7 @@ pub enum CloudState {
 }
 
 impl CloudState {
+    /// Judges a cloud. `clouds` are all clouds of the cluster.
     pub fn of(cloud: &CloudStatus, clouds: &[CloudStatus]) -> Self {
         let nodes = || cloud.nodes.iter();
         match () {

@@ -1,11 +1,6 @@
 //! Numbers and durations as text.
 
-/// "1,234".
-pub fn number(value: u64) -> String {
-    let digits = value.to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    groups.join(",")
-}
+pub use tercet::terminal::{grouped as number, plural};
 
 /// "99.5%". A fraction that is not exactly 0 or 1 is never rounded to either.
 pub fn percent(fraction: f64) -> String {
@@ -37,11 +32,6 @@ pub fn relative(unix_ms: u64, now_ms: u64) -> String {
         ms if unix_ms < now_ms => format!("{} ago", span(ms)),
         ms => format!("in {}", span(ms)),
     }
-}
-
-/// "1 queue", "2 queues".
-pub fn plural(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -2,6 +2,10 @@
 //!
 //! A request passes `server` and `session`, and becomes a `View`. A function in `pages` reads through that view from `sources`, which
 //! polls each cloud once for all tabs, and returns a `Page` that `shell` wraps. Only `actions` writes to the cluster.
+//!
+//! This crate is a part of the `tercet` program, and has no API for users. They use the library `tercet`.
+
+#![doc(hidden)]
 
 mod actions;
 mod charts;
@@ -25,7 +29,8 @@ pub use server::{Server, open_browser};
 use futures::future::BoxFuture;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use tercet::lock;
 use tercet_core::ids::CloudId;
 
 /// What every page needs.
@@ -94,9 +99,4 @@ impl Control {
     pub fn new(id: impl Into<String>, label: impl Into<String>, plan: impl Into<String>) -> Self {
         Self { id: id.into(), label: label.into(), plan: plan.into() }
     }
-}
-
-/// A lock whose holder never panics halfway through a change.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

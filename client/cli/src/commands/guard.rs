@@ -1,6 +1,6 @@
 //! `tercet guard`: runs a command only on the holder of a role.
 
-use crate::commands::role::{parse_holder, parse_lease};
+use crate::commands::role::parse_lease;
 use crate::exit::{Failure, NOT_LEADER};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
@@ -23,7 +23,7 @@ pub struct Guard {
     #[arg(value_name = "NAME", value_parser = parse_lease)]
     name: LeaseId,
     /// The candidate that must hold the role
-    #[arg(long, value_name = "ID", value_parser = parse_holder)]
+    #[arg(long, value_name = "ID")]
     candidate: HolderId,
     #[command(flatten)]
     tenant: TenantArgs,

@@ -48,7 +48,7 @@ pub struct Verify {
     #[arg(long, value_name = "BUNDLE")]
     trust: Option<PathBuf>,
     /// Refuse a trust bundle with another federation id than this one
-    #[arg(long, value_name = "HEX", value_parser = parse_fed)]
+    #[arg(long, value_name = "HEX")]
     fed_id: Option<FedId>,
     /// The file with the passphrase of an encrypted backup
     #[arg(long, value_name = "FILE")]
@@ -249,8 +249,4 @@ fn show_evidence(globals: &Globals, evidence: &CheckedEvidence, trust: &TrustBun
         ("evidence id", evidence.id.to_string()),
         ("trust bundle", format!("version {}, federation {fed_id}", trust.version)),
     ]))
-}
-
-pub fn parse_fed(text: &str) -> Result<FedId, String> {
-    text.parse().map_err(|error: tercet_core::ids::InvalidId| error.to_string())
 }

@@ -5,13 +5,12 @@ use crate::output::{self, Colour, paint};
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use clap::Args;
 use serde_json::{Value, json};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
 use tercet::watch::Message;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::{escape, word};
-use tercet_core::time::WallMillis;
 use tokio::time::Instant;
 
 /// How long a cloud may take to show that it answers, before another one is asked.
@@ -105,8 +104,7 @@ fn show(globals: &Globals, all: bool, cloud: &CloudId, is_live: bool, message: &
 
 /// Formats the current time in UTC, to the second.
 fn now() -> String {
-    let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-    let now = WallMillis(now).to_rfc3339();
+    let now = tercet::clock::now().to_rfc3339();
     format!("{}Z", now.split('.').next().unwrap_or_default().replace('T', " "))
 }
 

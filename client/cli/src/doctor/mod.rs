@@ -15,6 +15,7 @@ pub use observe::Observed;
 
 use crate::output::grouped;
 use serde::Serialize;
+pub use tercet::terminal::plural as count;
 
 /// How many names a sentence lists before it is cut short.
 const MAX_NAMED: usize = 5;
@@ -125,11 +126,6 @@ impl Check {
         }
         self.findings
     }
-}
-
-/// Formats a count with its noun, such as `1 queue` or `2 queues`.
-pub fn count(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
 }
 
 fn named(names: &[impl ToString]) -> String {

@@ -1,6 +1,5 @@
 //! `tercet account create`.
 
-use super::parse_account;
 use crate::declared::file::{Entry, fields_of};
 use crate::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER};
 use crate::declared::plan::Step;
@@ -23,7 +22,7 @@ context.toml or names it in TERCET_ACCOUNT_KEY. The rights are viewer, operator 
 `tercet apply` to change the rights of an existing account.")]
 pub struct Create {
     /// The account's name
-    #[arg(value_name = "NAME", value_parser = parse_account)]
+    #[arg(value_name = "NAME")]
     name: AccountId,
     /// A right in one tenant, or in all (*); may be repeated
     #[arg(long = "right", value_name = "TENANT=RIGHT", value_parser = parse_right)]

@@ -7,7 +7,6 @@ mod recover;
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::Subcommand;
-use tercet_core::accounts::AccountId;
 
 /// Manage accounts and their rights (RBAC)
 #[derive(Debug, Subcommand)]
@@ -26,8 +25,4 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
         Command::Recover(command) => recover::run(globals, &command).await,
         Command::List(_) => list::run(globals).await,
     }
-}
-
-pub fn parse_account(text: &str) -> Result<AccountId, String> {
-    AccountId::new(text).map_err(|error| error.to_string())
 }

@@ -1,6 +1,5 @@
 //! `tercet account recover`.
 
-use super::parse_account;
 use crate::declared::Cluster;
 use crate::declared::kinds::{ACCOUNT, ADMINISTRATORS, CLUSTER, Spec};
 use crate::declared::one::put;
@@ -35,7 +34,7 @@ if needed, gets a new key if none of its keys is here, and becomes an administra
 idempotent.")]
 pub struct Recover {
     /// The account's name
-    #[arg(value_name = "NAME", value_parser = parse_account)]
+    #[arg(value_name = "NAME")]
     name: AccountId,
     /// A cloud's root key; repeat it for a quorum of clouds, usually two
     #[arg(long = "root-key", value_name = "FILE", required = true)]

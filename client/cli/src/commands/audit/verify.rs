@@ -5,7 +5,7 @@ use super::consistency::{self, Kept, Proof};
 use super::full;
 use super::receipts::{self, Anchored, Demands};
 use crate::commands::invoice::lines::money;
-use crate::commands::verify::{parse_fed, trust_bundle};
+use crate::commands::verify::trust_bundle;
 use crate::declared::Cluster;
 use crate::exit::{Failure, REFUSED};
 use crate::output::{self, grouped};
@@ -51,7 +51,7 @@ pub struct Verify {
     #[arg(long, value_name = "FILE")]
     trust: Option<PathBuf>,
     /// Refuse a trust bundle with another federation id than this one
-    #[arg(long, value_name = "HEX", value_parser = parse_fed)]
+    #[arg(long, value_name = "HEX")]
     fed_id: Option<FedId>,
     #[command(flatten)]
     demands: Demands,

@@ -85,7 +85,7 @@ pub async fn run(globals: &Globals, command: &Audit) -> Result<(), Failure> {
     }
     let cluster = Cluster::of(globals)?;
     let tenant = command.sign.tenant.tenant(&cluster.context)?;
-    match cluster.client.audit_log(&Route::Any, &tenant, 0, 1).await.map_err(Failure::from) {
+    match cluster.client.audit_log_with_erased(&Route::Any, &tenant, 0, 1).await.map_err(Failure::from) {
         Ok(_) => {
             return Err(Failure::usage("auditing is already on in this cluster; start a new one with `tercetd up`"));
         }

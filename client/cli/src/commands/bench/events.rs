@@ -10,7 +10,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use std::io::IsTerminal;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tercet::Client;
 use tercet::client::{Patience, Route};
@@ -275,7 +275,7 @@ impl Shared {
     }
 
     fn make(&self, number: u32, round: u32) -> Result<Arc<Made>, String> {
-        let mut latest = self.made[number as usize].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = tercet::lock(&self.made[number as usize]);
         if let Some((_, made)) = latest.as_ref().filter(|(of, _)| *of == round) {
             return Ok(made.clone());
         }

@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json, value::to_raw_value};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use tercet::Client;
 use tercet::client::{Patience, Route};
 use tercet::events::{BatchItem, Wait};
@@ -20,7 +20,6 @@ use tercet_bench::usage::Usage;
 use tercet_core::billing::{CUSTOMER, METER, PRICE};
 use tercet_core::cloudevents::from_structured;
 use tercet_core::register::change::Operation;
-use tercet_core::time::WallMillis;
 
 /// How long a request may take, with its retries.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -76,7 +75,7 @@ pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
     let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(REQUEST)))?;
     let status = client.cluster_status().await;
     let pids = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter_map(|node| node.pid).collect();
-    let time = WallMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64).to_rfc3339();
+    let time = tercet::clock::now().to_rfc3339();
     let (name, customers, clients) = (format!("bench-{}", super::run_name()?), args.customers, args.clients.into());
     let bench = Arc::new(Bench { client, signer, name, time, customers, clients, pids });
 

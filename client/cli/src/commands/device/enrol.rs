@@ -3,7 +3,7 @@
 use crate::declared::kinds::{ACCOUNT, AGENT, DEVICE};
 use crate::declared::{ChangeArgs, Cluster};
 use crate::exit::{Failure, REFUSED, WAITING};
-use crate::session::{Globals, TenantArgs, parse_cloud, read_file};
+use crate::session::{Globals, TenantArgs, read_file};
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub struct Enrol {
     #[arg(value_name = "DEVICE")]
     device: HolderId,
     /// The cloud that the device belongs to
-    #[arg(long = "in", value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(long = "in", value_name = "CLOUD")]
     home: CloudId,
     /// A new folder for the machine's context and credentials
     #[arg(long, value_name = "FOLDER")]

@@ -4,7 +4,7 @@
 use super::{HistoryArgs, Judged, new_run};
 use crate::exit::{Failure, OTHER, REFUSED};
 use crate::output;
-use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs, parse_cloud};
+use crate::session::{DEFAULT_TIMEOUT, Globals, SignArgs};
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -44,7 +44,7 @@ this command is killed. The drill checks another cloud every 50 ms; a gap is the
 verdict: PASS (exit code 0) or FAIL (exit code 1).")]
 pub struct CloudLoss {
     /// The cloud to pause
-    #[arg(value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(value_name = "CLOUD")]
     lost: CloudId,
     /// How long to pause it
     #[arg(long = "for", value_name = "DURATION", default_value = "15s", value_parser = |text: &str| tercet::duration::parse_at_least(text, LOOK))]

@@ -27,7 +27,7 @@ pub struct Decide {
     #[arg(long, value_name = "SOURCE", default_value = "", hide_default_value = true)]
     source: String,
     /// The hash of the content that applies, as shown by `tercet event contents`
-    #[arg(long, value_name = "HASH", value_parser = super::parse_hash)]
+    #[arg(long, value_name = "HASH")]
     content: Hash,
     /// The reason, recorded with the decision
     #[arg(long, value_name = "TEXT")]

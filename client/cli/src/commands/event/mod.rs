@@ -71,7 +71,7 @@ pub struct AnswerArgs {
     #[command(flatten)]
     key: KeyArgs,
     /// The hash of the content to vote on, if the cloud holds several
-    #[arg(long, value_name = "HASH", value_parser = parse_hash)]
+    #[arg(long, value_name = "HASH")]
     content_hash: Option<Hash>,
 }
 
@@ -157,10 +157,6 @@ async fn decide(globals: &Globals, answer: &AnswerArgs, confirm: bool) -> Result
     let word = if confirm { "confirms" } else { "rejects" };
     tercet::tell!("cloud {cloud} {word} {key}");
     get::show(globals, args, &view)
-}
-
-fn parse_hash(text: &str) -> Result<Hash, String> {
-    text.parse().map_err(|error: tercet_core::ids::InvalidId| error.to_string())
 }
 
 /// Waits until a second cloud reports the level that one has reported.

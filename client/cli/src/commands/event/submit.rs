@@ -3,7 +3,7 @@
 use super::WaitArg;
 use crate::exit::{Failure, TIMED_OUT};
 use crate::output;
-use crate::session::{DEFAULT_WAIT, Globals, SignArgs, parse_cloud, read_file};
+use crate::session::{DEFAULT_WAIT, Globals, SignArgs, read_file};
 use clap::Args;
 use serde_json::value::RawValue;
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ pub struct Submit {
     #[arg(long, value_enum, value_name = "LEVEL")]
     wait: Option<WaitArg>,
     /// Submit only to this cloud, without failover
-    #[arg(long, value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(long, value_name = "CLOUD")]
     at: Option<CloudId>,
     /// The ID of an earlier event that this one supersedes
     #[arg(long, value_name = "ID")]

@@ -1,6 +1,6 @@
 //! `tercet member add`, `remove` and `replace`: show the plan, then take its steps until the cloud reports that none is left.
 
-use super::{cloud_of, parse_node};
+use super::cloud_of;
 use crate::exit::{Failure, TIMED_OUT};
 use crate::output;
 use crate::session::{DEFAULT_TIMEOUT, Globals};
@@ -48,7 +48,7 @@ pub struct Add {
 The nodes that stay must all be up. A removed node stops by itself, and its name cannot be used again.")]
 pub struct Remove {
     /// The nodes, all of one cloud
-    #[arg(value_name = "NODE", value_parser = parse_node, required = true)]
+    #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<NodeId>,
     #[command(flatten)]
     pub options: Options,
@@ -63,7 +63,7 @@ First prepare the new node with `tercetd join`, and start it. The old node stays
 have lost its keys. If this command is interrupted, run it again.")]
 pub struct Replace {
     /// The node to remove
-    #[arg(value_name = "OLD", value_parser = parse_node)]
+    #[arg(value_name = "OLD")]
     pub old: NodeId,
     #[command(flatten)]
     pub new: NewNode,
@@ -74,7 +74,7 @@ pub struct Replace {
 #[derive(Debug, Args)]
 pub struct NewNode {
     /// The new node
-    #[arg(value_name = "NEW", value_parser = parse_node)]
+    #[arg(value_name = "NEW")]
     node: NodeId,
     /// Where other nodes reach it
     #[arg(long, value_name = "HOST:PORT")]

@@ -36,10 +36,6 @@ pub async fn run(globals: &Globals, command: Command) -> Result<(), Failure> {
     }
 }
 
-fn parse_node(text: &str) -> Result<NodeId, String> {
-    NodeId::new(text).map_err(|error| error.to_string())
-}
-
 /// The one cloud that these nodes belong to, by the client's addresses or else by their names.
 fn cloud_of<'a>(
     globals: &Globals,

@@ -1,6 +1,6 @@
 //! `tercet member transfer-leader`.
 
-use super::{cloud_of, parse_node};
+use super::cloud_of;
 use crate::exit::Failure;
 use crate::output;
 use crate::session::Globals;
@@ -16,7 +16,7 @@ use tercet_core::ids::NodeId;
 A leader that is stopped or removed transfers its leadership by itself.")]
 pub struct TransferLeader {
     /// The next leader
-    #[arg(value_name = "NODE", value_parser = parse_node)]
+    #[arg(value_name = "NODE")]
     node: Option<NodeId>,
 }
 

@@ -1,7 +1,7 @@
 //! `tercet role freeze`, `thaw`, `prefer` and `handover`.
 
 use super::run::stopped;
-use super::{Views, Which, parse_holder, put_everywhere};
+use super::{Views, Which, put_everywhere};
 use crate::everywhere::Told;
 use crate::exit::Failure;
 use crate::output;
@@ -48,7 +48,7 @@ pub struct Prefer {
     #[command(flatten)]
     which: Which,
     /// The preferred candidate
-    #[arg(value_name = "ID", value_parser = parse_holder, required_unless_present = "nobody")]
+    #[arg(value_name = "ID", required_unless_present = "nobody")]
     holder: Option<HolderId>,
     /// Remove the preference
     #[arg(long, conflicts_with = "holder")]
@@ -72,7 +72,7 @@ pub struct Handover {
     #[command(flatten)]
     which: Which,
     /// The agent that takes over
-    #[arg(long, value_name = "ID", value_parser = parse_holder)]
+    #[arg(long, value_name = "ID")]
     to: HolderId,
     /// Hand over even if the successor's epoch is far behind. Data that it has not replicated may be lost
     #[arg(long)]

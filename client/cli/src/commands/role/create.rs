@@ -1,6 +1,6 @@
 //! `tercet role create`.
 
-use super::{Views, Which, parse_holder, put_everywhere, put_where_they_answer};
+use super::{Views, Which, put_everywhere, put_where_they_answer};
 use crate::declared::kinds::ROLE;
 use crate::declared::one::put;
 use crate::declared::{AccountArgs, Cluster};
@@ -36,7 +36,7 @@ pub struct Create {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lease: Option<Duration>,
     /// The candidate that gets the first chance when the role is free
-    #[arg(long, value_name = "ID", value_parser = parse_holder)]
+    #[arg(long, value_name = "ID")]
     preferred: Option<HolderId>,
     #[command(flatten)]
     which: Which,

@@ -16,7 +16,7 @@ use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand};
 use tercet::Client;
 use tercet::leases::Views;
-use tercet_core::ids::{HolderId, LeaseId};
+use tercet_core::ids::LeaseId;
 use tercet_core::leases::{Asked, Spec};
 
 /// Leader election: create, acquire and hand over roles
@@ -64,10 +64,6 @@ pub fn parse_lease(text: &str) -> Result<LeaseId, String> {
         return Err(format!("pass the role's tenant as an option: {name} --tenant {tenant}"));
     }
     LeaseId::new(text).map_err(|error| error.to_string())
-}
-
-pub fn parse_holder(text: &str) -> Result<HolderId, String> {
-    HolderId::new(text).map_err(|error| error.to_string())
 }
 
 /// What the history says of who changed a role.

@@ -1,6 +1,6 @@
 //! `tercet role run`: runs a command only while this process holds a role.
 
-use super::{parse_holder, parse_lease};
+use super::parse_lease;
 use crate::exit::{Failure, OTHER};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
@@ -45,7 +45,7 @@ pub struct Run {
     #[arg(value_name = "NAME", value_parser = parse_lease)]
     name: LeaseId,
     /// This candidate's name [default: the host name]
-    #[arg(long, value_name = "ID", value_parser = parse_holder)]
+    #[arg(long, value_name = "ID")]
     candidate: Option<HolderId>,
     /// Exit when the role is lost, instead of waiting for it again
     #[arg(long)]

@@ -7,7 +7,7 @@ use crate::declared::plan::Step;
 use crate::declared::{AccountArgs, Cluster, accounts, send_one};
 use crate::exit::{Failure, REFUSED, TIMED_OUT};
 use crate::output;
-use crate::session::{DEFAULT_WAIT, Globals, TenantArgs, parse_duration, parse_tenant};
+use crate::session::{DEFAULT_WAIT, Globals, TenantArgs, parse_duration};
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
 use serde_json::json;
@@ -55,7 +55,7 @@ pub struct Challenge {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1h")]
     lifetime: Duration,
     /// The tenant that owns the challenge [default: that of the host's route, else the context's]
-    #[arg(long, value_name = "NAME", value_parser = parse_tenant)]
+    #[arg(long, value_name = "NAME")]
     tenant: Option<TenantId>,
     #[command(flatten)]
     account: AccountArgs,

@@ -3,7 +3,7 @@
 use super::look::NO_HOST;
 use crate::declared::{ChangeArgs, Cluster};
 use crate::exit::{Failure, REFUSED};
-use crate::session::{Globals, parse_cloud};
+use crate::session::Globals;
 use clap::Args;
 use serde_json::{Value, json};
 use tercet_api::traffic::HostRoute;
@@ -34,7 +34,7 @@ pub struct Shift {
     #[arg(value_name = "PERCENT", value_parser = parse_percent)]
     percent: u8,
     /// The cloud that gets this percentage
-    #[arg(long, value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(long, value_name = "CLOUD")]
     to: CloudId,
     #[command(flatten)]
     hosts: Hosts,
@@ -47,7 +47,7 @@ pub struct Shift {
 A pin disables failover to other clouds. To keep failover, use `tercet route shift 100%`.")]
 pub struct Pin {
     /// The cloud that gets all traffic
-    #[arg(long, value_name = "CLOUD", value_parser = parse_cloud)]
+    #[arg(long, value_name = "CLOUD")]
     to: CloudId,
     #[command(flatten)]
     hosts: Hosts,

@@ -3,7 +3,7 @@
 use crate::commands::service::rollout;
 use crate::exit::Failure;
 use crate::output;
-use crate::session::{Globals, parse_tenant};
+use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use tercet_core::services::kind::{ROLLOUT, SERVICE};
   tercet secret list --tenant shop -o json")]
 pub struct List {
     /// Only this tenant's secrets [default: those of all tenants that you may read]
-    #[arg(long, value_name = "NAME", value_parser = parse_tenant)]
+    #[arg(long, value_name = "NAME")]
     tenant: Option<TenantId>,
 }
 

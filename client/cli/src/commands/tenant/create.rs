@@ -6,7 +6,7 @@ use crate::declared::{AccountArgs, Cluster};
 use crate::everywhere::{self, Told};
 use crate::exit::{Failure, REFUSED};
 use crate::output;
-use crate::session::{Globals, parse_tenant};
+use crate::session::Globals;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ tenant. The tenant is declared as with `tercet apply`. Without an account key, i
 command again for a cloud that was unreachable.")]
 pub struct Create {
     /// The tenant's name
-    #[arg(value_name = "NAME", value_parser = parse_tenant)]
+    #[arg(value_name = "NAME")]
     pub name: TenantId,
     /// Each cloud votes on an event only when its operator confirms it
     #[arg(long)]

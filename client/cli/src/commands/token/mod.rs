@@ -5,7 +5,6 @@ mod list;
 mod revoke;
 mod show;
 
-use super::account::parse_account;
 use crate::exit::Failure;
 use crate::session::Globals;
 use clap::{Args, Subcommand};
@@ -27,7 +26,7 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct OfAccount {
     /// The account that owns the token [default: yours]
-    #[arg(long, value_name = "NAME", value_parser = parse_account)]
+    #[arg(long, value_name = "NAME")]
     account: Option<AccountId>,
 }
 

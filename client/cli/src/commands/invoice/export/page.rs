@@ -2,7 +2,7 @@
 
 use super::{Letterhead, amount, details, rate, title, total};
 use crate::commands::invoice::lines::tax_title;
-use crate::output::{decimal, grouped};
+use crate::output::decimal;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_core::billing::rating::{Line, LineKind};
 use tercet_core::billing::{Day, Money};
@@ -118,7 +118,7 @@ fn row(view: &InvoiceView, line: &Line) -> String {
         quantity += &small(&format!("{} included", decimal(&line.included.to_string())));
     }
     if line.kind == LineKind::Usage && line.events > 0 {
-        quantity += &small(&format!("{} event{}", grouped(line.events), if line.events == 1 { "" } else { "s" }));
+        quantity += &small(&tercet::terminal::plural(line.events, "event"));
     }
     let mut price = decimal(&rate(line).to_string()) + &small(&format!("per {}", decimal(&line.per.to_string())));
     if rate(line) != line.unit_price {

@@ -72,7 +72,7 @@ impl Iterator for Events {
             if !matches!(next, Ok(Ok(_))) || !self.counted.contains(&(self.read - 1)) {
                 return Some(next);
             }
-            self.totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner).left_out += 1;
+            tercet::lock(&self.totals).left_out += 1;
         }
     }
 }
@@ -87,7 +87,7 @@ impl Events {
             let usage = meter.read(&content).map_err(|why| bad(format!("the meter {name} cannot read it: {why}")))?;
             usages.extend(usage.map(|usage| (name, usage)));
         }
-        let mut totals = self.totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut totals = tercet::lock(&self.totals);
         totals.unmetered += u64::from(usages.is_empty());
         for (name, usage) in usages {
             let sum = totals.quantities.entry(name.clone()).or_default();

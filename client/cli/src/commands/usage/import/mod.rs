@@ -26,7 +26,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tercet::client::{Patience, Route};
 use tercet::events::{MAX_LEVELS, Wait};
@@ -123,7 +123,7 @@ pub async fn run(globals: &Globals, command: Import) -> Result<(), Failure> {
     drawing.abort();
     bar.finish_and_clear();
     let (summary, quarantined) = (progress.summary(), progress.quarantined.load(Relaxed));
-    let totals: Totals = totals.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let totals: Totals = tercet::lock(&totals).clone();
     let is_metered = meters.is_none() || !totals.quantities.is_empty();
     let cut = match sent {
         Ok(()) if !command.dry_run && is_metered && summary.total + totals.left_out > summary.failed => {
