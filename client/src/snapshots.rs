@@ -17,7 +17,7 @@ impl Client {
         self.send(route, &optional(call, "after", after)).await?.json()
     }
 
-    /// The certificate of the motion that made a snapshot.
+    /// The certificate of the proposal that made a snapshot.
     pub async fn snapshot_certificate(&self, route: &Route, number: u64) -> Result<Bytes, Error> {
         let call = Call::get(&["v1", "audit", "snapshots", &number.to_string(), "certificate"]);
         Ok(self.send(route, &call).await?.body)
@@ -50,6 +50,7 @@ impl Client {
     }
 
     /// A page of the entries that a snapshot covers, with their stored bodies if asked. Only for administrators.
+    #[deprecated(note = "use `Client::audit_rows_with_erased`")]
     pub async fn audit_rows(
         &self,
         route: &Route,
@@ -61,7 +62,8 @@ impl Client {
         Ok(self.audit_rows_with_erased(route, snapshot, from, limit, bodies).await?.0)
     }
 
-    /// Like [`Self::audit_rows`], and also returns the entries that the cloud reports as erased.
+    /// A page of the entries that a snapshot covers, with their stored bodies if asked, and the entries that the cloud reports as
+    /// erased. Only for administrators.
     pub async fn audit_rows_with_erased(
         &self,
         route: &Route,

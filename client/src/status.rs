@@ -102,6 +102,7 @@ pub struct ClusterStatus {
     pub clock: Option<Clock>,
 }
 
+/// One cloud, as its own nodes and the other clouds report it.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CloudStatus {
@@ -116,6 +117,8 @@ pub struct CloudStatus {
     pub weight: Option<u64>,
     pub lives_without: Option<bool>,
     pub safe_if_it_lies: Option<bool>,
+    /// Whether the cloud is convicted. JSON has it as `convicted`, and under its former name `flagged`.
+    #[serde(flatten, serialize_with = "convicted")]
     pub flagged: bool,
     /// The other clouds' mirrors of this cloud's log, and how far they have audited them.
     pub mirrors: Vec<MirrorStatus>,
@@ -125,6 +128,11 @@ pub struct CloudStatus {
     pub nodes: Vec<NodeLine>,
 }
 
+fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("convicted", is_convicted), ("flagged", is_convicted)])
+}
+
+/// Another cloud's copy of a cloud's log.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MirrorStatus {
@@ -135,6 +143,7 @@ pub struct MirrorStatus {
     pub connected: bool,
 }
 
+/// The status of one node, or the reason why it reports none.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeLine {

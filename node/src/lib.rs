@@ -1,37 +1,39 @@
 //! `tercetd`: one node of a Tercet cloud. It replicates the state machine with Raft, signs committed state, exchanges
 //! logs with the other clouds, and serves the API.
+//!
+//! To embed a node, load its [`config::Config`] and [`keys::NodeKeys`], and call [`node::run`]. Only these three modules are meant for
+//! users. The hidden ones are public for the `tercetd` program and for fault injection.
 
-mod active_alerts;
-mod anchors;
-mod assignments;
-mod audit;
-mod backups;
 mod batcher;
 pub mod config;
 mod controllers;
-mod device_addresses;
-mod dns;
 mod domains;
+#[doc(hidden)]
 pub mod env;
-mod erasure;
+#[doc(hidden)]
 pub mod federation;
-mod fleet;
+#[doc(hidden)]
 pub mod http;
 pub mod keys;
-pub mod local_alerts;
+#[doc(hidden)]
 pub mod log_fields;
+#[doc(hidden)]
 pub mod log_file;
+#[doc(hidden)]
 pub mod members;
-mod metering;
+mod mutex;
 pub mod node;
-mod notifications;
-mod object_cache;
+#[doc(hidden)]
 pub mod peer;
-pub mod queues;
+#[doc(hidden)]
 pub mod raft;
-mod register_heights;
-mod service;
 mod shares;
+#[doc(hidden)]
 pub mod storage;
-mod traffic;
+mod systemd;
+#[doc(hidden)]
 pub mod up;
+
+// The paths of earlier releases.
+#[doc(hidden)]
+pub use domains::{alerts::local as local_alerts, queues};

@@ -4,7 +4,8 @@
 
 use super::Shared;
 use super::frames::{Answer, Question};
-use super::peer_status::{Link, Stats, lock};
+use super::peer_status::{Link, Stats};
+use crate::mutex::lock;
 use crate::raft::ProposeError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +159,7 @@ pub(super) async fn accuse(shared: &Shared, evidence: Evidence) {
                 match committed.reply {
                     Ok(_) => {
                         Stats::add(&shared.peer_status.stats.convictions);
-                        tracing::error!(%cloud, evidence = %id, "cloud {cloud} is proven to have lied");
+                        tracing::error!(%cloud, evidence = %id, "cloud {cloud} is convicted");
                     }
                     Err(rejection) => tracing::warn!(%cloud, evidence = %id, "{rejection}"),
                 }

@@ -34,8 +34,9 @@ mod spool;
 mod tests;
 mod types;
 
+use crate::domains::alerts::local::LocalAlerts;
 use crate::env::{Env, WallClock};
-use crate::local_alerts::LocalAlerts;
+use crate::mutex::lock;
 use crate::peer::{Handler, Method, PeerClient};
 use crate::storage::wal::{Log, MemoryLog, Wal};
 use crate::storage::{Disk, Engine};
@@ -55,7 +56,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tercet_core::command::{Command, Reply};
 use tercet_core::fact::Fact;
@@ -138,7 +139,7 @@ pub struct View<'a> {
 /// index, this value does not change with ordinary events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
-    /// The register's last link.
+    /// The register's last block.
     pub head: tercet_core::register::link::Place,
     pub evidence: usize,
 }
@@ -243,8 +244,9 @@ impl Replica {
         let blocks = engine.blocks();
         let sessions = Sessions::new(config.log_dir, env.entropy);
         let open = move || -> anyhow::Result<(Store, boot::Plan)> {
-            // Just after a one-node cloud has grown, this node's checkpoint file may still be the only copy of the
-            // state.
+            // A one-node cloud has no peer to repair its state from, so it keeps a second copy in a file, the storage
+            // checkpoint (`checkpoint.rs`). The file is also tried after nodes were added, because they may not have
+            // received the state yet. Only a node that is alone treats a failure as fatal.
             if let Some(dir) = sessions.spool_dir.as_deref().filter(|dir| alone || checkpoint::exists(dir)) {
                 checkpoint::restore_if_needed(dir, &*engine, &*log)
                     .or_else(|error| if alone { Err(error) } else { Ok(()) })?;
@@ -393,7 +395,7 @@ impl Replica {
     /// Returns the members that must still answer before this node starts Raft. A node waits for them if its log is
     /// empty, because either its cloud is new or its disk was lost.
     pub fn unheard(&self) -> Vec<NodeId> {
-        self.inner.shared.unheard.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        lock(&self.inner.shared.unheard).iter().cloned().collect()
     }
 
     /// Returns the reason if this node and other members of its cloud refuse each other because one side missed a
@@ -470,7 +472,7 @@ impl Replica {
         if tokio::time::timeout(STOP_TIMEOUT, flush).await.is_err() {
             tracing::warn!("stopping without a final flush, which took longer than {STOP_TIMEOUT:?}");
         }
-        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *lock(&self.inner.tasks));
         tasks.shutdown().await;
         shared.resign();
     }

@@ -10,14 +10,15 @@ use super::group::Group;
 use super::network::call;
 use super::snapshot::{MemberAnswer, MemberRequest};
 use super::types::TypeConfig;
+use crate::mutex::lock;
 use crate::peer::Method;
 use crate::storage::wal::Position;
 use futures::future;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tercet_core::ids::NodeId;
 
@@ -40,10 +41,6 @@ struct Upto {
 }
 
 impl Acknowledged {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Upto>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn note(
         &self,
         member: u64,
@@ -56,7 +53,7 @@ impl Acknowledged {
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
         };
         let (term, next) = (request.vote.leader_id.term, upto.map_or(0, |id| id.index + 1));
-        let mut all = self.all();
+        let mut all = lock(&self.0);
         let known = all.entry(member).or_default();
         if (term, next) > (known.term, known.next) {
             *known = Upto { term, next };
@@ -65,7 +62,7 @@ impl Acknowledged {
 
     /// Returns the index after the last entry that `member` acknowledged in `term`, or 0.
     fn next(&self, member: u64, term: u64) -> u64 {
-        let known = self.all().get(&member).copied().unwrap_or_default();
+        let known = lock(&self.0).get(&member).copied().unwrap_or_default();
         if known.term == term { known.next } else { 0 }
     }
 }
@@ -113,7 +110,7 @@ pub async fn check_refusal(
     let raft = shared.raft.get().ok_or_else(|| io::Error::other("this node is starting"))?;
     let allowed = raft.trigger().allow_next_revert(&member, true).await.map_err(io::Error::other)?;
     allowed.map_err(io::Error::other)?;
-    shared.acknowledged.all().insert(member, Upto { term, next: 0 });
+    lock(&shared.acknowledged.0).insert(member, Upto { term, next: 0 });
     Ok(())
 }
 

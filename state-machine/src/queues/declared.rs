@@ -5,18 +5,18 @@ use crate::base::declared::{Declared, Needs, ObjectId, Writers, read_spec};
 use crate::base::genesis::{CloudSet, Genesis};
 use crate::base::ids::CloudId;
 use crate::base::records::{Broken, Records};
+use crate::base::rules::{QUEUES_SINCE, QUORUM_TARGETS_SINCE};
 use crate::base::time::DAY_MS;
 use crate::register::object;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The object kind of queues.
 pub const QUEUE: &str = "queue";
+/// The object kind that names a queue's home.
 pub const HOME: &str = "home";
-/// The version of the register's rules that introduced the `queue` and `home` kinds.
-const SINCE: u32 = 4;
-/// The version of the register's rules that allowed `targets` on a `global-quorum` queue.
-const QUORUM_TARGETS_SINCE: u32 = 5;
 
+/// The delivery guarantee of a queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
@@ -26,6 +26,7 @@ pub enum Guarantee {
     GlobalQuorum,
 }
 
+/// The declared settings of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueueSpec {
@@ -126,7 +127,7 @@ impl Declaration {
 
 impl Declared for QueueSpec {
     const KIND: &'static str = QUEUE;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = QUEUES_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let QueueName { tenant, .. } = id.name.parse()?;
@@ -176,7 +177,7 @@ impl Declared for QueueSpec {
 
 impl Declared for HomeSpec {
     const KIND: &'static str = HOME;
-    const SINCE: u32 = SINCE;
+    const SINCE: u32 = QUEUES_SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
         let QueueName { tenant, .. } = id.name.parse()?;

@@ -10,6 +10,7 @@ use crate::base::declared::{Declarer, ObjectId};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut, Row};
 use crate::base::rejection::reply;
+use crate::base::rules::BRANCH_RESULTS_SINCE;
 use crate::base::wire::{Writer, domain};
 use crate::domains::scope::Facts;
 use crate::finality::ledger::Tx;
@@ -19,8 +20,6 @@ use std::sync::Arc;
 const PAGE: usize = 4_096;
 /// The number of executed links whose result hashes are kept, to compare them with the hashes in other clouds' links.
 const MAX_RECENT: usize = 64;
-/// The rules version from which the results in a link must be those of one of its ancestors.
-const BRANCH_RESULTS_SINCE: u32 = 9;
 
 /// Wraps the key-value store and saves the previous value of each row that is written, so that a link can be rolled
 /// back.

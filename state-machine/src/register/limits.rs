@@ -1,17 +1,16 @@
 //! Limits on the number of objects of a kind, enforced from rules 5 on. Counters make the check independent of how many objects exist.
 //! Stored data may exceed a limit already, so only a change that raises a count above its limit is refused.
 
-use super::execute::refuse;
 use super::{Kinds, objects};
 use crate::base::declared::{Edit, ObjectId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code};
-use crate::base::table::{Record, Table};
+use crate::base::rejection::{Answer, Code, refuse};
+use crate::base::table::{Prefix, Record, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The number of objects, by `KIND/TENANT`, or by `KIND/` for the whole cluster.
-const COUNTS: Table<Count> = Table::new(b'O');
+const COUNTS: Table<Count> = Table::new(Prefix::ObjectCounts);
 
 #[derive(Serialize, Deserialize)]
 struct Count(u64);

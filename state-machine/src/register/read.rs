@@ -127,14 +127,14 @@ pub fn link_time(content: &Content) -> Option<WallMillis> {
 }
 
 /// Whether a link has the same time as its parent. Such a link is exempt from the check against the receiving cloud's
-/// clock, because a link's time may not be earlier than its parent's (PROTOCOL.md section 18, "A link").
+/// clock, because a link's time may not be earlier than its parent's (PROTOCOL.md section 18, "A block").
 pub fn inherits_time(records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let Some((_, link)) = Link::read(content) else { return Ok(false) };
     Ok(LINKS.get(records, &key_of_link(&link.parent))?.is_some_and(|parent| parent.link.time == link.time))
 }
 
 /// Whether a quorum voted for this link. An honest cloud has then checked the link's time, so this cloud accepts the
-/// link whatever its own clock says (PROTOCOL.md section 18, "A link").
+/// link whatever its own clock says (PROTOCOL.md section 18, "A block").
 pub fn is_agreed(ledger: &Ledger, records: &dyn Records, content: &Content) -> Result<bool, Broken> {
     let (Some(tenant), Some(tag)) = (ledger.tenant(&content.tenant), ledger.tag(&content.tenant, &content.key)) else {
         return Ok(false);

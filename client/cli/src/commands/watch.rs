@@ -5,13 +5,12 @@ use crate::output::{self, Colour, paint};
 use crate::session::{DEFAULT_TIMEOUT, Globals, TenantArgs};
 use clap::Args;
 use serde_json::{Value, json};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tercet::client::{Patience, Route};
 use tercet::http::Call;
 use tercet::watch::Message;
 use tercet_core::ids::CloudId;
 use tercet_core::quote::{escape, word};
-use tercet_core::time::WallMillis;
 use tokio::time::Instant;
 
 /// How long a cloud may take to show that it answers, before another one is asked.
@@ -105,15 +104,14 @@ fn show(globals: &Globals, all: bool, cloud: &CloudId, is_live: bool, message: &
 
 /// Formats the current time in UTC, to the second.
 fn now() -> String {
-    let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-    let now = WallMillis(now).to_rfc3339();
+    let now = tercet::clock::now().to_rfc3339();
     format!("{}Z", now.split('.').next().unwrap_or_default().replace('T', " "))
 }
 
 fn colour(level: &str) -> Colour {
     match level {
         "FINAL" | "SEALED" => Colour::Green,
-        "QUARANTINED" | "CONFLICT" | "LIED" | "SPLIT BRAIN" => Colour::Red,
+        "QUARANTINED" | "CONFLICT" | "CONVICTED" | "SPLIT BRAIN" => Colour::Red,
         "PENDING" | "REVIEW" | "REJECTED" | "RESET" => Colour::Yellow,
         _ => Colour::Dim,
     }
@@ -143,11 +141,11 @@ fn line(name: &str, data: &Value, all: bool) -> Option<Line> {
             new("CONFLICT", id, format!("{tenant}: two contents are FINAL, an operator decides"))
         }
         "level-changed" if is_set("review") => {
-            new("REVIEW", id, format!("{tenant}: {} rests on a cloud that lied", text("level")))
+            new("REVIEW", id, format!("{tenant}: {} rests on a convicted cloud", text("level")))
         }
         "level-changed" => new(&text("level"), id, tenant),
         "voted" if data["verdict"] != "confirm" => new("REJECTED", id, format!("{tenant}, by this cloud's operator")),
-        "convicted" => new("LIED", text("cloud"), "it is proven: see `tercet evidence list`".into()),
+        "convicted" => new("CONVICTED", text("cloud"), "it is proven: see `tercet evidence list`".into()),
         "epoch-introduced" => new("epoch", text("cloud"), "has a new epoch".into()),
         "signers-changed" => new("keys", text("cloud"), "has a new signer set".into()),
         "epoch-closed" => new("epoch", text("cloud"), "its old epoch is closed".into()),

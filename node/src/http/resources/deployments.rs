@@ -25,7 +25,7 @@ pub fn routes() -> Routes {
 
 /// Returns the image that the role's leader last deployed, as this cloud knows it.
 #[utoipa::path(
-    get, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    get, path = "/v1/tenants/{tenant}/roles/{name}/deployment", tag = "agents",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     responses((status = 200, body = DeploymentAnswer)),
 )]
@@ -39,7 +39,7 @@ pub async fn deployment(
 /// Records a deployment on this cloud. It makes agents run an image, so an agent that may lead must sign it, in
 /// `Tercet-Deployment-Signature`, or else give its MAC.
 #[utoipa::path(
-    post, path = "/v1/tenants/{tenant}/leases/{name}/deployment", tag = "agents",
+    post, path = "/v1/tenants/{tenant}/roles/{name}/deployment", tag = "agents",
     params(("tenant" = Name, Path), ("name" = Name, Path)),
     request_body = DeploymentRequest,
     responses((status = 200, body = DeploymentAnswer)),
@@ -72,17 +72,14 @@ pub async fn deploy(
     }
     if deployment.is_later_than(stored(&context, &tenant, &lease)?.deployment.as_ref()) {
         if !context.api.federation.all_nodes_know(Deployment::SINCE).await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let (tenant, lease) = (tenant.clone(), lease.clone());
         let deploy = match signed.map(|(_, signature)| DeploymentSignature::new(agent, signature)) {
             Some(signed) => agents::Command::SignedDeploy { tenant, lease, deployment, signed },
             None => agents::Command::Deploy { tenant, lease, deployment },
         };
-        let proposed = context.submits.propose(None, Command::Agents(Box::new(deploy))).await;
-        let committed = proposed.map_err(|error| context.refused(error))?;
-        committed.reply?;
-        context.applied_up_to(committed.index).await;
+        context.commit(None, Command::Agents(Box::new(deploy))).await?;
     }
     stored(&context, &tenant, &lease).map(Json)
 }

@@ -1,7 +1,7 @@
 //! The route on which a device reports the status of its replicas. Only a changed status is written to the Raft log.
 
 use super::objects::{expect_seen, unknown};
-use crate::assignments::is_key;
+use crate::domains::services::assignments::is_key;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::Params;
@@ -18,7 +18,6 @@ use tercet_api::schemas::Name;
 use tercet_core::command::Command;
 use tercet_core::declared::ObjectId;
 use tercet_core::register;
-use tercet_core::rejection::Code;
 use tercet_core::services::kind::DEVICE;
 use tercet_core::services::status::{MAX_REPORTED_REPLICAS, SINCE, StatusReport};
 use tercet_core::services::{self, DeviceId};
@@ -60,15 +59,13 @@ pub async fn status(
     let mark = || replica.read(|view| StatusReport::mark(view.records, &device, key.as_ref()));
     if mark()? < Some((boot, sequence)) {
         if !context.api.federation.all_nodes_know(SINCE).await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let command = Command::Services(match key {
             Some(key) => services::Command::SignedStatus { device: device.clone(), report, key },
             None => services::Command::Status { device: device.clone(), report },
         });
-        let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
-        committed.reply?;
-        context.applied_up_to(committed.index).await;
+        context.commit(None, command).await?;
     }
     Ok(Json(DeviceStatusAnswer::new(mark()?.map_or(boot, |(stored, _)| stored.max(boot)))))
 }

@@ -1,8 +1,9 @@
 //! The routes of one device, for administrators and for the account that is enrolled for the device.
 
 use super::objects::{expect_seen, height, unknown};
-use crate::assignments::{assignments, changed, is_key};
-use crate::fleet::{Reports, around_device};
+use crate::domains::services::assignments::{assignments, changed, is_key};
+use crate::domains::services::device_addresses;
+use crate::domains::services::fleet::{Reports, around_device};
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search, read_json};
@@ -95,7 +96,7 @@ pub async fn get(
 fn reasons(context: &Context, fleet: &Fleet, device: &Device) -> Result<Vec<Reason>, Broken> {
     let mut reasons = fleet.reasons(device);
     let surveyed = fleet.surveys.get(&device.id).and_then(|survey| survey.address.as_ref()?.trim().parse().ok());
-    let claimed = context.api.replica.read(|view| crate::device_addresses::claimed(view.records, &device.id))?;
+    let claimed = context.api.replica.read(|view| device_addresses::claimed(view.records, &device.id))?;
     if let Some(address) = claimed.filter(|claimed| Some(*claimed) != surveyed) {
         let is_derived = |field| matches!(field, Field::Vendor | Field::PowerRegion | Field::Interconnection);
         for reason in reasons.iter_mut().filter(|reason| !is_derived(reason.field)) {
@@ -139,7 +140,7 @@ pub async fn counts(
     let taken = minutes.len();
     if taken > 0 {
         if !context.api.federation.is_upgraded().await {
-            return Err(Problem::new(Code::NoLeader, "a node of this cloud runs an older program; upgrade it"));
+            return Err(Problem::older_node());
         }
         let command = Command::Services(measured::Command::Count { device, boot, minutes });
         context.submits.propose(None, command).await.map_err(|error| context.refused(error))?.reply?;

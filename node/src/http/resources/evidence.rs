@@ -22,7 +22,7 @@ use tercet_core::ids::Hash;
 use tercet_core::rejection::{Code, Rejection};
 
 pub const EVIDENCE_TYPE: &str = "application/vnd.tercet.evidence";
-/// The largest evidence: two notes, two leaves and two proofs take a few KiB.
+/// The largest evidence: two signed checkpoints, two leaves and two proofs take a few KiB.
 pub const MAX_EVIDENCE_BODY_BYTES: usize = 64 << 10;
 
 pub fn routes() -> Routes {
@@ -108,8 +108,6 @@ pub async fn accuse(
     verified.map_err(|error| refused(error.to_string()))?;
     let accused = view(&accusation);
     let command = Command::Evidence(evidence::Command::Accuse(Box::new(accusation)));
-    let committed = context.submits.propose(None, command).await.map_err(|error| context.refused(error))?;
-    committed.reply?;
-    context.applied_up_to(committed.index).await;
+    context.commit(None, command).await?;
     Ok(Json(accused))
 }

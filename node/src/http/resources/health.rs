@@ -131,7 +131,7 @@ async fn checks(context: &Context) -> Result<Vec<Check>, Problem> {
     let flagged = replica.read(|view| Ok(view.state.is_flagged(&context.cloud)))?;
     let signing_detail = match (&refusal, flagged) {
         (Some(refusal), _) => format!("{REFUSING}: {refusal}"),
-        (None, true) => "this cloud is proven to have lied: the other clouds no longer count its votes".to_owned(),
+        (None, true) => "this cloud is convicted: the other clouds no longer count its votes".to_owned(),
         (None, false) => "allowed".to_owned(),
     };
     let missing_key = missing_key(&context.api.federation.shared);
@@ -198,7 +198,7 @@ pub async fn health(
 }
 
 /// Whether a query string sets a flag. Health probes ignore unknown parameters, and accept a flag without a value.
-pub(super) fn has_flag(query: Option<&str>, flag: &str) -> bool {
+fn has_flag(query: Option<&str>, flag: &str) -> bool {
     let mut pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.any(|(name, value)| name == flag && value != "false")
 }

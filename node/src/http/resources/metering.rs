@@ -1,12 +1,12 @@
 //! The progress of metering, malformed usage, and customers' limits. These routes are for the programs that report usage: operators of
 //! a meter's tenant may call them, so they show no cost.
 
-use crate::federation::lock;
 use crate::http::Context;
 use crate::http::error::Problem;
 use crate::http::request::{Params, Search};
 use crate::http::rights::Caller;
 use crate::http::routes::{Routes, routes};
+use crate::mutex::lock;
 use crate::raft::View;
 use axum::Json;
 use axum::extract::State;
@@ -26,7 +26,7 @@ use utoipa::IntoParams;
 /// A cloud votes for a cut whose heads are at most this old.
 const CUT_AGE_MS: u64 = 60_000;
 
-/// Caches the price book of the register's latest link. Building it reads every price, which is too slow for each
+/// Caches the price book of the register's latest block. Building it reads every price, which is too slow for each
 /// request.
 #[derive(Default)]
 pub struct Prices(Mutex<Option<(Place, Arc<PriceBook>)>>);

@@ -7,12 +7,12 @@ use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Rejection};
 use crate::base::signature::PublicKey;
-use crate::base::table::{Record, Table, named};
+use crate::base::table::{Prefix, Record, Table, named};
 use crate::domains::scope::Scope;
 use serde::{Deserialize, Serialize};
 
-const AGENTS: Table<AgentRecord> = Table::new(b'a');
-const MARKS: Table<SignedMark> = Table::new(b'&');
+const AGENTS: Table<AgentRecord> = Table::new(Prefix::Agents);
+const MARKS: Table<SignedMark> = Table::new(Prefix::ReportCounters);
 
 /// The counters of an agent's latest signed report. They are kept apart from those of reports with a MAC, which any cloud can forge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ fn apply_report(mut scope: Scope<'_, Fact>, report: &Report, key: Option<&Public
     }
     let sorted = standing.windows(2).all(|pair| pair[0].lease < pair[1].lease);
     if standing.len() > MAX_STANDING || !sorted {
-        return refuse(format!("a report names at most {MAX_STANDING} leases, each once, in alphabetical order"));
+        return refuse(format!("a report names at most {MAX_STANDING} roles, each once, in alphabetical order"));
     }
     let container = |s: &Standing| s.owns.as_ref().and_then(|owned| owned.container.as_ref()).map_or(0, String::len);
     if standing.iter().any(|standing| container(standing) > MAX_CONTAINER_BYTES) {

@@ -21,6 +21,7 @@ macro_rules! texts {
     };
 }
 
+#[doc(hidden)]
 pub mod agreement;
 mod atlas;
 mod bounds;
@@ -36,6 +37,7 @@ mod device;
 mod fleet;
 mod groups;
 mod level;
+#[doc(hidden)]
 pub mod measured;
 mod numbered;
 mod obstacle;
@@ -44,6 +46,7 @@ mod rebalance;
 mod region;
 mod requirements;
 mod revision;
+#[doc(hidden)]
 pub mod rollout;
 mod search;
 mod secrets;
@@ -54,11 +57,6 @@ pub mod status;
 mod survey;
 mod tier;
 mod volumes;
-
-/// The register rules that brought rollouts, ports, resource limits and secrets.
-pub const ROLLOUTS_SINCE: u32 = 6;
-/// The register rules that brought release commands, pinned volumes, liveness checks and deployers.
-pub const RELEASES_SINCE: u32 = 9;
 
 /// The kinds of objects that this domain brings.
 pub mod kind {
@@ -78,6 +76,7 @@ pub mod kind {
 }
 
 pub use crate::base::address::{Probe, Range};
+pub use crate::base::rules::{RELEASES_SINCE, ROLLOUTS_SINCE};
 pub use crate::base::severity::Severity;
 pub use capacity::{Exclusion, Resources, format_bytes, format_cores};
 pub use checks::{check_address, check_variable};

@@ -1,0 +1,102 @@
+//! Replicates queue messages between clouds. It sends batches of copies (parcels) to another cloud, one at a time, and
+//! receives them.
+
+use super::{Failed, QueueLeader, expect_honest, upkeep};
+use crate::federation::frames::{Answer, Question};
+use crate::federation::requests::CloudRequest;
+use crate::federation::{Shared, all_know};
+use crate::raft::ProposeError;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tercet_core::ids::CloudId;
+use tercet_core::queues::Step;
+use tercet_core::queues::copies::{Has, Parcel};
+use tercet_core::records::Broken;
+use tercet_core::rules::QUEUES_SINCE;
+use tokio::time::{sleep, timeout};
+
+/// While there is nothing to send, the other cloud is asked at this interval which copies it holds, because it may have
+/// lost some.
+const QUIET: Duration = Duration::from_secs(1);
+/// New messages are batched for this long unless a publisher waits for their copies. A message that is acknowledged
+/// meanwhile is sent without its content.
+const GATHER: Duration = Duration::from_millis(50);
+/// The first backoff after a parcel that got no answer. It doubles, because a version without queues closes the
+/// connection on every parcel.
+const PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn send(shared: &Shared, leader: &QueueLeader, to: CloudId) -> Result<(), Broken> {
+    let [me, there] =
+        [&shared.me, &to].map(|it| shared.directory.genesis.position(it).expect("a cloud of the genesis"));
+    let (mut applied, mut urgent, mut connections) =
+        (shared.replica.applied(), leader.urgent.subscribe(), shared.watch_connections());
+    let (mut parcel, mut pause) = (None, PAUSE);
+    loop {
+        if !shared.connected_clouds().contains(&to) {
+            let _ = connections.changed().await;
+            continue;
+        }
+        // Send nothing while this cloud's state may be a restored backup. Signing notes has the same rule.
+        if !shared.is_vouched_for() || shared.is_outdated()? {
+            sleep(PAUSE).await;
+            continue;
+        }
+        let has = match shared.request(&to, Copies(parcel.take()), TIMEOUT).await {
+            Some(Ok(has)) => has,
+            refused => {
+                sleep(if refused.is_some() { pause.min(QUIET) } else { pause }).await;
+                pause = MAX_PAUSE.min(2 * pause);
+                continue;
+            }
+        };
+        pause = PAUSE;
+        let pages = shared.replica.read(|view| view.state.queues().pages_upto(view.records, &has.read[me]))?;
+        leader.copied.send_if_modified(|copied| std::mem::replace(&mut copied[there], pages) != pages);
+        let pack = || shared.replica.read(|view| view.state.queues().parcel(view.records, pages, &has, view.now));
+        let is_behind = || shared.replica.read(|view| view.state.queues().is_overdue(view.records, pages, view.now));
+        let has_news = || shared.replica.read(|view| Ok(view.state.queues().own_pages() > pages)).unwrap_or(true);
+        let news = async {
+            while !has_news() && applied.changed().await.is_ok() {}
+            let _ = timeout(GATHER, urgent.wait_for(|page| *page > pages)).await;
+        };
+        // After an idle period, send no parcel but ask again first: the other cloud will already have most copies from
+        // the third.
+        if is_behind()? || timeout(QUIET, news).await.is_ok() {
+            // A parcel carries the remaining delays and TTLs, so downtime should be counted first.
+            upkeep::await_clocks(shared, leader, None).await?;
+            parcel = pack()?.map(Box::new);
+        }
+    }
+}
+
+/// Delivers a parcel, if there is one, and asks which copies the other cloud holds then.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Copies(pub Option<Box<Parcel>>);
+
+impl CloudRequest for Copies {
+    const TOPIC: &'static str = "queues/copies";
+    type Answer = Result<Has, Failed>;
+
+    async fn answer(self, shared: &Shared, from: &CloudId) -> Self::Answer {
+        expect_honest(shared, from)?;
+        let leader = super::leading(shared)?;
+        // A parcel that was packed for another leadership may leave gaps.
+        if let Some(parcel) = self.0.filter(|parcel| parcel.session == leader.session) {
+            if !all_know(shared, QUEUES_SINCE).await {
+                return Err(ProposeError::NoLeader.into());
+            }
+            leader.propose(shared, Step::Copy { from: from.clone(), parcel: *parcel }).await?;
+        }
+        Ok(shared.replica.read(|view| Ok(view.state.queues().has(leader.session)))?)
+    }
+
+    fn for_older(self) -> Option<Question> {
+        Some(Question::Copies(self.0))
+    }
+
+    fn older_answer(answer: Answer) -> Option<Self::Answer> {
+        if let Answer::Copies(has) = answer { Some(has) } else { None }
+    }
+}
