@@ -3,11 +3,11 @@
 
 mod check;
 
-use crate::lock;
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
 use super::queues::ask;
 use crate::history::run::Invariant;
+use crate::lock;
 use crate::world::{Actor, End, Workload, World, pause};
 use axum::http::Method;
 use check::Note;

@@ -1,9 +1,9 @@
 //! The register workload. A client at each cloud changes the same few objects, authorised by the root keys. A change
 //! reported as in force must stay in force, and all clouds must end with the same objects.
 
-use crate::lock;
 use crate::history::run::{Invariant, Run};
 use crate::history::{Record, What};
+use crate::lock;
 use crate::random::Random;
 use crate::verdict::Verdict;
 use crate::world::{Actor, End, POLL, Workload, World, patiently, pause};

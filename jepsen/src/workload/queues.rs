@@ -6,10 +6,10 @@ mod check;
 
 pub use check::deliveries;
 
-use crate::lock;
 use super::objects::{Listed, key, until};
 use super::placements::{ACCOUNT, SECRET};
 use crate::history::run::Invariant;
+use crate::lock;
 use crate::random::Random;
 use crate::world::{Actor, End, POLL, Workload, World, pause};
 use axum::http::Method;

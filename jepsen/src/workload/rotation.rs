@@ -1,9 +1,9 @@
 //! The key rotation workload: an operator replaces the signing keys of honest clouds, and a client keeps certificates from all along
 //! the run. In the end, each of them must verify under the trust bundle that the clouds serve then.
 
-use crate::lock;
 use super::objects::until;
 use crate::history::run::{Invariant, Run};
+use crate::lock;
 use crate::port::Event;
 use crate::settle::latest_trust;
 use crate::verdict::Verdict;

@@ -1,8 +1,8 @@
 //! Lease candidates with drifting clocks. They acquire, renew, release, crash, restart and pause, and write to
 //! resources that enforce fencing tokens.
 
-use crate::lock;
 use crate::history::What;
+use crate::lock;
 use crate::port::{AUTO_TENANT, Port};
 use crate::random::Random;
 use crate::world::{World, pause};

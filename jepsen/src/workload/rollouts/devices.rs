@@ -1,15 +1,15 @@
 //! Simulated devices. Each decides by the real device's rule (`Heights::agree`), and sends signed reports to every cloud.
 //! An image whose name starts with `crash` exits, and one that starts with `typo` cannot be pulled, so its release command fails.
 
-use crate::lock;
 use super::check::Note;
 use super::liar::Liar;
 use super::{NAME, SERVICE, TENANT, has_volume};
+use crate::lock;
 use crate::world::World;
 use axum::http::Method;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use std::sync::{Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 use tercet::http::Call;
 use tercet_api::devices::DeviceDetails;
