@@ -1,5 +1,7 @@
 //! The domains, under the names that they have in the state machine: their controllers, leader tasks and requests between clouds.
 //! `federation/` calls them only through the lists in this file.
+//!
+//! A log entry that names its `target` keeps the module path of an earlier release, which users' log filters may contain.
 
 pub(crate) mod agents;
 pub(crate) mod alerts;

@@ -243,7 +243,9 @@ fn open(stamps: &[Stamp]) -> (Databases, Option<String>) {
     let (mut databases, mut skipped) = (Databases::default(), Vec::new());
     for (path, ..) in stamps {
         match std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| databases.add(bytes)) {
-            Ok(()) => tracing::info!("loaded the address database {}", path.display()),
+            Ok(()) => {
+                tracing::info!(target: "tercetd::controllers::survey", "loaded the address database {}", path.display())
+            }
             Err(why) => skipped.push(format!("skipped the address database {}: {why}", path.display())),
         }
     }
