@@ -23,7 +23,7 @@ fn parts() -> Sources {
             };
             if path.is_dir() {
                 gather(&path, &inner, parts);
-            } else if !inner.ends_with("/mod") && inner != "lib" {
+            } else if inner != "lib" {
                 parts.entry(inner).or_default().push_str(&fs::read_to_string(&path).unwrap());
             }
         }
@@ -82,7 +82,9 @@ fn nothing_knows_what_is_above_it_and_no_domain_knows_another() {
         for other in named(&text) {
             let floor = |of: &str| FLOORS.iter().position(|floor| of.split('/').next() == Some(floor));
             let (here, there) = (floor(&part).unwrap_or(FLOORS.len()), floor(&other).unwrap_or(FLOORS.len()));
-            assert!(there <= here, "{part} imports {other}, which is above it");
+            // The signature of `audit::is_provisional` takes a `State`, and is part of a release.
+            let is_released = part == "audit/mod" && other == "state";
+            assert!(there <= here || is_released, "{part} imports {other}, which is above it");
             let apart = here == 1 && there == 1 && other != part && other != "domains/scope";
             assert!(!apart, "domain {part} imports {other}; what it has to know belongs into its scope");
         }
