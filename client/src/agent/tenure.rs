@@ -7,7 +7,8 @@ use super::grant;
 use super::hooks::Hooks;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, TryLockError};
-use std::io::{Error, ErrorKind, Seek, Write};
+use std::io::{Error, ErrorKind};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -115,10 +116,39 @@ impl Promoted {
         self.set("")
     }
 
+    /// Overwrites the record before it cuts off the rest, because an empty file would skip `on_demote` after a power
+    /// cut. Any other content leads to the cleanup. The file is not replaced by a rename, which would lose its lock.
     fn set(&mut self, token: &str) -> std::io::Result<()> {
-        self.0.rewind()?;
-        self.0.set_len(0)?;
-        self.0.write_all(token.as_bytes())?;
+        self.0.write_all_at(token.as_bytes(), 0)?;
+        self.0.set_len(token.len() as u64)?;
         self.0.sync_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_changes_is_never_empty_and_stays_locked() {
+        let folder = tempfile::tempdir().unwrap();
+        let left = || Promoted::left(folder.path()).unwrap();
+        let mut promoted = Promoted::lock(folder.path()).unwrap();
+        promoted.set("7").unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                for record in ["ending", "12345678", "ending", "7"].repeat(10) {
+                    promoted.set(record).unwrap();
+                    assert_eq!(left(), record);
+                }
+            });
+            // A concurrent reader sees the states that a crash could leave.
+            while !writer.is_finished() {
+                assert_ne!(left(), "");
+            }
+        });
+        assert!(Promoted::lock(folder.path()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+        promoted.clear().unwrap();
+        assert_eq!(left(), "");
     }
 }

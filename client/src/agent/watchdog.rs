@@ -110,7 +110,7 @@ pub async fn watch() -> Result<(), String> {
     }
     // Mark the tenure as ending, so that an agent that was only paused gives up the role when it resumes.
     if let Some(promoted) = &mut promoted {
-        // On a full disk the write fails and leaves the file empty, which also makes the agent give up the role.
+        // If the write fails, the token stays, and the agent gives up the role once the cleanup has cleared the file.
         let _ = promoted.ending();
     }
     let (hooks, mut last_logged) = (Hooks::default(), String::new());
