@@ -172,7 +172,7 @@ fn listed(context: &Context, cloud: &CloudAddress, list: &MemberList) -> CloudAd
 impl Client {
     /// Fetches a node's member lists if its last answer announced newer ones.
     pub(crate) async fn follow_members(&self, cloud: &Cloud, node: &Node) {
-        let addresses = self.addresses();
+        let addresses = &self.addresses;
         if !self.transport().take_member_versions(&node.url).is_some_and(|versions| addresses.lacks(&versions)) {
             return;
         }

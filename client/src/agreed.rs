@@ -163,7 +163,7 @@ impl Client {
 
     /// Whether these clouds form a quorum.
     pub fn is_quorum<'a>(&self, clouds: impl IntoIterator<Item = &'a CloudId>) -> bool {
-        match self.addresses().genesis() {
+        match self.addresses.genesis() {
             Some(genesis) => genesis.is_quorum(genesis.set(clouds)),
             None => clouds.into_iter().collect::<std::collections::BTreeSet<_>>().len() >= MAJORITY,
         }

@@ -1,18 +1,16 @@
 //! Backups: downloading one, and the record of the latest. The crate `tercet-backup` reads and verifies the bytes.
 
-use crate::client::{Client, Patience, Route, denies_token};
+use crate::client::{Client, Route, needs_second_cloud};
 use crate::error::Error;
 use crate::http::{Call, Failure, cause};
 use crate::objects::Author;
 use crate::status::NODE_TIMEOUT;
 use bytes::Bytes;
-use futures::future::join_all;
 use reqwest::Method;
 use std::io;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tercet_api::backups::{BackupRecord, BackupRequest, Backups, NotACopy, REQUEST_HEADER};
 use tercet_core::ids::CloudId;
-use tercet_core::time::WallMillis;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a leader may take to start sending a backup. It flushes its state first.
@@ -65,12 +63,10 @@ impl Client {
     ) -> Result<Download, Error> {
         let (begun, patience) = (Instant::now(), self.patience());
         loop {
-            let mut call = Call::get(&["v1", "backups", "stream"]);
-            call.query.extend(options.policy.clone().map(|policy| ("policy", policy)));
-            call.query.extend(options.allow_stale.then(|| ("allowStale", true.to_string())));
+            let call = Call::get(&["v1", "backups", "stream"]).query_if("policy", options.policy.as_ref());
+            let mut call = call.query_if("allowStale", options.allow_stale.then_some(true));
             if let Some(author) = author {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let request = BackupRequest::new(WallMillis(now.as_millis() as u64), |hash| author.signature(hash));
+                let request = BackupRequest::new(crate::clock::now(), |hash| author.signature(hash));
                 call.headers.push((REQUEST_HEADER, serde_json::to_string(&request).expect("it is plain JSON")));
             }
             let (mut refusal, mut silence, mut denial) = (None, None, None);
@@ -82,10 +78,7 @@ impl Client {
                     Err(Failure::Refused { problem, .. }) if problem.code == "not_leader" => {
                         refusal = refusal.or(Some(format!("{}: {problem}", node.id)));
                     }
-                    // As in `send_for`, a refusal of the token needs a second cloud.
-                    Err(Failure::Refused { problem, .. })
-                        if denies_token(&problem) && denial.as_ref().is_none_or(|(by, _)| *by == cloud.name) =>
-                    {
+                    Err(Failure::Refused { problem, .. }) if needs_second_cloud(&problem, cloud, &denial) => {
                         denial = Some((cloud.name.clone(), problem));
                     }
                     Err(Failure::Refused { problem, .. }) if !problem.retryable => return Err(Error::Refused(problem)),
@@ -117,8 +110,8 @@ impl Client {
         record: &BackupRecord,
         options: &BackupOptions,
     ) -> Result<Backups, Error> {
-        let mut call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
-        call.query.extend(options.policy.clone().map(|policy| ("policy", policy)));
+        let call = Call::new(Method::PUT, &["v1", "backups", "latest"]).json(record);
+        let call = call.query_if("policy", options.policy.as_ref());
         self.send(&Route::Only(cloud.clone()), &call).await?.json()
     }
 
@@ -129,12 +122,7 @@ impl Client {
 
     /// Reads the record of the latest backup from every cloud. Clouds that fail the first attempt are left out.
     pub async fn cluster_backups(&self) -> Vec<Backups> {
-        let ask = |cloud: CloudId| async move {
-            let (route, call) = (Route::Only(cloud), Call::get(&["v1", "backups"]));
-            self.send_for(&route, &call, Patience::once(NODE_TIMEOUT)).await.and_then(|answer| answer.json()).ok()
-        };
-        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
-        join_all(asked).await.into_iter().flatten().collect()
+        self.ask_each(&Call::get(&["v1", "backups"]), NODE_TIMEOUT).await
     }
 
     /// Declares that a cloud runs on its original disks, not on a restored copy. It then signs again after a long stop,

@@ -10,8 +10,9 @@ use crate::error::{Error, Outcome, Problem, follows_a_lost_attempt};
 use crate::events::Lanes;
 use crate::http::{Answer, Call, Failure, Missed, Transport};
 use futures::FutureExt;
-use futures::future::select_ok;
+use futures::future::{join_all, select_ok};
 use reqwest::{Method, Url};
+use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -106,9 +107,9 @@ pub struct Cloud {
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
-    addresses: Arc<Addresses>,
+    pub(crate) addresses: Arc<Addresses>,
     /// The batchers that combine concurrent event submissions.
-    lanes: Arc<Lanes>,
+    pub(crate) lanes: Arc<Lanes>,
     patience: Patience,
     born: Instant,
     /// The index of the cloud that `Route::Any` asks first: the preferred cloud, if there is one.
@@ -116,6 +117,7 @@ pub struct Client {
 }
 
 /// The outcome of trying one cloud's nodes without getting an answer.
+#[derive(Default)]
 struct Miss {
     /// Whether some node accepted the connection.
     listened: bool,
@@ -164,26 +166,13 @@ impl Client {
         let addresses = Arc::new(Addresses::new(&files.context)?);
         let clouds = addresses.clouds();
         let transport = Transport::reloading(&files.context.ca_pem()?, token, Some(files))?.among(addresses.clone());
-        let start = match preferred {
-            None => 0,
-            Some(name) => {
-                let known = || clouds.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
-                let found = clouds.iter().position(|cloud| cloud.name == *name);
-                found.ok_or_else(|| {
-                    Error::Invalid(format!("cloud {name} is not in the context; it names {}", known()))
-                })?
-            }
-        };
+        let start = preferred.map_or(Ok(0), |name| position_of(clouds, name))?;
         Ok(Self { transport, addresses, lanes: Arc::default(), patience, born: Instant::now(), start })
     }
 
     /// The clouds with their current nodes. A later call may return other nodes.
     pub fn clouds(&self) -> &[Cloud] {
         self.addresses.clouds()
-    }
-
-    pub(crate) fn addresses(&self) -> &Addresses {
-        &self.addresses
     }
 
     /// The cloud that is asked first.
@@ -194,10 +183,6 @@ impl Client {
     /// The transport, which sends one request to one node.
     pub fn transport(&self) -> &Transport {
         &self.transport
-    }
-
-    pub(crate) fn lanes(&self) -> &Lanes {
-        &self.lanes
     }
 
     /// How long, and whether, a call retries by default.
@@ -213,9 +198,8 @@ impl Client {
 
     /// The cloud with this name. It fails if the context has none.
     pub fn cloud(&self, name: &CloudId) -> Result<&Cloud, Error> {
-        let known = || self.clouds().iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
-        let found = self.clouds().iter().find(|cloud| cloud.name == *name);
-        found.ok_or_else(|| Error::Invalid(format!("cloud {name} is not in the context; it names {}", known())))
+        let clouds = self.clouds();
+        Ok(&clouds[position_of(clouds, name)?])
     }
 
     /// The cloud that gave this answer.
@@ -228,10 +212,26 @@ impl Client {
         self.send_for(route, call, self.patience).await
     }
 
+    /// Like `send`, and parses the answer. The refusal `not_found` becomes `None`.
+    pub(crate) async fn find<T: DeserializeOwned>(&self, route: &Route, call: &Call) -> Result<Option<T>, Error> {
+        match self.send(route, call).await {
+            Err(error) if error.code() == Some("not_found") => Ok(None),
+            answer => answer?.json().map(Some),
+        }
+    }
+
+    /// Tries each cloud once, all at the same time, and returns the answers of those that gave one within `limit`.
+    pub(crate) async fn ask_each<T: DeserializeOwned>(&self, call: &Call, limit: Duration) -> Vec<T> {
+        let ask = |route| async move { self.send_for(&route, call, Patience::once(limit)).await.ok()?.json().ok() };
+        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(Route::Only(cloud.name.clone()))).collect();
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     /// Sends the call until it is answered, gets a refusal that is not retryable, or times out.
     pub async fn send_for(&self, route: &Route, call: &Call, patience: Patience) -> Result<Answer, Error> {
         let begun = Instant::now();
         let deadline = patience.total.map(|total| begun + total);
+        let has_time = || deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline);
         let (mut unknown, mut ever_listened, mut backoff) = (false, false, BACKOFF_MIN);
         // The time that must be left to start another round. A cloud without a quorum takes seconds to refuse, and
         // abandoning a request before that refusal would leave its outcome unknown.
@@ -252,10 +252,9 @@ impl Client {
                 let asked = Instant::now();
                 match self.visit(cloud, &mut queue, !turns.is_empty(), &call, deadline).await {
                     Ok(answer) => return Ok(answer),
-                    // A cloud that lies or lags may refuse a valid token, so a second cloud is asked.
-                    Err(Ok((refusal, lost))) if denial.is_none() && denies_token(&refusal) => {
+                    Err(Ok((refusal, lost))) if needs_second_cloud(&refusal, cloud, &denial) => {
                         unknown |= lost;
-                        denial = Some(refusal);
+                        denial = Some((cloud.name.clone(), refusal));
                     }
                     Err(Ok((refusal, lost))) => return Err(refused(refusal, unknown || lost)),
                     Err(Err(miss)) => {
@@ -277,26 +276,24 @@ impl Client {
                         }
                     }
                 }
-                if deadline.is_some_and(|deadline| Instant::now() + ATTEMPT_MIN >= deadline) {
+                if !has_time() {
                     break;
                 }
             }
             // A retryable refusal from another cloud means that the token may be valid.
-            if let Some(denial) = denial.filter(|_| last.as_ref().is_none_or(|(_, miss)| miss.problem.is_none())) {
+            if let Some((_, denial)) = denial.filter(|_| last.as_ref().is_none_or(|(_, miss)| miss.problem.is_none())) {
                 return Err(refused(denial, unknown));
             }
             // No other cloud accepted the call, so retry without the header that makes a cut-off cloud refuse it.
             if met_cut_off && let Some(at) = call.headers.iter().position(|(name, _)| *name == UNLESS_CUT_OFF_HEADER) {
                 call.to_mut().headers.remove(at);
-                if deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline) {
+                if has_time() {
                     continue;
                 }
             }
             // Another program may have learned of new nodes while this one was idle.
             self.addresses.read_file();
-            if !std::ptr::eq(clouds, self.clouds())
-                && deadline.is_none_or(|deadline| Instant::now() + ATTEMPT_MIN < deadline)
-            {
+            if !std::ptr::eq(clouds, self.clouds()) && has_time() {
                 continue;
             }
             let sleep = jittered(backoff).max(pause.unwrap_or_default());
@@ -341,14 +338,7 @@ impl Client {
         call: &Call,
         deadline: Option<Instant>,
     ) -> Result<Answer, Result<(Box<Problem>, bool), Miss>> {
-        let mut miss = Miss {
-            listened: false,
-            unknown: false,
-            untrusted: false,
-            why: String::new(),
-            retry_after: None,
-            problem: None,
-        };
+        let mut miss = Miss::default();
         let (mut hints, mut silent) = (0, false);
         while let Some(index) = queue.pop() {
             let remaining = deadline.map_or(call.attempt_timeout, |deadline| deadline - Instant::now());
@@ -432,7 +422,7 @@ impl Client {
     pub(crate) fn order(&self, route: &Route) -> Result<Vec<&Cloud>, Error> {
         let start = match route {
             Route::Only(name) => return Ok(vec![self.cloud(name)?]),
-            Route::Prefer(name) => self.clouds().iter().position(|cloud| cloud.name == *name).unwrap_or(self.start),
+            Route::Prefer(name) => position_of(self.clouds(), name).unwrap_or(self.start),
             Route::Any => self.start,
         };
         let count = self.clouds().len();
@@ -483,9 +473,17 @@ impl Cloud {
     }
 }
 
-/// Whether a node refused the token before it did any work.
-pub(crate) fn denies_token(problem: &Problem) -> bool {
-    problem.code == "unauthenticated" && problem.outcome != Outcome::Unknown
+fn position_of(clouds: &[Cloud], name: &CloudId) -> Result<usize, Error> {
+    let known = || clouds.iter().map(|cloud| cloud.name.as_str()).collect::<Vec<_>>().join(", ");
+    let found = clouds.iter().position(|cloud| cloud.name == *name);
+    found.ok_or_else(|| Error::Invalid(format!("cloud {name} is not in the context; it names {}", known())))
+}
+
+/// Whether `cloud` refused the token before it did any work, and `earlier` is no such refusal by another cloud. A cloud
+/// that lies or lags may refuse a valid token, so a second cloud is then asked.
+pub(crate) fn needs_second_cloud(problem: &Problem, cloud: &Cloud, earlier: &Option<(CloudId, Box<Problem>)>) -> bool {
+    let denies_token = problem.code == "unauthenticated" && problem.outcome != Outcome::Unknown;
+    denies_token && earlier.as_ref().is_none_or(|(by, _)| *by == cloud.name)
 }
 
 /// Wraps a refusal in `Ok` like a success, so that a hedged call returns it without waiting for the other attempt.

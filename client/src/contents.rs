@@ -3,8 +3,7 @@
 
 use crate::client::{Client, Route};
 use crate::error::Error;
-use crate::events::{Draft, Payload, VoteView};
-use crate::http::Call;
+use crate::events::{Draft, Payload, VoteView, event_call};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -67,8 +66,7 @@ impl ContentsView {
 impl Client {
     /// Reads the contents that compete for an event key.
     pub async fn contents(&self, route: &Route, tenant: &TenantId, key: &EventKey) -> Result<ContentsView, Error> {
-        let path = ["v1", "tenants", tenant.as_str(), "events", key.id(), "contents"];
-        self.send(route, &Call::get(&path).query_unless_empty("source", key.source())).await?.json()
+        self.send(route, &event_call(tenant, key, &["contents"])).await?.json()
     }
 }
 

@@ -8,7 +8,6 @@ use tercet_core::ids::{CloudId, NodeId, TenantId};
 use tercet_core::quote::word;
 use tercet_core::signature::SigningKey;
 use tercet_core::tenants::Tenant;
-use tercet_core::text::NotText;
 
 /// The path of the context file, searched for in the working directory and each folder above it.
 pub const DEFAULT_PATH: &str = ".tercet/context.toml";
@@ -101,9 +100,8 @@ impl Context {
     /// Reads the context file at this path.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let text = text(path, read_bounded(path)?)?;
-        let invalid = |why: String| ContextError::Invalid { path: path.to_owned(), why };
-        let file: File = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
-        check(&file.clouds).map_err(invalid)?;
+        let file: File = toml::from_str(&text).map_err(|error| invalid(path, error))?;
+        check(&file.clouds).map_err(|why| invalid(path, why))?;
         let folder = path.parent().unwrap_or(Path::new(""));
         Ok(Self {
             path: path.to_owned(),
@@ -131,7 +129,7 @@ impl Context {
             _ => {
                 let why =
                     format!("it contains no PEM certificate; export it in PEM format, which has the line {BEGIN}");
-                Err(ContextError::Invalid { path: self.ca.clone(), why })
+                Err(invalid(&self.ca, why))
             }
         }
     }
@@ -142,7 +140,7 @@ impl Context {
         let text = text(path, read_secret(path)?)?;
         let token = text.trim();
         if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
-            return Err(ContextError::Invalid { path: path.clone(), why: "it does not hold a token".into() });
+            return Err(invalid(path, "it does not hold a token"));
         }
         Ok(token.to_owned())
     }
@@ -150,8 +148,7 @@ impl Context {
     /// Reads the trust bundle, which holds the cluster's public keys.
     pub fn trust_bundle(&self) -> Result<TrustBundle, ContextError> {
         let Some(path) = &self.trust else {
-            let why = "it names no trust bundle; add trust = \"trust.json\"".into();
-            return Err(ContextError::Invalid { path: self.path.clone(), why });
+            return Err(invalid(&self.path, "it names no trust bundle; add trust = \"trust.json\""));
         };
         read_json(path, read_bounded(path)?)
     }
@@ -188,10 +185,8 @@ impl Context {
 pub fn read_signing_key(path: &Path) -> Result<SigningKey, ContextError> {
     let mut seed = [0; 32];
     let text = text(path, read_secret(path)?)?;
-    hex::decode_to_slice(text.trim(), &mut seed).map_err(|_| ContextError::Invalid {
-        path: path.to_owned(),
-        why: "a key file must contain one Ed25519 seed as 64 hexadecimal digits".into(),
-    })?;
+    hex::decode_to_slice(text.trim(), &mut seed)
+        .map_err(|_| invalid(path, "a key file must contain one Ed25519 seed as 64 hexadecimal digits"))?;
     Ok(SigningKey::from_seed(&seed))
 }
 
@@ -218,14 +213,11 @@ fn check(clouds: &[CloudAddress]) -> Result<(), String> {
 
 /// Decodes a file's text, whichever encoding its editor used.
 fn text(path: &Path, bytes: Vec<u8>) -> Result<String, ContextError> {
-    let text = tercet_core::text::decode(&bytes);
-    let invalid = |why: NotText| ContextError::Invalid { path: path.to_owned(), why: why.to_string() };
-    text.map(std::borrow::Cow::into_owned).map_err(invalid)
+    tercet_core::text::decode(&bytes).map(std::borrow::Cow::into_owned).map_err(|why| invalid(path, why))
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(path: &Path, bytes: Vec<u8>) -> Result<T, ContextError> {
-    serde_json::from_str(&text(path, bytes)?)
-        .map_err(|error| ContextError::Invalid { path: path.to_owned(), why: error.to_string() })
+    serde_json::from_str(&text(path, bytes)?).map_err(|error| invalid(path, error))
 }
 
 /// Reads a secret file, after checking that other users cannot read or change it.
@@ -253,16 +245,14 @@ pub fn expect_private(path: &Path) -> Result<(), ContextError> {
 pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, ContextError> {
     let len = metadata(path)?.len();
     if len > MAX_FILE_BYTES {
-        let why = format!("it has {len} bytes, and the limit is {MAX_FILE_BYTES}");
-        return Err(ContextError::Invalid { path: path.to_owned(), why });
+        return Err(invalid(path, format!("it has {len} bytes, and the limit is {MAX_FILE_BYTES}")));
     }
     // A pipe or a device reports no length, so the read itself is limited too.
     let (file, mut bytes) = (std::fs::File::open(path), Vec::new());
     let read = file
         .and_then(|file| std::io::Read::read_to_end(&mut std::io::Read::take(file, MAX_FILE_BYTES + 1), &mut bytes));
     if read.map_err(|error| unreadable(path, &error))? as u64 > MAX_FILE_BYTES {
-        let why = format!("it has more than the limit of {MAX_FILE_BYTES} bytes");
-        return Err(ContextError::Invalid { path: path.to_owned(), why });
+        return Err(invalid(path, format!("it has more than the limit of {MAX_FILE_BYTES} bytes")));
     }
     Ok(bytes)
 }
@@ -271,7 +261,11 @@ fn metadata(path: &Path) -> Result<std::fs::Metadata, ContextError> {
     std::fs::metadata(path).map_err(|error| unreadable(path, &error))
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> ContextError {
+fn invalid(path: &Path, why: impl ToString) -> ContextError {
+    ContextError::Invalid { path: path.to_owned(), why: why.to_string() }
+}
+
+pub(crate) fn unreadable(path: &Path, error: &std::io::Error) -> ContextError {
     ContextError::Unreadable { path: path.to_owned(), why: error.to_string() }
 }
 

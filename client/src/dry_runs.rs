@@ -17,11 +17,7 @@ impl Client {
         if request.changes.len() > 1 {
             call = call.attempt_timeout(ATTEMPT_TIMEOUT);
         }
-        match self.send(route, &call).await {
-            Ok(answer) => answer.json().map(Some),
-            Err(Error::Refused(problem)) if problem.code == "not_found" => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.find(route, &call).await
     }
 
     /// Like [`Client::dry_run`], once a quorum of clouds refuses the same changes with the same codes.

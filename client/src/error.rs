@@ -3,11 +3,27 @@
 
 use crate::context::ContextError;
 pub use tercet_api::problem::{Outcome, Problem};
+use tercet_core::rejection::Code;
 
 /// Marks a refusal's outcome as unknown, because an earlier attempt got no answer and may have taken effect.
 pub(crate) fn follows_a_lost_attempt(refusal: &mut Problem) {
     refusal.outcome = Outcome::Unknown;
     refusal.detail += " (an earlier attempt brought no answer and may have taken effect)";
+}
+
+/// Builds the problem document that a node sends for this code.
+#[doc(hidden)]
+pub fn problem(code: Code, detail: String) -> Box<Problem> {
+    Box::new(Problem {
+        kind: format!("urn:tercet:problem:{code}"),
+        title: code.title().to_owned(),
+        status: code.status(),
+        code: code.as_str().to_owned(),
+        detail,
+        retryable: code.retryable(),
+        outcome: if code.has_no_side_effects() { Outcome::None } else { Outcome::Unknown },
+        extra: serde_json::Map::new(),
+    })
 }
 
 /// Why a call failed. The variant says whether the request may have taken effect.
@@ -36,6 +52,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn protocol(node: impl ToString, why: impl ToString) -> Self {
+        Self::Protocol { node: node.to_string(), why: why.to_string() }
+    }
+
     /// Whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         match self {

@@ -350,13 +350,8 @@ impl Client {
         limit: u32,
         level: Option<Level>,
     ) -> Result<(CloudId, Page), Error> {
-        let mut call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", limit.min(MAX_PAGE));
-        if let Some(after) = after {
-            call = call.query("after", after);
-        }
-        if let Some(level) = level {
-            call = call.query("level", level_name(level));
-        }
+        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events"]).query("limit", limit.min(MAX_PAGE));
+        let call = call.query_if("after", after).query_if("level", level.map(level_name));
         let answer = self.send(route, &call).await?;
         Ok((self.cloud_of(&answer).clone(), answer.json()?))
     }

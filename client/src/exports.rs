@@ -4,7 +4,7 @@
 
 use crate::agreed::Agreed;
 use crate::client::{Client, Route};
-use crate::error::{Error, Outcome, Problem};
+use crate::error::{Error, problem};
 use crate::verify::{Checked, is_binary, verify};
 use bytes::Bytes;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
@@ -94,17 +94,7 @@ impl Proof<'_> {
             Self::Bundle(..) | Self::Invoice(..) => "bundle",
             Self::Evidence(_) => "evidence",
         };
-        let code = Code::BadSignature;
-        Error::Refused(Box::new(Problem {
-            kind: format!("urn:tercet:problem:{code}"),
-            title: code.title().to_owned(),
-            status: code.status(),
-            code: code.as_str().to_owned(),
-            detail: format!("the {what} that a cloud sent does not verify: {why}"),
-            retryable: false,
-            outcome: Outcome::None,
-            extra: serde_json::Map::new(),
-        }))
+        Error::Refused(problem(Code::BadSignature, format!("the {what} that a cloud sent does not verify: {why}")))
     }
 }
 

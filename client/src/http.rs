@@ -117,6 +117,12 @@ impl Call {
         if value.is_empty() { self } else { self.query(name, value) }
     }
 
+    /// Like `query`, but omits a missing value.
+    #[must_use]
+    pub(crate) fn query_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
+        value.into_iter().fold(self, |call, value| call.query(name, value))
+    }
+
     /// Sets a JSON body.
     #[must_use]
     pub fn json(mut self, body: &impl serde::Serialize) -> Self {
@@ -154,8 +160,7 @@ impl Call {
 impl Answer {
     /// Parses the body as JSON.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| Error::Protocol { node: self.node.clone(), why: error.to_string() })
+        serde_json::from_slice(&self.body).map_err(|error| Error::protocol(&self.node, error))
     }
 }
 

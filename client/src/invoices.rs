@@ -54,6 +54,5 @@ impl Client {
 }
 
 fn page(path: &[&str], month: Option<Month>, after: Option<&str>) -> Call {
-    let month = month.map(|month| month.to_string()).unwrap_or_default();
-    Call::get(path).query_unless_empty("month", &month).query_unless_empty("after", after.unwrap_or_default())
+    Call::get(path).query_if("month", month).query_unless_empty("after", after.unwrap_or_default())
 }

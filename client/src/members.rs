@@ -26,10 +26,7 @@ impl Client {
         let answer = self.send(&Route::Only(cloud.clone()), &call).await?;
         let plan: MemberPlan = answer.json()?;
         if plan.list.as_ref().is_some_and(|list| !is_requested(cloud, change, &plan, list)) {
-            return Err(Error::Protocol {
-                node: answer.node,
-                why: "its plan differs from the requested change".into(),
-            });
+            return Err(Error::protocol(answer.node, "its plan differs from the requested change"));
         }
         Ok(plan)
     }
@@ -50,8 +47,7 @@ impl Client {
             _ => None,
         };
         if signers.as_ref().is_some_and(|set| set.cloud != list.cloud || !set.nodes().eq(&plan.voters_after)) {
-            let why = "its signer set differs from the plan".into();
-            return Err(Error::Protocol { node: list.cloud.to_string(), why });
+            return Err(Error::protocol(&list.cloud, "its signer set differs from the plan"));
         }
         let signers = signers.map(|set| set.signed_by(fed, root_key));
         let step = SignedMemberStep::new(change.clone(), list.signed_by(fed, root_key), signers);
@@ -64,7 +60,7 @@ impl Client {
         let call = Call::new(Method::POST, &["v1", "members", "leader"]).json(&CloudLeader::new(to.cloned()));
         let answer = self.send(&Route::Only(cloud.clone()), &call).await?;
         let leader = answer.json::<CloudLeader>()?.node;
-        leader.ok_or_else(|| Error::Protocol { node: answer.node, why: "it named no leader".into() })
+        leader.ok_or_else(|| Error::protocol(answer.node, "it named no leader"))
     }
 }
 

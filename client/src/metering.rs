@@ -35,8 +35,7 @@ impl Client {
 
     /// Whether a customer may start another job. The concurrency limit is checked only if `running` is given.
     pub async fn allowance(&self, route: &Route, customer: &str, running: Option<u32>) -> Result<Allowance, Error> {
-        let running = running.map(|running| running.to_string()).unwrap_or_default();
-        let call = Call::get(&["v1", "customers", customer, "allowance"]).query_unless_empty("running", &running);
+        let call = Call::get(&["v1", "customers", customer, "allowance"]).query_if("running", running);
         self.send(route, &call).await?.json()
     }
 
@@ -50,8 +49,7 @@ impl Client {
     ) -> Result<UsagePositions, Error> {
         let call = Call::get(&["v1", "tenants", tenant.as_str(), "usage", "positions"])
             .query_unless_empty("customer", customer);
-        let call = call.query_unless_empty("from", &from.to_string()).query_unless_empty("to", &to.to_string());
-        self.send(route, &call).await?.json()
+        self.send(route, &call.query("from", from).query("to", to)).await?.json()
     }
 
     /// Reads one page of the usage events between two audit log positions. Repeat from the page's `next` until that is
@@ -64,8 +62,7 @@ impl Client {
         to: u64,
     ) -> Result<UsageEvents, Error> {
         let call = Call::get(&["v1", "tenants", tenant.as_str(), "usage", "events"]);
-        let call = call.query_unless_empty("from", &from.to_string()).query_unless_empty("to", &to.to_string());
-        self.send(route, &call).await?.json()
+        self.send(route, &call.query("from", from).query("to", to)).await?.json()
     }
 
     /// Makes a cut, and returns once the usage that was confirmed before the call is counted.

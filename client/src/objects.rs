@@ -123,9 +123,8 @@ pub fn key_path(context: &Context, given: Option<&Path>) -> PathBuf {
 
 /// Deserializes an object's spec. The error names the object.
 pub fn parse_spec<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
-    T::deserialize(object.spec.as_ref().unwrap_or(&serde_json::Value::Null)).map_err(|error| Error::Protocol {
-        node: "the cluster".into(),
-        why: format!("cannot parse {} {} ({error})", object.kind, object.name),
+    T::deserialize(object.spec.as_ref().unwrap_or(&serde_json::Value::Null)).map_err(|error| {
+        Error::protocol("the cluster", format!("cannot parse {} {} ({error})", object.kind, object.name))
     })
 }
 
@@ -153,29 +152,18 @@ impl Client {
         let mut call = Call::get(&["v1", "objects"]).query("limit", limit);
         call = call.query_unless_empty("kind", kind.unwrap_or_default());
         call = call.query_unless_empty("after", after.unwrap_or_default());
-        if deleted {
-            call = call.query("deleted", true);
-        }
-        self.send(route, &call).await?.json()
+        self.send(route, &call.query_if("deleted", deleted.then_some(true))).await?.json()
     }
 
     /// Reads an object; `None` if it never existed. A deleted object has no `spec`.
     pub async fn object(&self, route: &Route, id: &ObjectId) -> Result<Option<Object>, Error> {
-        match self.send(route, &Call::get(&["v1", "objects", &id.kind, &id.name])).await {
-            Ok(answer) => answer.json().map(Some),
-            Err(Error::Refused(problem)) if problem.code == "not_found" => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.find(route, &Call::get(&["v1", "objects", &id.kind, &id.name])).await
     }
 
     /// Lists the versions of an object, newest first. The list is empty if the object never existed.
     pub async fn object_history(&self, route: &Route, id: &ObjectId, limit: usize) -> Result<Vec<Object>, Error> {
         let call = Call::get(&["v1", "objects", &id.kind, &id.name, "history"]).query("limit", limit.min(MAX_OBJECTS));
-        match self.send(route, &call).await {
-            Ok(answer) => Ok(answer.json::<Objects>()?.objects),
-            Err(Error::Refused(problem)) if problem.code == "not_found" => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        Ok(self.find::<Objects>(route, &call).await?.map(|found| found.objects).unwrap_or_default())
     }
 
     /// A height that the register has reached, for [`Draft::after`].

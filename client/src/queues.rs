@@ -51,7 +51,7 @@ struct Opened {
 impl Client {
     /// Lists all queues, each with its home cloud.
     pub async fn queues(&self, route: &Route) -> Result<Vec<QueueStats>, Error> {
-        self.pages(route, "queues", |page: Queues| (page.queues, page.next)).await
+        self.pages(route, &["v1", "queues"], |page: Queues| (page.queues, page.next)).await
     }
 
     /// Opens `TENANT/QUEUE`, with the tenant's key if the context has it. A queue with targets is consumed at this client's preferred cloud.

@@ -173,16 +173,13 @@ impl Client {
     /// Reads one cloud's sealing keys. Every answer without keys becomes the default, so that an older node, which
     /// lacks the route, agrees with a newer one.
     async fn sealing(&self, route: Route, patience: Patience) -> Result<Sealing, Error> {
-        let sealing: Sealing = match self.send_for(&route, &Call::get(&["v1", "sealing"]), patience).await {
-            Err(error) if error.code() == Some("not_found") => Sealing::default(),
-            answer => answer?.json()?,
-        };
-        Ok(if sealing.keys.is_empty() { Sealing::default() } else { sealing })
+        let sealing = self.with_patience(patience).find::<Sealing>(&route, &Call::get(&["v1", "sealing"])).await?;
+        Ok(sealing.filter(|sealing| !sealing.keys.is_empty()).unwrap_or_default())
     }
 
     /// The genesis with the clouds' root keys: from the context's trust bundle, or else from a quorum of clouds.
     async fn genesis_for_sealing(&self) -> Result<Genesis, Error> {
-        if let Some(genesis) = self.addresses().genesis() {
+        if let Some(genesis) = self.addresses.genesis() {
             return Ok(genesis.clone());
         }
         let read = |route| async move {

@@ -23,7 +23,7 @@ const PROVISION_TURN: Duration = Duration::from_secs(1);
 impl Client {
     /// Lists the services with their status.
     pub async fn services(&self, route: &Route) -> Result<Vec<Service>, Error> {
-        self.pages(route, "services", |page: Services| (page.services, page.next)).await
+        self.pages(route, &["v1", "services"], |page: Services| (page.services, page.next)).await
     }
 
     /// Reads the status of a service, which is named `TENANT/NAME`.
@@ -33,7 +33,7 @@ impl Client {
 
     /// Like [`Client::services`], with each service's whole definition and the status of its replicas.
     pub async fn all_service_details(&self, route: &Route) -> Result<Vec<ServiceDetails>, Error> {
-        self.pages(route, "services", |page: ServiceList| (page.services, page.next)).await
+        self.pages(route, &["v1", "services"], |page: ServiceList| (page.services, page.next)).await
     }
 
     /// Like [`Client::service`], with the whole definition and the status of each replica.
@@ -79,12 +79,12 @@ impl Client {
 
     /// The constraints of the custom tiers that have any.
     pub async fn tier_constraints(&self, route: &Route) -> Result<BTreeMap<String, Constraints>, Error> {
-        self.pages(route, "tiers", |list: TierList| (list.constraints, list.page.next)).await
+        self.pages(route, &["v1", "tiers"], |list: TierList| (list.constraints, list.page.next)).await
     }
 
     /// Lists the SLA tiers by name.
     pub async fn tiers(&self, route: &Route) -> Result<BTreeMap<String, Tier>, Error> {
-        self.pages(route, "tiers", |page: Tiers| (page.tiers, page.next)).await
+        self.pages(route, &["v1", "tiers"], |page: Tiers| (page.tiers, page.next)).await
     }
 
     /// Reads a device's facts and status.
@@ -99,23 +99,10 @@ impl Client {
 
     /// Lists the active alerts that one node knows.
     pub async fn alerts(&self, route: &Route) -> Result<Vec<Alert>, Error> {
-        self.pages(route, "alerts", |page: Alerts| (page.alerts, page.next)).await
+        self.pages(route, &["v1", "alerts"], |page: Alerts| (page.alerts, page.next)).await
     }
 
     pub(crate) async fn pages<Page, All>(
-        &self,
-        route: &Route,
-        of: &str,
-        parts: fn(Page) -> (All, Option<String>),
-    ) -> Result<All, Error>
-    where
-        Page: DeserializeOwned,
-        All: IntoIterator + Extend<All::Item>,
-    {
-        self.pages_at(route, &["v1", of], parts).await
-    }
-
-    pub(crate) async fn pages_at<Page, All>(
         &self,
         route: &Route,
         path: &[&str],

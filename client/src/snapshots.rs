@@ -1,7 +1,7 @@
 //! Snapshots of the audit log, and the bundles that prove something about them.
 
 use crate::client::{Client, Route};
-use crate::{error::Error, http::Call};
+use crate::{error::Error, events::event_call, http::Call};
 use bytes::Bytes;
 use reqwest::Method;
 use tercet_api::erasure::{ErasedEntry, RowListing};
@@ -14,7 +14,7 @@ impl Client {
     /// At most `limit` snapshots after the number `after`; without it, the latest ones.
     pub async fn snapshots(&self, route: &Route, after: Option<u64>, limit: usize) -> Result<SnapshotList, Error> {
         let call = Call::get(&["v1", "audit", "snapshots"]).query("limit", limit);
-        self.send(route, &optional(call, "after", after)).await?.json()
+        self.send(route, &call.query_if("after", after)).await?.json()
     }
 
     /// The certificate of the proposal that made a snapshot.
@@ -37,8 +37,7 @@ impl Client {
         key: &EventKey,
         snapshot: Option<u64>,
     ) -> Result<Bytes, Error> {
-        let call = Call::get(&["v1", "tenants", tenant.as_str(), "events", key.id(), "bundle"]);
-        let call = optional(call.query_unless_empty("source", key.source()), "snapshot", snapshot);
+        let call = event_call(tenant, key, &["bundle"]).query_if("snapshot", snapshot);
         Ok(self.send(route, &call).await?.body)
     }
 
@@ -46,7 +45,7 @@ impl Client {
     pub async fn bundle_for(&self, route: &Route, held: &Certificate, snapshot: Option<u64>) -> Result<Bytes, Error> {
         let mut call = Call::new(Method::POST, &["v1", "tenants", held.content.tenant.as_str(), "audit", "bundles"]);
         call.body = Some((certificate::MEDIA_TYPE, held.bytes().into()));
-        Ok(self.send(route, &optional(call, "snapshot", snapshot)).await?.body)
+        Ok(self.send(route, &call.query_if("snapshot", snapshot)).await?.body)
     }
 
     /// A page of the entries that a snapshot covers, with their stored bodies if asked. Only for administrators.
@@ -77,8 +76,4 @@ impl Client {
         let RowListing { page: RowPage { rows, proof }, erased, .. } = self.send(route, &call).await?.json()?;
         Ok((Page { rows, proof }, erased))
     }
-}
-
-fn optional(call: Call, name: &'static str, value: Option<u64>) -> Call {
-    value.into_iter().fold(call, |call, value| call.query(name, value))
 }

@@ -2,7 +2,7 @@
 //! idempotent.
 
 use crate::client::{Client, Route};
-use crate::context::{Context, ContextError};
+use crate::context::{Context, unreadable};
 use crate::error::Error;
 use crate::files::{self, Readers};
 use crate::http::Call;
@@ -71,10 +71,7 @@ pub fn prepare_from(context: &Context, known: Option<Tenant>, new: &NewTenant) -
 /// Like `prepare`, for a tenant whose private keys are held elsewhere. No key is generated.
 pub fn prepare_with_keys(context: &Context, new: &NewTenant, keys: Vec<PublicKey>) -> Result<Tenant, Error> {
     let (_, description) = context.tenant_files(&new.id);
-    if description.exists() {
-        return Ok(context.tenant_description(&description)?);
-    }
-    describe(&description, new, keys)
+    described(context, &new.id)?.map_or_else(|| describe(&description, new, keys), Ok)
 }
 
 /// Writes the description of a new tenant, with a new secret.
@@ -107,8 +104,7 @@ pub fn add_key(keys: &mut Vec<PublicKey>, key: PublicKey) {
 /// Overwrites the tenant's description next to the context. The caller sends the change to the clouds.
 pub fn describe_again(context: &Context, tenant: &Tenant) -> Result<(), Error> {
     let (_, description) = context.tenant_files(&tenant.id);
-    let why = |error: std::io::Error| ContextError::Unreadable { path: description.clone(), why: error.to_string() };
-    Ok(files::replace(&description, &to_json(tenant), Readers::Owner).map_err(why)?)
+    Ok(files::replace(&description, &to_json(tenant), Readers::Owner).map_err(|why| unreadable(&description, &why))?)
 }
 
 fn to_json(tenant: &Tenant) -> Vec<u8> {
@@ -193,7 +189,7 @@ impl Client {
 
 /// Writes a file that only its owner may read. It never overwrites, because a lost key would mean a lost tenant.
 pub fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let why = |error: std::io::Error| ContextError::Unreadable { path: path.to_owned(), why: error.to_string() };
+    let why = |error: std::io::Error| unreadable(path, &error);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(why)?;
     }

@@ -16,10 +16,7 @@ pub fn new_token(fed: FedId) -> String {
 impl Client {
     /// How a cloud authenticates tokens; `None` if it is too old to accept bound values.
     pub async fn token_status(&self, route: &Route) -> Result<Option<TokenStatus>, Error> {
-        match self.send(route, &Call::get(&["v1", "credentials"])).await {
-            Err(error) if error.code() == Some("not_found") => Ok(None),
-            answer => answer?.json().map(Some),
-        }
+        self.find(route, &Call::get(&["v1", "credentials"])).await
     }
 
     /// Generates a token for this cluster. It is an unbound token only if two clouds say that they accept no bound

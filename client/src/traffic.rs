@@ -1,6 +1,6 @@
 //! Reads the current routes over HTTP. For client-side load balancing, pass their endpoints to a [`picker`](crate::picker).
 
-use crate::client::{Client, Patience, Route};
+use crate::client::{Client, Route};
 use crate::error::Error;
 use crate::http::Call;
 use std::time::Duration;
@@ -31,12 +31,7 @@ impl Client {
     /// A cloud that the other two have declared down, if any. A cloud that reports its own outage is not counted: it is
     /// in contact with the others again, and about to be back.
     pub async fn down(&self) -> Option<CloudId> {
-        let ask = |cloud: CloudId| async move {
-            let answer = self.send_for(&Route::Only(cloud), &Call::get(&["health"]), Patience::once(TIMEOUT)).await;
-            answer.and_then(|answer| answer.json::<Health>()).ok()
-        };
-        let asked: Vec<_> = self.clouds().iter().map(|cloud| ask(cloud.name.clone())).collect();
-        let answers: Vec<Health> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let answers: Vec<Health> = self.ask_each(&Call::get(&["health"]), TIMEOUT).await;
         let is_back = |cloud: &CloudId| answers.iter().any(|own| own.cloud == *cloud && own.down.contains(cloud));
         answers.iter().flat_map(|health| &health.down).find(|cloud| !is_back(cloud)).cloned()
     }

@@ -84,11 +84,8 @@ impl<'a> Watch<'a> {
 
     async fn connect(&mut self) -> Result<bool, Error> {
         let cloud = self.client.cloud(&self.cloud)?;
-        let mut call = Call::get(&["v1", "watch"]);
+        let mut call = Call::get(&["v1", "watch"]).query_if("tenant", self.tenant.as_ref());
         call.headers.push(("accept", "text/event-stream".into()));
-        if let Some(tenant) = &self.tenant {
-            call = call.query("tenant", tenant);
-        }
         if let Some(id) = &self.last_id {
             call.headers.push(("last-event-id", id.clone()));
         }

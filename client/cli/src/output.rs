@@ -63,6 +63,11 @@ pub fn error(text: &str) {
     let _ = writeln!(std::io::stderr(), "{label} {}", tercet::terminal::escape_message(text));
 }
 
+/// Joins the items' texts with a separator.
+pub fn listed(items: impl IntoIterator<Item = impl ToString>, between: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(between)
+}
+
 /// Formats millionths as a percentage: `999_000` becomes `99.9 %`.
 pub fn percent(ppm: u64) -> String {
     format!("{} %", ppm as f64 / 10_000.0)

@@ -80,6 +80,18 @@ impl Globals {
         Ok(Arc::new(client))
     }
 
+    /// A client for interactive use, which tries for `default` unless `--timeout` says otherwise.
+    pub fn interactive(&self, context: &Context, default: Duration) -> Result<Arc<Client>, Failure> {
+        self.client(context, Patience::interactive(self.timeout.unwrap_or(default)))
+    }
+
+    /// Writes a message to stderr, except with `-o json`, where stderr holds at most one JSON document.
+    pub fn tell(&self, text: &str) {
+        if !self.is_json() {
+            tercet::tell!("{text}");
+        }
+    }
+
     pub fn warn(&self, warning: String) {
         match self.is_json() {
             true => drop(self.stale.set(warning)),
@@ -98,7 +110,7 @@ impl Globals {
     /// A client for a command that asks once.
     pub fn asking(&self) -> Result<(Context, Arc<Client>), Failure> {
         let context = self.context()?;
-        let client = self.client(&context, Patience::interactive(self.timeout.unwrap_or(DEFAULT_TIMEOUT)))?;
+        let client = self.interactive(&context, DEFAULT_TIMEOUT)?;
         Ok((context, client))
     }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 use tercet::Error;
 use tercet::context::ContextError;
-use tercet_api::problem::{MEDIA_TYPE, Outcome, Problem};
+use tercet_api::problem::{MEDIA_TYPE, Problem};
 use tercet_core::ids::InvalidId;
 use tercet_core::quote::abridge;
 use tercet_core::rejection::Code;
@@ -16,16 +16,7 @@ pub struct Failure(pub Box<Problem>);
 
 impl Failure {
     pub fn new(code: Code, detail: impl ToString) -> Self {
-        Self(Box::new(Problem {
-            kind: format!("urn:tercet:problem:{code}"),
-            title: code.title().to_owned(),
-            status: code.status(),
-            code: code.as_str().to_owned(),
-            detail: abridge(detail.to_string()),
-            retryable: code.retryable(),
-            outcome: if code.has_no_side_effects() { Outcome::None } else { Outcome::Unknown },
-            extra: serde_json::Map::new(),
-        }))
+        Self(tercet::error::problem(code, abridge(detail.to_string())))
     }
 
     pub fn invalid(detail: impl ToString) -> Self {

@@ -45,6 +45,8 @@ pub use engine::Engine;
 pub use key::AgentKey;
 pub use placed::{Containers, Placed};
 #[doc(hidden)]
+pub use role::variables;
+#[doc(hidden)]
 pub use socket::Error as EngineError;
 pub use tercet_core::services::standing_name;
 

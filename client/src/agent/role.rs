@@ -492,7 +492,8 @@ impl Role {
     }
 }
 
-fn variables(grant: &Grant) -> [(&'static str, String); 4] {
+/// The environment variables that describe a grant to a hook or a command.
+pub fn variables(grant: &Grant) -> [(&'static str, String); 4] {
     [
         ("TERCET_ROLE", grant.claim.lease.to_string()),
         ("TERCET_HOLDER", grant.claim.holder.to_string()),

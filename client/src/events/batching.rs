@@ -77,7 +77,7 @@ impl Kind {
 impl Client {
     pub(super) async fn submit_with_others(&self, kind: Kind, draft: &Draft) -> Result<Receipt, Error> {
         let begun = Instant::now();
-        let lane = self.lanes().of(&kind);
+        let lane = self.lanes.of(&kind);
         if let Some(_slot) = lane.batcher.try_slot() {
             return self.submit_alone(&kind, draft, self.patience()).await;
         }

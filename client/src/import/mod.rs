@@ -288,10 +288,7 @@ impl Run {
     }
 
     fn next_route(&mut self) -> Route {
-        match self.options.prefer.clone() {
-            Some(cloud) => Route::Prefer(cloud),
-            None => Route::Prefer(self.next_cloud()),
-        }
+        Route::Prefer(self.options.prefer.clone().unwrap_or_else(|| self.next_cloud()))
     }
 
     fn submit(&mut self, events: Vec<Tracked>, route: Route, first: bool) {

@@ -51,6 +51,7 @@ struct Later {
     event: Tracked,
 }
 
+#[derive(Default)]
 pub struct Tracker {
     wait: Option<Wait>,
     /// The accepted events below the wanted level, oldest first. Those in `open` are not FINAL and keep their JSON for
@@ -148,17 +149,7 @@ pub fn count(counted: Counted, level: Level, progress: &Progress) -> Counted {
 
 impl Tracker {
     pub fn new(wait: Option<Wait>) -> Self {
-        Self {
-            wait,
-            open: VecDeque::new(),
-            open_final: VecDeque::new(),
-            asked: 0,
-            silent_since: BTreeMap::new(),
-            again: VecDeque::new(),
-            bytes: 0,
-            rest: Vec::new(),
-            quarantined: Vec::new(),
-        }
+        Self { wait, ..Self::default() }
     }
 
     pub fn is_done(&self) -> bool {

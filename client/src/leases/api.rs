@@ -71,10 +71,7 @@ impl Client {
         candidate: Option<&HolderId>,
         patience: Patience,
     ) -> Result<LeaseView, Error> {
-        let mut call = call(Method::GET, tenant, &[lease.as_str()]);
-        if let Some(candidate) = candidate {
-            call = call.query("candidate", candidate);
-        }
+        let call = call(Method::GET, tenant, &[lease.as_str()]).query_if("candidate", candidate);
         let answer = self.send_soon(cloud, call, patience).await?;
         let view = answer.json::<LeaseAnswer>()?.lease;
         if view.cloud != *cloud {
@@ -122,9 +119,8 @@ impl Client {
         is_abandoned: bool,
         within: Duration,
     ) -> Result<(), Error> {
-        let mut call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
-        call.query.extend(is_abandoned.then(|| ("abandoned", true.to_string())));
-        let call = call.json(&ReleaseRequest::from(release));
+        let call = call(Method::POST, &release.tenant, &[release.lease.as_str(), "release"]);
+        let call = call.query_if("abandoned", is_abandoned.then_some(true)).json(&ReleaseRequest::from(release));
         self.send_soon(cloud, call, Patience::through_outages(Some(within))).await.map(drop)
     }
 
@@ -151,7 +147,7 @@ impl Client {
 
     /// The holder and the candidates of every role that the token may see, as one cloud knows them.
     pub async fn leaders(&self, route: &Route) -> Result<Vec<ListedLeader>, Error> {
-        self.pages_at(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
+        self.pages(route, &["federation", "leader"], |page: Leaders| (page.leaders, page.next)).await
     }
 
     /// Like [`Client::leader`], with another timeout than the client's.

@@ -73,10 +73,7 @@ impl Views {
                 let view = client.lease(&cloud, tenant, lease, None, patience).await?;
                 // Refuse an answer about another role: a change based on it would be written to that role.
                 if (&view.cloud, &view.tenant, &view.name) != (&cloud, tenant, lease) {
-                    return Err(Error::Protocol {
-                        node: cloud.to_string(),
-                        why: "it is about another role or cloud".into(),
-                    });
+                    return Err(Error::protocol(&cloud, "it is about another role or cloud"));
                 }
                 Ok(view)
             },

@@ -3,11 +3,9 @@
 use super::QueueStats;
 use crate::client::{Client, Patience, Route};
 use crate::error::Error;
-use crate::http::Call;
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tercet_api::queues::Queues;
 use tercet_core::ids::CloudId;
 
 /// How long a home may take for one page of its list.
@@ -67,13 +65,7 @@ impl Client {
     }
 
     async fn listed_by(&self, cloud: &CloudId) -> Result<BTreeMap<String, QueueStats>, Error> {
-        let (route, mut all, mut after) = (Route::Only(cloud.clone()), BTreeMap::new(), Some(String::new()));
-        while let Some(last) = after {
-            let call = Call::get(&["v1", "queues"]).query_unless_empty("after", &last);
-            let page: Queues = self.send_for(&route, &call, Patience::once(PAGE_TIMEOUT)).await?.json()?;
-            all.extend(page.queues.into_iter().map(|queue| (queue.name.clone(), queue)));
-            after = page.next;
-        }
-        Ok(all)
+        let queues = self.with_patience(Patience::once(PAGE_TIMEOUT)).queues(&Route::Only(cloud.clone())).await?;
+        Ok(queues.into_iter().map(|queue| (queue.name.clone(), queue)).collect())
     }
 }

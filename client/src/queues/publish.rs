@@ -142,17 +142,13 @@ impl Queue {
             limit += Duration::from_millis(QueueSpec::MAX_TIMEOUT_MS);
         }
         let messages = batch.iter().map(|message| message.json.clone()).collect();
-        let mut call = self.post("messages", &NewMessages { messages, batch_signature }).attempt_timeout(limit);
-        call.query.extend(how.copied.then(|| ("copied", true.to_string())));
-        call.query.extend(how.hops.map(|hops| ("hops", hops.to_string())));
-        call.query.extend(how.quorum_timeout.map(|time| ("timeoutMs", millis(time).to_string())));
+        let call = self.post("messages", &NewMessages { messages, batch_signature }).attempt_timeout(limit);
+        let call = call.query_if("copied", how.copied.then_some(true)).query_if("hops", how.hops);
+        let call = call.query_if("timeoutMs", how.quorum_timeout.map(millis));
         let answer = self.0.client.send(&Route::Any, &call).await?;
         let Published { results, path, held_by, missing } = answer.json()?;
         if results.len() != batch.len() {
-            return Err(Error::Protocol {
-                node: answer.node,
-                why: "the response does not have one result per message".into(),
-            });
+            return Err(Error::protocol(answer.node, "the response does not have one result per message"));
         }
         let outcomes = results.into_iter().map(|it| match it.error {
             Some(problem) => Err(Error::Refused(problem)),

@@ -47,9 +47,7 @@ pub async fn run(globals: &Globals, command: &Doctor) -> Result<(), Failure> {
         files::create(path, bundle.as_bytes(), Readers::Owner).map_err(|error| {
             Failure::usage(format!("cannot create {}: {error}; name a new file after --bundle", path.display()))
         })?;
-        if !globals.is_json() {
-            tercet::tell!("wrote {}; it has names and addresses, but no keys, tokens or payloads", path.display());
-        }
+        globals.tell(&format!("wrote {}; it has names and addresses, but no keys, tokens or payloads", path.display()));
     }
     match report.status {
         _ if observed.nodes().all(|node| node.role.is_none()) => Err(Failure::new(NO_QUORUM, "")),

@@ -57,9 +57,7 @@ pub async fn serve(globals: &Globals, server: Server, no_open: bool) -> Result<(
         false => output::print(link),
     };
     let link = server.link();
-    if !globals.is_json() {
-        tercet::tell!("The dashboard listens on {}. Press Ctrl-C to stop it. Open:", server.address());
-    }
+    globals.tell(&format!("The dashboard listens on {}. Press Ctrl-C to stop it. Open:", server.address()));
     print(&link)?;
     if !no_open && let Err(error) = tercet_ui::open_browser(&link) {
         tercet::tell!("cannot open a browser ({error}); open the link yourself");
@@ -67,9 +65,7 @@ pub async fn serve(globals: &Globals, server: Server, no_open: bool) -> Result<(
     let further_links = async {
         loop {
             let link = server.requested_link().await;
-            if !globals.is_json() {
-                tercet::tell!("A browser that is not signed in asked for the dashboard. If it is yours, open:");
-            }
+            globals.tell("A browser that is not signed in asked for the dashboard. If it is yours, open:");
             // A closed stdout must not stop the server for users who are signed in.
             let _ = print(&link);
         }

@@ -1,7 +1,7 @@
 //! `tercet agent list`.
 
 use crate::exit::Failure;
-use crate::output::{self, Colour, paint};
+use crate::output::{self, Colour, listed, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use serde_json::json;
@@ -46,14 +46,7 @@ pub async fn run(globals: &Globals, command: &List) -> Result<(), Failure> {
             Some(format!("{} with token {}{container}", standing.lease, owned.token))
         });
         let weight = if agent.witness { "witness".to_owned() } else { agent.weight.to_string() };
-        vec![
-            agent.agent.to_string(),
-            status,
-            heard,
-            weight,
-            stands.collect::<Vec<_>>().join(", "),
-            owns.collect::<Vec<_>>().join(", "),
-        ]
+        vec![agent.agent.to_string(), status, heard, weight, listed(stands, ", "), listed(owns, ", ")]
     });
     output::print(&output::table(&["agent", "status", "last report", "weight", "candidate for", "holds"], rows))
 }

@@ -77,11 +77,8 @@ pub async fn run(globals: &Globals, command: &Run) -> Result<(), Failure> {
         )));
     }
     let stopping = stopping("releasing all roles");
-    tercet::tell!("agent {} is a candidate for {}", config.id, names(&config));
+    let roles = crate::output::listed(config.roles.iter().map(|role| &role.name), ", ");
+    tercet::tell!("agent {} is a candidate for {roles}", config.id);
     let token = context.token()?;
     Ok(tercet::agent::run_with_key_file(client, context.trust_bundle()?, tenant, path, config, token, stopping).await?)
-}
-
-fn names(config: &Config) -> String {
-    config.roles.iter().map(|role| role.name.as_str()).collect::<Vec<_>>().join(", ")
 }

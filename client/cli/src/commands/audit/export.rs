@@ -67,9 +67,7 @@ pub async fn run(globals: &Globals, command: &Export) -> Result<(), Failure> {
     let held = command.certificate.as_deref().map(read_certificate).transpose()?;
     let bytes = match fetch(&cluster, command, held.as_ref()).await {
         Err(failure) if failure.is(TOO_NEW) && command.snapshot.is_none() && may_request(&cluster, command).await => {
-            if !globals.is_json() {
-                tercet::tell!("no snapshot covers the event yet; requesting one");
-            }
+            globals.tell("no snapshot covers the event yet; requesting one");
             snapshot::take(&cluster, &command.account).await?;
             fetch(&cluster, command, held.as_ref()).await?
         }

@@ -57,10 +57,7 @@ pub async fn run(cluster: &Cluster<'_>, trust: &TrustBundle, kept: &[Kept]) -> R
     let size = grouped(snapshot.log_size);
     if let Some((_, first)) = first {
         let count = format!("{} of {size} rows are wrong or missing", grouped(faults));
-        return Err(Failure::new(
-            REFUSED,
-            format!("REFUSED: on {cloud}, {first}. {count}; check the others with --cloud"),
-        ));
+        return Err(refuse(format!("on {cloud}, {first}. {count}; check the others with --cloud")));
     }
     let value = json!({
         "kind": "full", "cloud": cloud, "snapshot": snapshot.number, "digest": snapshot.digest(),
@@ -126,10 +123,7 @@ impl<'a> Walk<'a> {
         }
         chain.truncate(snapshot.number as usize);
         let replay = Replay::new(&snapshot, &chain).map_err(|number| {
-            Failure::new(
-                REFUSED,
-                format!("REFUSED: snapshot {number} on {cloud} is not the one that the clouds agreed on"),
-            )
+            refuse(format!("snapshot {number} on {cloud} is not the one that the clouds agreed on"))
         })?;
         let bar = bar(Some(snapshot.log_size));
         Ok(Self { cluster, cloud, bar, snapshot, chain, replay, erased: Vec::new(), told: Instant::now() })
@@ -189,14 +183,11 @@ impl<'a> Walk<'a> {
             let right = self.page(&other.name, from, false).await.map(|(page, _)| page);
             if let Some(position) = right.ok().and_then(|right| self.replay.first_difference(wrong, &right)) {
                 let row = name(position, &wrong.rows[(position - from) as usize]);
-                return Failure::new(
-                    REFUSED,
-                    format!("REFUSED: on {cloud}, {row} is not the entry that the snapshots list"),
-                );
+                return refuse(format!("on {cloud}, {row} is not the entry that the snapshots list"));
             }
         }
         let rows = format!("the {} rows from {from}", wrong.rows.len());
-        Failure::new(REFUSED, format!("REFUSED: on {cloud}, {rows} do not lead to the roots of the snapshots"))
+        refuse(format!("on {cloud}, {rows} do not lead to the roots of the snapshots"))
     }
 }
 

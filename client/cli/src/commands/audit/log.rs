@@ -55,7 +55,7 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
     }
     let mut end = None;
     if command.cut {
-        let patient = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(CUT_TIMEOUT)))?;
+        let patient = globals.interactive(&context, CUT_TIMEOUT)?;
         end = Some(patient.make_cut(&route).await?.size);
     }
     let (mut from, mut table, mut is_empty, mut moved) = (command.from, Growing::default(), true, Instant::now());
@@ -99,9 +99,8 @@ pub async fn run(globals: &Globals, command: &Log) -> Result<(), Failure> {
                     WAITING,
                     format!("{why}; see `tercet status`, and resume with --from {from}"),
                 ));
-            } else if !globals.is_json() {
-                tercet::tell!("waiting: {why}; see `tercet status`");
             }
+            globals.tell(&format!("waiting: {why}; see `tercet status`"));
         }
         if !has_advanced {
             sleep(POLL).await;

@@ -109,7 +109,7 @@ struct Bench<'a> {
 impl Bench<'_> {
     async fn measure(&self, count: u64) -> Result<Run, Failure> {
         let tercetd = self.tercet.with_file_name("tercetd");
-        self.tell(&format!("sending {} events", grouped(count)));
+        self.globals.tell(&format!("sending {} events", grouped(count)));
         let mut cluster = self.start(&tercetd, &["up", "--nodes-per-cloud", "1"], Stdio::piped())?;
         let mut lines = BufReader::new(cluster.stdout.take().expect("it is piped")).lines();
         while !lines.next_line().await.map_err(failed)?.ok_or_else(|| failed("tercetd up ended"))?.contains("SEALED in")
@@ -133,19 +133,13 @@ impl Bench<'_> {
         for cloud in &CLOUDS[1..] {
             self.time("renew", &tercetd, &["renew", "--cloud", cloud], None).await?;
         }
-        self.tell("waiting for the other two clouds to fetch everything");
+        self.globals.tell("waiting for the other two clouds to fetch everything");
         let (begun, cluster) = (Instant::now(), self.start(&tercetd, &["up"], Stdio::null())?);
         self.until_sealed(events).await?;
         let seconds = rounded(begun.elapsed().as_secs_f64());
         steps.push(Step { step: "refill the other clouds", seconds, peak_rss_bytes: None, node_growth_bytes: None });
         stop(cluster).await?;
         Ok(Run { events, backup_bytes: std::fs::metadata(self.dir.join("backup")).map_err(failed)?.len(), steps })
-    }
-
-    fn tell(&self, text: &str) {
-        if !self.globals.is_json() {
-            tercet::tell!("{text}");
-        }
     }
 
     fn start(&self, program: &Path, words: &[&str], stdout: Stdio) -> Result<Child, Failure> {
@@ -162,7 +156,7 @@ impl Bench<'_> {
         words: &[&str],
         node: Option<u32>,
     ) -> Result<Step, Failure> {
-        self.tell(step);
+        self.globals.tell(step);
         let node_rss = || Some(Usage::of(node?)?.rss_bytes);
         let (begun, before, mut child) = (Instant::now(), node_rss(), self.start(program, words, Stdio::null())?);
         let (mut peak_rss_bytes, mut node_peak) = (None, before);

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::Duration;
 use tercet::Client;
-use tercet::client::{Patience, Route};
+use tercet::client::Route;
 use tercet::objects::{Author, Draft};
 use tercet_api::objects::Standing;
 use tercet_bench::load::{self, Load, Measured, Progress};
@@ -45,7 +45,7 @@ pub struct Objects {
 pub async fn run(globals: &Globals, command: Objects) -> Result<(), Failure> {
     let context = globals.context()?;
     let author = command.account.author(&context)?;
-    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(CHANGE)))?;
+    let client = globals.interactive(&context, CHANGE)?;
     let height = client.page_of_objects(&Route::Any, None, false, None, 1).await?.height;
     let shared = Arc::new(Shared { client, author, run: super::run_name()?, height, batch: command.batch });
     let load = Load { clients: command.clients, weight: command.batch, duration: command.duration, rate: None };

@@ -11,7 +11,7 @@ use serde_json::{Value, json, value::to_raw_value};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tercet::Client;
-use tercet::client::{Patience, Route};
+use tercet::client::Route;
 use tercet::events::{BatchItem, Wait};
 use tercet::objects::{Author, Draft};
 use tercet::sign::Signer;
@@ -72,7 +72,7 @@ struct Bench {
 pub async fn run(globals: &Globals, args: Args) -> Result<(), Failure> {
     let context = globals.context()?;
     let (signer, author) = (args.sign.signer(&context)?, args.account.author(&context)?);
-    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(REQUEST)))?;
+    let client = globals.interactive(&context, REQUEST)?;
     let status = client.cluster_status().await;
     let pids = status.clouds.iter().flat_map(|cloud| &cloud.nodes).filter_map(|node| node.pid).collect();
     let time = tercet::clock::now().to_rfc3339();

@@ -99,9 +99,7 @@ async fn restate(
             "it was imported with other totals; if the files hold the whole bill, pass --replace; if they hold a part, give all \
              parts at once"
         } else {
-            if !cluster.globals.is_json() {
-                tercet::tell!("restated {change}");
-            }
+            cluster.globals.tell(&format!("restated {change}"));
             continue;
         };
         return Err(Failure::new(REFUSED, format!("{change}: {refusal}")));

@@ -5,7 +5,7 @@ use crate::declared::file::{Entry, Wrong};
 use crate::declared::kinds::stored;
 use crate::declared::sources::{Sources, place};
 use crate::exit::Failure;
-use crate::output::text;
+use crate::output::{listed, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -113,12 +113,8 @@ fn line(values: &Value, meters: &Meters, day: Day) -> Result<Vec<Used>, String> 
             let quantity = Quantity::parse_rounded(value).map_err(|why| format!("{key}: {why}"))?;
             used.push(Used::new(key, dimensions, day, quantity, 0));
         } else if !meters.values().any(|by| is_in(by, key)) {
-            let names: Vec<&str> = meters.keys().map(String::as_str).collect();
-            return Err(format!(
-                "{} is neither a meter nor a dimension; the meters are {}",
-                shown(key),
-                names.join(", ")
-            ));
+            let names = listed(meters.keys(), ", ");
+            return Err(format!("{} is neither a meter nor a dimension; the meters are {names}", shown(key)));
         }
     }
     if used.is_empty() { Err(format!("a line names no meter; write `{EXAMPLE}`")) } else { Ok(used) }

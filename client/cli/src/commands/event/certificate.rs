@@ -8,7 +8,7 @@ use crate::session::Globals;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
-use tercet::client::{Patience, Route};
+use tercet::client::Route;
 use tercet::exports::Proof;
 
 /// How long an event may still be on its way to FINAL, unless `--timeout` says otherwise.
@@ -36,7 +36,7 @@ pub async fn run(globals: &Globals, command: Certificate) -> Result<(), Failure>
         output::check_binary("a certificate without --text", command.out.as_deref())?;
     }
     let context = globals.context()?;
-    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(NOT_FINAL_YET)))?;
+    let client = globals.interactive(&context, NOT_FINAL_YET)?;
     let (tenant, key) = (command.key.tenant.tenant(&context)?, command.key.key()?);
     let bytes = fetch_proof(globals, &context, &client, &Route::Any, Proof::Certificate(&tenant, &key)).await?;
     write_proof(&bytes, command.text, command.out.as_deref())

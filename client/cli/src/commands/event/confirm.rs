@@ -1,8 +1,6 @@
 //! `tercet event confirm`.
 
 use super::AnswerArgs;
-use crate::exit::Failure;
-use crate::session::Globals;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -13,9 +11,5 @@ use clap::Args;
 A cloud votes on an event only once, and the vote cannot be withdrawn.")]
 pub struct Confirm {
     #[command(flatten)]
-    answer: AnswerArgs,
-}
-
-pub async fn run(globals: &Globals, command: &Confirm) -> Result<(), Failure> {
-    super::decide(globals, &command.answer, true).await
+    pub answer: AnswerArgs,
 }

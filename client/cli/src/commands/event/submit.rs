@@ -7,7 +7,7 @@ use crate::session::{DEFAULT_WAIT, Globals, SignArgs, read_file};
 use clap::Args;
 use serde_json::value::RawValue;
 use std::path::PathBuf;
-use tercet::client::{Patience, Route};
+use tercet::client::Route;
 use tercet::events::{Draft, Payload, Receipt, Wait};
 use tercet_core::canonical::canonicalise;
 use tercet_core::cloudevents::is_json;
@@ -61,8 +61,7 @@ pub async fn run(globals: &Globals, command: Submit) -> Result<(), Failure> {
     let context = globals.context()?;
     let signer = command.sign.signer(&context)?;
     let content = draft.content(signer.tenant())?.hash();
-    let client =
-        globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(crate::session::DEFAULT_TIMEOUT)))?;
+    let client = globals.interactive(&context, crate::session::DEFAULT_TIMEOUT)?;
     let route = command.at.clone().map_or(Route::Any, Route::Only);
     let sent = client.submit(&route, &signer, &draft).await;
     let mut receipt = sent.map_err(|error| Failure::from(error).with_key(&draft.key))?;

@@ -65,7 +65,7 @@ pub fn item(meter: &str, dimensions: &Dimensions) -> String {
     dimensions.iter().fold(meter.to_owned(), |text, (name, value)| format!("{text} {name}={value}"))
 }
 
-fn days(from: Day, to: Day) -> String {
+pub fn days(from: Day, to: Day) -> String {
     if from == to { from.to_string() } else { format!("{from} to {to}") }
 }
 

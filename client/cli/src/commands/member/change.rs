@@ -2,8 +2,8 @@
 
 use super::cloud_of;
 use crate::exit::{Failure, TIMED_OUT};
-use crate::output;
-use crate::session::{DEFAULT_TIMEOUT, Globals};
+use crate::output::{self, listed};
+use crate::session::Globals;
 use crate::signers::{read_root_key, update_trust_file, warn_of_older_clients};
 use clap::Args;
 use serde_json::{Value, json};
@@ -100,8 +100,7 @@ pub async fn run(
     remove: Vec<NodeId>,
     options: &Options,
 ) -> Result<(), Failure> {
-    let context = globals.context()?;
-    let client = globals.client(&context, Patience::interactive(globals.timeout.unwrap_or(DEFAULT_TIMEOUT)))?;
+    let (context, client) = globals.asking()?;
     let change = MemberChange::new(new.map(|it| ListedNode::new(it.node, it.peer_addr, it.client_addr)), remove);
     let cloud = cloud_of(globals, &client, change.remove.iter().chain(change.add.as_ref().map(|it| &it.node)))?;
     let plan = client.plan_members(&cloud, &change).await?;
@@ -129,7 +128,7 @@ pub async fn run(
     if options.plan {
         return output::print("Nothing was changed.");
     }
-    output::print(&format!("Done. The voters of {cloud} are {}.", names(&plan.voters_after)))
+    output::print(&format!("Done. The voters of {cloud} are {}.", listed(&plan.voters_after, ", ")))
 }
 
 async fn complete(
@@ -212,7 +211,7 @@ fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String
     );
     lines.extend(change.remove.iter().map(|node| format!("  - {node}")));
     for (label, voters) in [("now:  ", &plan.voters_now), ("after:", &plan.voters_after)] {
-        lines.push(format!("  voters {label} {} (quorum {})", names(voters), voters.len() / 2 + 1));
+        lines.push(format!("  voters {label} {} (quorum {})", listed(voters, ", "), voters.len() / 2 + 1));
     }
     let count = plan.voters_after.len();
     if count == 1 {
@@ -221,8 +220,4 @@ fn describe(cloud: &CloudId, change: &MemberChange, plan: &MemberPlan) -> String
         lines.push(format!("  warning: {count} nodes tolerate no more failures than {}; use an odd number", count - 1));
     }
     lines.join("\n")
-}
-
-fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -10,7 +10,6 @@ use crate::exit::Failure;
 use crate::session::{Globals, TenantArgs};
 use clap::{Args, Subcommand};
 use tercet::Context;
-use tercet::client::Patience;
 use tercet::queues::{Queue, QueueName};
 
 /// Publish and consume messages across clouds
@@ -65,15 +64,13 @@ fn name(queue: &str, tenant: &TenantArgs, context: &Context) -> Result<QueueName
 
 /// The retry budget for queue requests. It outlasts a failover of the queue's home cloud, and the longest wait for a
 /// quorum.
-fn patience(globals: &Globals) -> Patience {
-    Patience::interactive(globals.timeout.unwrap_or(crate::session::DEFAULT_WAIT))
-}
+const PATIENCE: std::time::Duration = crate::session::DEFAULT_WAIT;
 
 impl Named {
     async fn open(&self, globals: &Globals) -> Result<Queue, Failure> {
         let context = globals.context()?;
         let name = name(&self.queue, &self.tenant, &context)?;
-        Ok(globals.client(&context, patience(globals))?.queue(&context, &name.to_string()).await?)
+        Ok(globals.interactive(&context, PATIENCE)?.queue(&context, &name.to_string()).await?)
     }
 
     /// Requires `--cloud` if the queue has targets, because each of them has its own deliveries and dead letters.
@@ -84,10 +81,6 @@ impl Named {
         }
         Ok(queue)
     }
-}
-
-fn listed(items: &[impl ToString], between: &str) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(between)
 }
 
 /// Awaits `work`, and prints a notice if it takes long.

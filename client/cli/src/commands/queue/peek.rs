@@ -1,8 +1,8 @@
 //! `tercet queue peek` and `dead`.
 
-use super::{Named, listed};
+use super::Named;
 use crate::exit::Failure;
-use crate::output;
+use crate::output::{self, listed};
 use crate::session::Globals;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};

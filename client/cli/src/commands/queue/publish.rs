@@ -1,9 +1,9 @@
 //! `tercet queue publish`.
 
-use super::{Named, listed};
+use super::Named;
 use crate::commands::event::import::{bar, open};
 use crate::exit::{Failure, REFUSED, TIMED_OUT};
-use crate::output::{self, grouped};
+use crate::output::{self, grouped, listed};
 use crate::session::{Globals, SignArgs, TenantArgs, parse_duration, read_at_most};
 use clap::Args;
 use serde::Serialize;
@@ -89,7 +89,7 @@ pub async fn run(globals: &Globals, command: &Publish) -> Result<(), Failure> {
     let sign =
         SignArgs { tenant: TenantArgs { tenant: Some(name.tenant.clone()) }, tenant_key: command.tenant_key.clone() };
     let signer = sign.signer(&context).map_err(|failure| tercet::Error::Invalid(failure.message));
-    let queue = globals.client(&context, super::patience(globals))?.queue_with(name, signer).await?;
+    let queue = globals.interactive(&context, super::PATIENCE)?.queue_with(name, signer).await?;
     let how = Publishing { copied: command.copied, hops: command.hops, quorum_timeout: command.quorum_timeout };
     match &command.messages {
         Some(file) => many(globals, &queue, file, how).await,
@@ -241,7 +241,7 @@ impl Summary {
             ("new", grouped(self.new)),
             ("existing", grouped(self.existing)),
             ("failed", grouped(self.failed)),
-            ("not yet at", listed(&Vec::from_iter(&self.missing), ", ")),
+            ("not yet at", listed(&self.missing, ", ")),
         ]))
     }
 }

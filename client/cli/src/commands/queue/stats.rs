@@ -1,8 +1,7 @@
 //! `tercet queue stats`.
 
-use super::listed;
 use crate::exit::Failure;
-use crate::output::{self, Colour, grouped, paint};
+use crate::output::{self, Colour, grouped, listed, paint};
 use crate::session::{Globals, TenantArgs};
 use clap::Args;
 use serde_json::json;
@@ -58,7 +57,7 @@ fn home(QueueStats { home, declared_home, .. }: &QueueStats) -> String {
 }
 
 fn behind(stats: &QueueStats) -> String {
-    listed(&Vec::from_iter(stats.behind.iter().map(|(cloud, count)| format!("{cloud} {}", grouped(*count)))), ", ")
+    listed(stats.behind.iter().map(|(cloud, count)| format!("{cloud} {}", grouped(*count))), ", ")
 }
 
 fn warning(stats: &QueueStats) -> Option<String> {

@@ -111,7 +111,6 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
             "preferredHolder": spec.preferred, "clouds": clouds, "planned": command.which.plan,
         }));
     }
-    let names: Vec<&str> = clouds.iter().map(|cloud| cloud.as_str()).collect();
     output::print(&output::fields(&[
         (
             if !command.which.plan {
@@ -127,7 +126,7 @@ pub async fn run(globals: &Globals, command: Create) -> Result<(), Failure> {
         ("scope", spec.scope.to_string()),
         ("lease", format!("{} ms", spec.duration_ms)),
         ("preferred", spec.preferred.map_or_else(String::new, |holder| holder.to_string())),
-        ("clouds", names.join(", ")),
+        ("clouds", output::listed(&clouds, ", ")),
     ]))
 }
 

@@ -139,12 +139,7 @@ async fn hold(
     let Ok(grant) = held.check() else { return Ok((Ended::Lost, held)) };
     let lease = held.duration();
     tercet::tell!("{} holds {} with fencing token {}", grant.claim.holder, command.name, grant.claim.token);
-    let env = [
-        ("TERCET_ROLE", command.name.to_string()),
-        ("TERCET_HOLDER", grant.claim.holder.to_string()),
-        ("TERCET_FENCING_TOKEN", grant.claim.token.to_string()),
-        ("TERCET_GRANT", grant.to_text()),
-    ];
+    let env = tercet::agent::variables(&grant);
     // Track the keeper's deadline here too, because the keeper kills the command if a renewal reaches it too late.
     let mut deadline = boottime() + held.left();
     let mut kept = match Kept::start(&command.command, &env, held.left()).await {

@@ -60,9 +60,8 @@ pub fn check(globals: &Globals, text: &str, trust: &TrustBundle, noun: &'static 
         value["expired"] = expired.into();
         return output::json(&value);
     }
-    let clouds: Vec<&str> = granted.clouds.iter().map(tercet_core::ids::CloudId::as_str).collect();
     output::print(&output::fields(&[
-        ("VERIFIED", format!("grant by {}", clouds.join(", "))),
+        ("VERIFIED", format!("grant by {}", output::listed(&granted.clouds, ", "))),
         ("tenant", granted.tenant.to_string()),
         (noun, granted.lease.to_string()),
         ("holder", granted.holder.to_string()),

@@ -1,7 +1,7 @@
 //! `tercet rotate node-keys`: gives each cloud a new signer set, one cloud after the other.
 
 use crate::exit::{Failure, REFUSED, WAITING};
-use crate::output;
+use crate::output::{self, listed};
 use crate::session::{DEFAULT_TIMEOUT, Globals};
 use crate::signers::{add_to_trust_file, read_root_key, update_trust_file};
 use serde::Serialize;
@@ -93,9 +93,7 @@ pub async fn run(globals: &Globals, command: &NodeKeys) -> Result<(), Failure> {
         return show(globals, &rotations, &format!("{} {next}", distribute(&context)));
     }
     for (rotation, set) in rotations.iter_mut().zip(&sets) {
-        if !globals.is_json() {
-            tercet::tell!("switching {} to signer set {}", set.cloud, set.serial);
-        }
+        globals.tell(&format!("switching {} to signer set {}", set.cloud, set.serial));
         client.commit_signers(&Route::Only(set.cloud.clone()), set).await?;
         rotation.seen_by = wait_until_seen(&client, &genesis, set, globals.timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
         rotation.state = if rotation.seen_by.is_empty() { "committed" } else { "in use" };
@@ -168,10 +166,8 @@ fn show(globals: &Globals, rotations: &[Rotation], advice: &str) -> Result<(), F
         return output::json(&serde_json::json!({ "clouds": rotations }));
     }
     let rows = rotations.iter().map(|it| {
-        let nodes: Vec<&str> = it.nodes.iter().map(NodeId::as_str).collect();
-        let seen_by: Vec<&str> = it.seen_by.iter().map(CloudId::as_str).collect();
         let set = format!("{} -> {}", it.serial - 1, it.serial);
-        vec![it.cloud.to_string(), set, nodes.join(", "), it.state.into(), seen_by.join(", ")]
+        vec![it.cloud.to_string(), set, listed(&it.nodes, ", "), it.state.into(), listed(&it.seen_by, ", ")]
     });
     output::print(&output::table(&["cloud", "signer set", "nodes", "state", "seen by"], rows))?;
     tercet::tell!("{advice}");

@@ -1,7 +1,7 @@
 //! An invoice as one self-contained HTML page, for screens and for paper.
 
 use super::{Letterhead, amount, details, rate, title, total};
-use crate::commands::invoice::lines::tax_title;
+use crate::commands::invoice::lines::{days, tax_title};
 use crate::output::decimal;
 use tercet_api::billing::{InvoiceStatus, InvoiceView};
 use tercet_core::billing::rating::{Line, LineKind};
@@ -148,10 +148,6 @@ fn address(lines: &[String]) -> String {
     let lines: Vec<String> = lines.iter().flat_map(|line| line.lines()).map(text).collect();
     let Some((name, rest)) = lines.split_first() else { return String::new() };
     format!("<address><strong>{name}</strong><br>{}</address>", rest.join("<br>"))
-}
-
-fn days(from: Day, to: Day) -> String {
-    if from == to { from.to_string() } else { format!("{from} to {to}") }
 }
 
 fn small(line: &str) -> String {
