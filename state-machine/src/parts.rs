@@ -3,7 +3,7 @@
 
 use crate::audit;
 use crate::audit::anchors;
-use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objects, Others};
+use crate::base::declared::{Declared, Edit, Materialized, Needs, ObjectId, Objects, Others, parse_spec};
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records, Row};
 use crate::base::rejection::Answer;
@@ -197,22 +197,22 @@ macro_rules! kinds {
 
             fn is_unsigned(&self, id: &ObjectId, spec: &[u8]) -> bool {
                 match id.kind.as_str() {
-                    $(<$materialized>::KIND => read::<$materialized>(spec).is_ok_and(|spec| spec.is_unsigned()),)*
+                    $(<$materialized>::KIND => parse_spec::<$materialized>(spec).is_ok_and(|spec| spec.is_unsigned()),)*
                     _ => false,
                 }
             }
 
             fn may_become(&self, id: &ObjectId, before: &[u8], new: Option<&[u8]>) -> Result<(), String> {
                 match id.kind.as_str() {
-                    $(<$materialized>::KIND => read::<$materialized>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
-                    $(<$other>::KIND => read::<$other>(before)?.may_become(new.map(read).transpose()?.as_ref()),)*
+                    $(<$materialized>::KIND => parse_spec::<$materialized>(before)?.may_become(new.map(parse_spec).transpose()?.as_ref()),)*
+                    $(<$other>::KIND => parse_spec::<$other>(before)?.may_become(new.map(parse_spec).transpose()?.as_ref()),)*
                     _ => Ok(()),
                 }
             }
 
             fn follows(&self, id: &ObjectId, spec: &[u8], others: Others<'_>) -> Answer {
                 match id.kind.as_str() {
-                    $(<$other>::KIND => match read::<$other>(spec) {
+                    $(<$other>::KIND => match parse_spec::<$other>(spec) {
                         Ok(spec) => spec.follows(id, others),
                         // This cannot happen: the spec was parsed when the change was staged.
                         Err(_) => Ok(()),
@@ -258,7 +258,7 @@ macro_rules! kinds {
                 match (effect.id.kind.as_str(), &effect.spec) {
                     $(
                         (<$materialized>::KIND, Some(spec)) => {
-                            let spec = read::<$materialized>(spec).expect("it was checked");
+                            let spec = parse_spec::<$materialized>(spec).expect("it was checked");
                             Some(Command::$domain(spec.put_by(&effect.id, &effect.secrets, &effect.by)))
                         }
                         (<$materialized>::KIND, None) => <$materialized>::remove(&effect.id).map(Command::$domain),
@@ -371,27 +371,23 @@ pub fn may_become(id: &ObjectId, before: &[u8], new: &[u8]) -> Result<(), String
 }
 
 fn needs<T: Declared>(id: &ObjectId, spec: &[u8]) -> Result<Needs, String> {
-    let needs = read::<T>(spec)?.needs(id)?;
+    let needs = parse_spec::<T>(spec)?.needs(id)?;
     Ok(Needs { since: needs.since.max(T::since(spec)), ..needs })
 }
 
 fn validate<T: Declared>(edits: &[Edit<'_, &[u8]>], objects: &dyn Objects) -> Answer {
     // Both specs were parsed when the change was staged.
-    let parse = |spec: Option<&[u8]>| spec.and_then(|spec| read::<T>(spec).ok());
+    let parse = |spec: Option<&[u8]>| spec.and_then(|spec| parse_spec::<T>(spec).ok());
     let parsed = edits.iter().map(|edit| Edit { id: edit.id, before: parse(edit.before), after: parse(edit.after) });
     T::validate(&parsed.collect::<Vec<_>>(), objects)
 }
 
 fn check_delegated<T: Declared>(before: Option<&[u8]>, after: Option<&[u8]>) -> Result<(), String> {
-    match (before.map(read::<T>).transpose(), after.map(read::<T>).transpose()) {
+    match (before.map(parse_spec::<T>).transpose(), after.map(parse_spec::<T>).transpose()) {
         (Ok(before), Ok(after)) => T::check_delegated(before.as_ref(), after.as_ref()),
         // The register refuses a spec that cannot be parsed as invalid.
         _ => Ok(()),
     }
-}
-
-fn read<T: Declared>(spec: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(spec).map_err(|error| error.to_string())
 }
 
 /// Builds the restricted view of the state that a domain's `apply` receives.

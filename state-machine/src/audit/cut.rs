@@ -6,7 +6,7 @@ use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Writers};
 use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, EpochId, Hash};
 use crate::base::opening::MAX_EPOCHS;
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::transparency::{empty_root, leaf_hash};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use serde::{Deserialize, Serialize};
@@ -61,11 +61,11 @@ pub(super) fn id() -> ObjectId {
 impl Cut {
     /// Encodes the cut as its leaf in the Merkle tree of cuts (PROTOCOL.md section 20).
     pub fn bytes(&self) -> Vec<u8> {
-        let out = Writer::new(domain::CUT).u64(self.number).raw(&self.previous.0).u32(self.heads.len() as u32);
-        let out = self.heads.iter().fold(out, |out, head| {
+        let out = Writer::new(domain::CUT).u64(self.number).raw(&self.previous.0);
+        let out = out.list(&self.heads, |out, head| {
             out.lp(head.cloud.as_str().as_bytes()).raw(&head.epoch.0).u64(head.size).raw(&head.root.0)
         });
-        let out = self.convicted.iter().fold(out.u32(self.convicted.len() as u32), |out, epoch| out.raw(&epoch.0));
+        let out = out.list(&self.convicted, |out, epoch| out.raw(&epoch.0));
         out.u64(self.size).raw(&self.root.0).finish()
     }
 
@@ -74,7 +74,7 @@ impl Cut {
         let mut reader = Reader::new(bytes, domain::CUT)?;
         let (number, previous) = (reader.u64()?, Hash(reader.array()?));
         let heads = reader.list("heads", MAX_HEADS, |reader| {
-            let cloud = CloudId::new(reader.text(CloudId::MAX_BYTES)?).map_err(|it| WireError(it.to_string()))?;
+            let cloud = reader.name(CloudId::MAX_BYTES)?;
             Ok(Head { cloud, epoch: EpochId(reader.array()?), size: reader.u64()?, root: Hash(reader.array()?) })
         })?;
         let convicted = reader.list("convicted epochs", MAX_HEADS, |reader| reader.array().map(EpochId))?;
@@ -158,10 +158,7 @@ impl Declared for Cut {
             let (Some(cut), before) = (&edit.after, edit.before.clone().unwrap_or_default()) else { continue };
             let grows = cut.size > before.size || (cut.size, cut.root) == (before.size, before.root);
             let checked = if grows { cut.may_follow(&before) } else { Err("it rewrites the audit log".into()) };
-            checked.map_err(|why| Rejection::Refused {
-                code: Code::InvalidRequest,
-                detail: format!("cut {} is refused: {why}", cut.number),
-            })?;
+            checked.or_else(|why| refuse(Code::InvalidRequest, format!("cut {} is refused: {why}", cut.number)))?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use super::snapshot::search;
 use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, read_spec};
 use crate::base::ids::{Tag, TenantId};
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::{DAY_MS, WallMillis};
 use crate::register::{self, objects::Object, values::ERASED_SINCE};
@@ -195,7 +195,7 @@ impl Declared for ExpirySpec {
             return Ok(());
         }
         let detail = format!("{id} does not follow from the tenant's current retention and the audit log");
-        Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+        refuse(Code::InvalidRequest, detail)
     }
 }
 

@@ -2,10 +2,10 @@
 //! Each includes the previous snapshot's digest (PROTOCOL.md section 21).
 
 use super::SINCE;
-use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, look, singleton};
 use crate::base::ids::{FedId, Hash};
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::time::{DAY_MS, WallMillis};
 use crate::base::wire::{Reader, WireError, Writer, domain, sha256};
 use crate::register::{self, objects::Object};
@@ -102,7 +102,7 @@ impl Declared for Snapshot {
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let before = others.get(&id_of(self.number - 1))?.and_then(|spec| serde_json::from_slice(&spec).ok());
+        let before = look(others, &id_of(self.number - 1))?;
         let is_chained = match before {
             Some(before) => self.succeeds(&before),
             None => self.number == 1 && self.previous == NO_PREVIOUS,
@@ -111,7 +111,7 @@ impl Declared for Snapshot {
             return Ok(());
         }
         let detail = format!("{id} does not continue the chain of snapshots");
-        Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+        refuse(Code::InvalidRequest, detail)
     }
 }
 
@@ -131,7 +131,7 @@ impl Declared for AuditSpec {
         if self.snapshot_every_ms < MIN_INTERVAL_MS || !DAY_MS.is_multiple_of(self.snapshot_every_ms) {
             return Err("snapshotEveryMs must be at least 10m and divide a day evenly, such as 1h, 6h or 1d".into());
         }
-        singleton(id)
+        singleton(id, SINGLETON)
     }
 }
 
@@ -148,14 +148,7 @@ impl Declared for RequestSpec {
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        singleton(id)
-    }
-}
-
-fn singleton(id: &ObjectId) -> Result<Needs, String> {
-    match id.name == SINGLETON {
-        true => Ok(Needs::default()),
-        false => Err(format!("there is only one {} object; name it {SINGLETON}", id.kind)),
+        singleton(id, SINGLETON)
     }
 }
 

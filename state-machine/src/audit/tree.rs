@@ -5,7 +5,7 @@
 
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Record, Table};
+use crate::base::table::{Record, Table, node_key};
 use crate::base::transparency::{Frontier, Nodes, node_hash};
 use serde::{Deserialize, Serialize};
 
@@ -24,10 +24,6 @@ pub(super) struct Tree {
     pub hash_leaf: fn(&[Hash]) -> Hash,
 }
 
-fn key(level: u8, tile: u64) -> Vec<u8> {
-    [&[level][..], &tile.to_be_bytes()].concat()
-}
-
 impl Tree {
     fn width_at(&self, level: u8) -> usize {
         if level == 0 { self.width } else { 1 }
@@ -38,7 +34,7 @@ impl Tree {
         let (width, mut words, mut at) = (self.width_at(level), Vec::new(), from);
         while at < to {
             let (skip, count) = ((at % TILE) as usize, (to - at).min(TILE - at % TILE) as usize);
-            let Tile(tile) = self.table.get(records, &key(level, at / TILE))?.unwrap_or_default();
+            let Tile(tile) = self.table.get(records, &node_key(level, at / TILE))?.unwrap_or_default();
             let found = tile.get(skip * width..(skip + count) * width);
             words.extend(found.ok_or_else(|| Broken(format!("the audit log lacks node {at} of level {level}")))?);
             at += count as u64;
@@ -49,7 +45,7 @@ impl Tree {
     fn write(&self, records: &mut dyn RecordsMut, level: u8, first: u64, words: &[Hash]) -> Result<(), Broken> {
         let all = [&self.read(records, level, first - first % TILE, first)?, words].concat();
         for (tile, number) in all.chunks(TILE as usize * self.width_at(level)).zip(first / TILE..) {
-            self.table.put(records, &key(level, number), &Tile(tile.to_vec()));
+            self.table.put(records, &node_key(level, number), &Tile(tile.to_vec()));
         }
         Ok(())
     }

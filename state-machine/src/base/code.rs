@@ -2,7 +2,6 @@
 //! this one table.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::fmt;
 
 /// Values of the `retry` column in the table of error codes: whether the same request may succeed later.
 const AGAIN: bool = true;
@@ -140,11 +139,7 @@ impl Code {
     }
 }
 
-impl fmt::Display for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+format_as_str!(Display for Code, write_str);
 
 impl std::str::FromStr for Code {
     type Err = String;

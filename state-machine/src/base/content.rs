@@ -73,6 +73,11 @@ pub enum ContentError {
 }
 
 impl Content {
+    /// An event with a JSON payload and no attributes. The payload must be canonical already.
+    pub(crate) fn json(tenant: TenantId, key: EventKey, payload: Vec<u8>) -> Self {
+        Self { tenant, key, attributes: Vec::new(), content_type: "application/json".into(), payload, supersedes: None }
+    }
+
     /// Checks the content against the limits and formats that every cloud enforces.
     pub fn check(&self) -> Result<(), ContentError> {
         if self.payload.len() > MAX_PAYLOAD_BYTES {
@@ -118,20 +123,17 @@ impl Content {
 
     /// The unsalted content hash, which the tenant signs (PROTOCOL.md section 4).
     pub fn hash(&self) -> Hash {
-        let mut out = Writer::new(domain::CONTENT)
-            .lp(self.tenant.as_bytes())
-            .lp(self.key.source().as_bytes())
-            .lp(self.key.id().as_bytes())
-            .u32(self.attributes.len() as u32);
-        for (name, value) in &self.attributes {
-            out = out.lp(name.as_bytes()).lp(value.as_bytes());
-        }
-        out = out.lp(self.content_type.as_bytes());
-        out = match &self.supersedes {
-            None => out.u8(0),
-            Some(key) => out.u8(1).lp(key.source().as_bytes()).lp(key.id().as_bytes()),
-        };
-        out.lp(&self.payload).hash()
+        self.write(Writer::new(domain::CONTENT)).hash()
+    }
+
+    /// Writes the fields in the order in which the content hash covers them, and in which a certificate holds them.
+    pub(crate) fn write(&self, out: Writer) -> Writer {
+        out.lp(self.tenant.as_bytes())
+            .key(&self.key)
+            .list(&self.attributes, |out, (name, value)| out.lp(name.as_bytes()).lp(value.as_bytes()))
+            .lp(self.content_type.as_bytes())
+            .option(self.supersedes.as_ref(), Writer::key)
+            .lp(&self.payload)
     }
 }
 
@@ -160,16 +162,12 @@ impl Envelope {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 
-impl std::fmt::Debug for TenantSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TenantSecret(..)")
-    }
-}
+debug_redacted!(TenantSecret);
 
 impl TenantSecret {
     /// The salt that hides an event's key in its tag.
     pub fn key_salt(&self, key: &EventKey) -> Hash {
-        self.salt(Writer::new("k").lp(key.source().as_bytes()).lp(key.id().as_bytes()))
+        self.salt(Writer::new("k").key(key))
     }
 
     /// The salt that hides a content hash in a vote.
@@ -213,12 +211,7 @@ impl TenantSecret {
 /// Computes an event's tag from the event's key and the salt for that key. A verifier does this with the salt that a
 /// certificate discloses (PROTOCOL.md section 5).
 pub fn tag(fed: &FedId, tenant: &TenantId, key: &EventKey, salt: &Hash) -> Tag {
-    let bytes = Writer::new(domain::TAG)
-        .raw(&fed.0)
-        .lp(tenant.as_bytes())
-        .lp(key.source().as_bytes())
-        .lp(key.id().as_bytes())
-        .raw(&salt.0);
+    let bytes = Writer::new(domain::TAG).raw(&fed.0).lp(tenant.as_bytes()).key(key).raw(&salt.0);
     Tag(bytes.hash().0)
 }
 

@@ -9,7 +9,6 @@ use crate::base::wire::{Writer, domain};
 
 /// The event source of every operator's decision between conflicting contents of an event.
 pub const SOURCE: &str = "tercet:decision";
-const CONTENT_TYPE: &str = "application/json";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
@@ -24,7 +23,7 @@ impl Decision {
     /// The event key of an operator's decision between the contents of the event `of` (PROTOCOL.md section 16). A cloud
     /// votes once per event key, so an event can have only one decision.
     pub fn key(of: &EventKey) -> EventKey {
-        let name = Writer::new(domain::DECISION).lp(of.source().as_bytes()).lp(of.id().as_bytes()).hash();
+        let name = Writer::new(domain::DECISION).key(of).hash();
         EventKey::new(SOURCE, name.to_string()).expect("a hash is an id")
     }
 
@@ -32,14 +31,8 @@ impl Decision {
     pub fn content(&self, tenant: &TenantId) -> Content {
         let text = |text: String| Json::String(text.into());
         let payload = [("content".into(), text(self.content.to_string())), ("why".into(), text(self.why.clone()))];
-        Content {
-            tenant: tenant.clone(),
-            key: Self::key(&self.of),
-            attributes: Vec::new(),
-            content_type: CONTENT_TYPE.into(),
-            payload: Json::object(payload).canonical(),
-            supersedes: Some(self.of.clone()),
-        }
+        let content = Content::json(tenant.clone(), Self::key(&self.of), Json::object(payload).canonical());
+        Content { supersedes: Some(self.of.clone()), ..content }
     }
 
     /// Parses an operator's decision between conflicting contents from the event that records it. Returns `None` unless

@@ -208,9 +208,27 @@ pub(crate) fn has_any_field(spec: &[u8], fields: &[&str]) -> bool {
     members.is_ok_and(|members| fields.iter().any(|field| members.contains_key(*field)))
 }
 
+/// Checks that the only object of a kind has the required name. Such an object has no dependencies.
+pub(crate) fn singleton(id: &ObjectId, name: &str) -> Result<Needs, String> {
+    match id.name == name {
+        true => Ok(Needs::default()),
+        false => Err(format!("there is only one {} object; name it {name}", id.kind)),
+    }
+}
+
+/// Parses a JSON spec.
+pub(crate) fn parse_spec<T: DeserializeOwned>(spec: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(spec).map_err(|error| error.to_string())
+}
+
+/// The spec of another object, or `None` if the object does not exist or its spec is not a `T`.
+pub(crate) fn look<T: DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Result<Option<T>, Broken> {
+    Ok(others.get(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
+}
+
 /// Parses a JSON spec. A deleted object has no spec, and gives `None`.
 pub(crate) fn read_spec<T: DeserializeOwned>(spec: Option<&[u8]>) -> Result<Option<T>, String> {
-    spec.map(serde_json::from_slice).transpose().map_err(|error| error.to_string())
+    spec.map(parse_spec).transpose()
 }
 
 /// Inserts `value` into the map, or removes the key if `value` is `None`.

@@ -196,11 +196,9 @@ impl Genesis {
 
     /// The encoding from which the federation's id is computed.
     pub fn bytes(&self) -> Vec<u8> {
-        let mut out = Writer::new(domain::GENESIS).raw(&self.nonce).u32(self.quorum).u32(self.voters.len() as u32);
-        for voter in &self.voters {
-            out = out.lp(voter.cloud.as_str().as_bytes()).u32(voter.weight).raw(&voter.root_key.to_bytes());
-        }
-        out.finish()
+        let out = Writer::new(domain::GENESIS).raw(&self.nonce).u32(self.quorum);
+        out.list(&self.voters, |out, it| out.lp(it.cloud.as_bytes()).u32(it.weight).raw(&it.root_key.to_bytes()))
+            .finish()
     }
 
     /// The federation's id: the SHA-256 of the encoded genesis.

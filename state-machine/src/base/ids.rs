@@ -15,6 +15,13 @@ pub struct InvalidId {
     pub rule: &'static str,
 }
 
+impl InvalidId {
+    /// Keeps only the first 80 characters of the rejected text, because it may be of any length.
+    pub(crate) fn new(what: &'static str, text: &str, rule: &'static str) -> Self {
+        Self { what, value: text.chars().take(80).collect(), rule }
+    }
+}
+
 /// Compares two byte arrays lexicographically, eight bytes at a time and without a call to `memcmp`: ids mostly differ
 /// in the first eight.
 pub(crate) fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
@@ -52,14 +59,11 @@ macro_rules! name_id {
                     bytes[..value.len()].copy_from_slice(value.as_bytes());
                     return Ok(Self { bytes, len: value.len() as u8 });
                 }
-                Err($crate::base::ids::InvalidId {
-                    what: $what,
-                    value: value.chars().take(80).collect(),
-                    rule: concat!(
-                        "use 1 to ", stringify!($max),
-                        " characters of a-z, 0-9 and '-', not starting or ending with '-'"
-                    ),
-                })
+                let rule = concat!(
+                    "use 1 to ", stringify!($max),
+                    " characters of a-z, 0-9 and '-', not starting or ending with '-'"
+                );
+                Err($crate::base::ids::InvalidId::new($what, value, rule))
             }
 
             /// The name as text.
@@ -83,16 +87,8 @@ macro_rules! name_id {
                 Some(self.cmp(other))
             }
         }
-        impl std::fmt::Display for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.pad(self.as_str())
-            }
-        }
-        impl std::fmt::Debug for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(self.as_str())
-            }
-        }
+        format_as_str!(Display for $name, pad);
+        format_as_str!(Debug for $name, write_str);
         impl std::str::FromStr for $name {
             type Err = $crate::base::ids::InvalidId;
             fn from_str(value: &str) -> Result<Self, $crate::base::ids::InvalidId> {
@@ -222,11 +218,7 @@ impl fmt::Display for EventKey {
     }
 }
 
-impl fmt::Debug for EventKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(EventKey);
 
 macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
@@ -249,11 +241,7 @@ macro_rules! hash_id {
                 hex_digits::encode(&self.0, |digits| f.write_str(digits))
             }
         }
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(self, f)
-            }
-        }
+        debug_as_display!($name);
         impl std::str::FromStr for $name {
             type Err = InvalidId;
             fn from_str(value: &str) -> Result<Self, InvalidId> {

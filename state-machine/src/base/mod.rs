@@ -1,6 +1,9 @@
 //! The base layer: identifiers, time, encodings, hashes, signatures, and the records that make up the state. It depends
 //! on no other layer.
 
+#[macro_use]
+mod formats;
+
 pub mod address;
 pub mod attributes;
 pub mod canonical;

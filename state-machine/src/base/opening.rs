@@ -54,11 +54,9 @@ impl Opening {
         let start =
             |domain| Writer::new(domain).raw(&fed.0).lp(self.cloud.as_str().as_bytes()).u32(self.epoch_number());
         let out = if self.is_epoch() { start(domain::EPOCH) } else { start(domain::SIGNER_SET).u32(self.serial()) };
-        let mut out = out.u32(self.threshold).u32(self.keys.len() as u32);
-        for (node, key) in &self.keys {
-            out = out.lp(node.as_str().as_bytes()).raw(&key.to_bytes());
-        }
-        out.finish()
+        out.u32(self.threshold)
+            .list(&self.keys, |out, (node, key)| out.lp(node.as_bytes()).raw(&key.to_bytes()))
+            .finish()
     }
 
     /// The epoch's id: the first 16 bytes of the SHA-256 of its encoding.

@@ -3,6 +3,7 @@
 
 use curve25519_dalek::constants::EIGHT_TORSION;
 use ed25519_dalek::{Signer, SigningKey as DalekSigningKey, Verifier, VerifyingKey};
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::fmt;
@@ -72,11 +73,7 @@ impl PublicKey {
     }
 }
 
-impl fmt::Debug for PublicKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.to_bytes()))
-    }
-}
+debug_as_display!(PublicKey);
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex::encode(self.to_bytes()))
@@ -111,14 +108,11 @@ impl Serialize for Signature {
 }
 impl<'de> Deserialize<'de> for Signature {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let mut out = [0; 64];
         if d.is_human_readable() {
-            let text = String::deserialize(d)?;
-            hex::decode_to_slice(text, &mut out).map_err(serde::de::Error::custom)?;
+            FromHex::from_hex(String::deserialize(d)?).map(Self).map_err(serde::de::Error::custom)
         } else {
-            out = crate::base::codec::array(d)?;
+            crate::base::codec::array(d).map(Self)
         }
-        Ok(Self(out))
     }
 }
 

@@ -139,6 +139,11 @@ pub(crate) fn named(tenant: &TenantId, name: &str) -> Vec<u8> {
     [&[of.len() as u8], of, name.as_bytes()].concat()
 }
 
+/// The key of a Merkle tree's node, or of a tile of nodes: its level, and then its index within that level.
+pub(crate) fn node_key(level: u8, index: u64) -> Vec<u8> {
+    [&[level][..], &index.to_be_bytes()].concat()
+}
+
 fn read<R: Record>(row: &[u8]) -> Result<R, Broken> {
     let (&format, fields) = row.split_first().ok_or_else(|| Broken("a row is empty".into()))?;
     let record = if format == R::FORMAT { codec::decode_body(fields) } else { R::read_earlier(format, fields) };

@@ -1,10 +1,11 @@
 //! The encoding of everything that is hashed or signed: a domain separation string, then length-prefixed fields and
 //! big-endian integers. docs/PROTOCOL.md specifies each object in these terms. This encoding must never change.
 
-use crate::base::ids::Hash;
+use crate::base::ids::{EventKey, Hash, InvalidId};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use std::cell::Cell;
+use std::str::FromStr;
 
 /// The domain separation strings that begin hashed or signed bytes. Each type of message has its own, so that bytes of
 /// one type are never valid as another.
@@ -100,6 +101,24 @@ impl Writer {
         self.raw(&value.to_be_bytes())
     }
 
+    /// Writes an event's source and then its id, each with its length.
+    pub(crate) fn key(self, key: &EventKey) -> Self {
+        self.lp(key.source().as_bytes()).lp(key.id().as_bytes())
+    }
+
+    /// Writes the number of items in 4 bytes, and then each item.
+    pub(crate) fn list<T>(self, items: &[T], write: impl FnMut(Self, &T) -> Self) -> Self {
+        items.iter().fold(self.u32(items.len() as u32), write)
+    }
+
+    /// Writes the byte 0 for `None`, or else the byte 1 and the item.
+    pub(crate) fn option<T>(self, item: Option<T>, write: impl FnOnce(Self, T) -> Self) -> Self {
+        match item {
+            None => self.u8(0),
+            Some(item) => write(self.u8(1), item),
+        }
+    }
+
     pub fn finish(self) -> Vec<u8> {
         if self.0.capacity() > KEPT_BYTES { self.0 } else { self.read(<[u8]>::to_vec) }
     }
@@ -170,6 +189,11 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.lp(max)?).map_err(|_| WireError("a text field is not UTF-8".into()))
     }
 
+    /// Reads a text field of at most `max` bytes, and validates it as a name.
+    pub(crate) fn name<T: FromStr<Err = InvalidId>>(&mut self, max: usize) -> Result<T, WireError> {
+        T::from_str(self.text(max)?).map_err(|error| WireError(error.to_string()))
+    }
+
     pub fn u8(&mut self) -> Result<u8, WireError> {
         Ok(self.array::<1>()?[0])
     }
@@ -194,6 +218,19 @@ impl<'a> Reader<'a> {
             return Err(WireError(format!("{count} {what}, at most {max} are allowed")));
         }
         (0..count).map(|_| item(self)).collect()
+    }
+
+    /// Reads what [`Writer::option`] wrote. `what` names the item in the error for another first byte.
+    pub(crate) fn option<T>(
+        &mut self,
+        what: &str,
+        item: fn(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Option<T>, WireError> {
+        match self.u8()? {
+            0 => Ok(None),
+            1 => item(self).map(Some),
+            other => Err(WireError(format!("{what} is absent (0) or present (1), not {other}"))),
+        }
     }
 
     pub fn finish(self) -> Result<(), WireError> {

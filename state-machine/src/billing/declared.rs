@@ -7,11 +7,11 @@ use super::money::{Money, Quantity};
 use super::parties::{self, Charge, Party};
 use super::progress::is_used;
 use crate::audit::SINCE;
-use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, has_any_field, singleton};
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::quote::shown;
 use crate::base::records::Broken;
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::domains::services::Standard;
 use crate::register;
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ impl PriceSpec {
             None => {
                 let (meter, advice) = (shown(&self.meter), "declare it first or in the same file");
                 let detail = format!("{id} names meter {meter}, which does not exist; {advice}");
-                return Err(Rejection::Refused { code: Code::MissingReference, detail }.into());
+                return refuse(Code::MissingReference, detail);
             }
         };
         match self.matches.keys().find(|name| !by.iter().any(|known| known.to_ascii_lowercase() == **name)) {
@@ -401,9 +401,7 @@ impl Declared for BillingSpec {
     }
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        if id.name != SETTINGS {
-            return Err(format!("there is only one billing object; name it {SETTINGS}"));
-        }
+        singleton(id, SETTINGS)?;
         if self.currency.len() != 3 || !self.currency.bytes().all(|byte| byte.is_ascii_uppercase()) {
             return Err(format!("{} is not a currency; use a code such as USD or EUR", shown(&self.currency)));
         }
@@ -490,5 +488,5 @@ fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>, fields: &str) ->
 }
 
 pub(super) fn invalid(detail: String) -> Answer {
-    Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+    refuse(Code::InvalidRequest, detail)
 }

@@ -5,7 +5,7 @@ use super::calendar::Month;
 use crate::audit::bundle::{LedgerRow, ledger_leaf, steps};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::table::{Prefix, Record, Table};
+use crate::base::table::{Prefix, Record, Table, node_key};
 use crate::base::transparency::{Frontier, Nodes, inclusion_proof};
 use crate::base::wire::{Writer, hmac_sha256};
 use serde::{Deserialize, Serialize};
@@ -129,8 +129,4 @@ impl Nodes for Tree<'_> {
 
 fn key(month: Month, customer: &str) -> Vec<u8> {
     [&month.0.to_be_bytes(), customer.as_bytes()].concat()
-}
-
-fn node_key(level: u8, index: u64) -> Vec<u8> {
-    [&[level][..], &index.to_be_bytes()].concat()
 }

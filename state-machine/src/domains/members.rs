@@ -8,7 +8,7 @@ use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, NodeId, TenantId};
 use crate::base::opening::MAX_NODES_PER_CLOUD;
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::signer_set::SignerSet;
 use crate::base::table::{Prefix, Record, Table};
@@ -77,12 +77,12 @@ impl MemberList {
     /// The bytes that the root key signs.
     pub fn bytes(&self, fed: &FedId) -> Vec<u8> {
         let head = Writer::new(domain::MEMBERS).raw(&fed.0).lp(self.cloud.as_str().as_bytes());
-        let head = head.u32(self.epoch).u32(self.serial).u32(self.nodes.len() as u32);
+        let head = head.u32(self.epoch).u32(self.serial);
         let node = |out: Writer, it: &ListedNode| {
             let out = out.lp(it.node.as_str().as_bytes()).lp(it.peer_addr.as_bytes());
             out.lp(it.client_addr.as_bytes()).u8(it.removed.into())
         };
-        self.nodes.iter().fold(head, node).finish()
+        head.list(&self.nodes, node).finish()
     }
 
     /// Of two lists of a cloud, the one with the greater version is current.
@@ -191,7 +191,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, Command::Request(change): &Command) 
     let is_newer = |stored: &Change| stored == change || stored.list.version() < change.list.version();
     if change.list.cloud != *scope.cloud.id || !requested(scope.records)?.as_ref().is_none_or(is_newer) {
         let detail = "the membership was changed concurrently; run the command again".into();
-        return Err(Rejection::Refused { code: Code::ChangeConflict, detail }.into());
+        return refuse(Code::ChangeConflict, detail);
     }
     CHANGE.put(scope.records, &[], change);
     Ok(())

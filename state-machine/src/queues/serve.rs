@@ -6,12 +6,12 @@ use super::line::{Held, Stage};
 use super::message::{GROUP, Key};
 use super::request::{Done, Receipt, Request, Settlement, lease_within_limits};
 use super::work::Work;
-use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_LEASE_MS, MAX_TIME_MS, refusal};
+use super::{MAX_BATCH, MAX_BATCH_BYTES, MAX_LEASE_MS, MAX_TIME_MS};
 use crate::base::consent::TenantSignature;
 use crate::base::content::Content;
 use crate::base::ids::Hash;
 use crate::base::quote::shown;
-use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
 use crate::base::time::{Millis, WallMillis};
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ impl Work<'_, '_> {
                     shown(message.key.id()),
                     self.name
                 );
-                return Err(refusal(Code::IdReuse, detail).into());
+                return refuse(Code::IdReuse, detail);
             }
             None => {}
         }
@@ -119,7 +119,7 @@ impl Work<'_, '_> {
         } else {
             return Ok(());
         };
-        Err(refusal(Code::TooLarge, format!("the message cannot fit into queue {}: {why}", self.name)).into())
+        refuse(Code::TooLarge, format!("the message cannot fit into queue {}: {why}", self.name))
     }
 
     /// Refuses a message if the queue is full. Messages that wait for causes may fill only half of it, so that their
@@ -140,11 +140,8 @@ impl Work<'_, '_> {
             (true, voting + 1, MAX_VOTING as u64, "messages that wait for their quorum"),
         ] {
             if applies && then > most {
-                return Err(refusal(
-                    Code::QueueFull,
-                    format!("queue {} is full: it holds at most {most} {what}; retry later", self.name),
-                )
-                .into());
+                let detail = format!("queue {} is full: it holds at most {most} {what}; retry later", self.name);
+                return refuse(Code::QueueFull, detail);
             }
         }
         Ok(())
@@ -234,7 +231,7 @@ impl Work<'_, '_> {
             "the receipt for delivery {} (fencing token {}) is stale: {why}",
             receipt.delivery, receipt.fencing
         );
-        Err(refusal(Code::StaleReceipt, detail).into())
+        refuse(Code::StaleReceipt, detail)
     }
 
     /// Completes a message in this cloud. A message with targets stays until the other targets have completed it too.

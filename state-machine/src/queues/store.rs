@@ -14,7 +14,7 @@ use crate::base::declared::ObjectId;
 use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, Tag};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
 use crate::base::time::{Millis, WallMillis};
 use crate::domains::scope::Facts;
 use crate::finality::ledger::{self, Tx};
@@ -202,9 +202,7 @@ impl Queues {
     ) -> Answer<Done> {
         let goal = self.goal(tx.ledger, name, Some(request))?;
         if *goal != tx.ledger.me {
-            return Err(
-                refusal(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again")).into()
-            );
+            return refuse(Code::HomeUnreachable, format!("queue {name} has just moved to {goal}; try again"));
         }
         if matches!(request, Request::Publish { .. }) || !self.lines.contains_key(name) {
             self.expect_room(name, 1)?;

@@ -8,6 +8,7 @@ use crate::base::declared::ObjectId;
 use crate::base::ids::{CloudId, EventKey, FedId, Hash, RequestId, TenantId};
 use crate::base::signature::{PublicKey, Signature};
 use crate::base::wire::{Writer, domain, sha256};
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -96,9 +97,7 @@ pub fn secret_content(secret: &[u8; 32]) -> Content {
 /// Parses the secret in an event made by `secret_content`.
 pub fn read_secret(content: &Content) -> Result<[u8; 32], String> {
     let text: String = serde_json::from_slice(payload(content, SECRETS)?).map_err(|error| error.to_string())?;
-    let mut secret = [0; 32];
-    hex::decode_to_slice(&text, &mut secret).map_err(|_| "a secret must have 32 bytes".to_owned())?;
-    Ok(secret)
+    FromHex::from_hex(text).map_err(|_| "a secret must have 32 bytes".to_owned())
 }
 
 /// The event key with this source, and the hash `named` as its id.
@@ -108,14 +107,7 @@ pub fn key(source: &str, named: &Hash) -> EventKey {
 
 pub(super) fn own(source: &str, json: Vec<u8>) -> Content {
     let payload = canonical::canonicalise(&json).expect("what was read before is sound");
-    Content {
-        tenant: TenantId::new(SYSTEM).expect("a sound name"),
-        key: key(source, &sha256(&payload)),
-        attributes: Vec::new(),
-        content_type: CONTENT_TYPE.into(),
-        payload,
-        supersedes: None,
-    }
+    Content::json(TenantId::new(SYSTEM).expect("a sound name"), key(source, &sha256(&payload)), payload)
 }
 
 pub(super) fn payload<'a>(content: &'a Content, source: &str) -> Result<&'a [u8], String> {

@@ -4,10 +4,9 @@
 //! Under earlier rules the account that was written last became the owner, so stored data may list a credential in several accounts.
 
 use super::accounts::{self, ACCOUNT, Account, AccountId, CREDENTIALS};
-use super::execute::read;
 use super::rights::Author;
 use super::{history, objects};
-use crate::base::declared::{Edit, ObjectId};
+use crate::base::declared::{Edit, ObjectId, parse_spec};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::signature::PublicKey;
@@ -114,7 +113,7 @@ fn listed_since(records: &dyn Records, name: &AccountId, credential: &Bytes) -> 
 
 /// Parses an account's spec. A deleted account gives an empty one; any other spec was validated when it was staged.
 fn parse(spec: Option<&[u8]>) -> Account {
-    spec.and_then(|spec| read(spec).ok()).unwrap_or_default()
+    spec.and_then(|spec| parse_spec(spec).ok()).unwrap_or_default()
 }
 
 /// All credentials of an account: its keys first, then the hashes of its tokens.

@@ -8,14 +8,13 @@ use super::motion::{self, Motion};
 use super::objects::{NEEDED, OBJECTS, Object, VERSIONS, key, key_of_need};
 use super::rights::Author;
 use super::{Kinds, MAX_AGE, VALIDATED_SINCE, credentials, limits, tiers, values};
-use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects};
+use crate::base::declared::{Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, parse_spec, singleton};
 use crate::base::genesis::Genesis;
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::records::{Broken, Records, RecordsMut};
 use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::time::WallMillis;
 use crate::domains::traffic::grants;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 /// The inputs for executing one change, apart from the key-value store.
@@ -240,18 +239,11 @@ pub(super) fn needs(kinds: &dyn Kinds, id: &ObjectId, spec: &[u8]) -> Result<Nee
     match id.kind.as_str() {
         ACCOUNT => {
             AccountId::new(&id.name).map_err(|error| error.to_string())?;
-            read::<Account>(spec)?.needs()
+            parse_spec::<Account>(spec)?.needs()
         }
-        ADMINISTRATORS if id.name != CLUSTER => {
-            Err(format!("there is only one administrators object; name it {CLUSTER}"))
-        }
-        ADMINISTRATORS => read::<Named>(spec)?.needs(),
+        ADMINISTRATORS => singleton(id, CLUSTER).and_then(|_| parse_spec::<Named>(spec)?.needs()),
         _ => kinds.needs(id, spec),
     }
-}
-
-pub(super) fn read<T: DeserializeOwned>(spec: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(spec).map_err(|error| error.to_string())
 }
 
 fn check_references(
@@ -320,7 +312,7 @@ fn write(records: &mut dyn RecordsMut, id: &ObjectId, new: &Staged, at: &Context
             let account = AccountId::new(&id.name).map_err(|error| broken(error.to_string()))?;
             match spec {
                 Some(spec) => {
-                    let spec = read(spec).map_err(broken)?;
+                    let spec = parse_spec(spec).map_err(broken)?;
                     if at.rules < VALIDATED_SINCE {
                         credentials::claim_all(records, &account, &spec);
                     }
@@ -330,7 +322,7 @@ fn write(records: &mut dyn RecordsMut, id: &ObjectId, new: &Staged, at: &Context
             }
         }
         (ADMINISTRATORS, Some(spec)) => {
-            accounts::name(records, read(spec).map_err(broken)?, at.link.height, at.link.sealed)?;
+            accounts::name(records, parse_spec(spec).map_err(broken)?, at.link.height, at.link.sealed)?;
         }
         _ => {}
     }

@@ -66,14 +66,8 @@ pub fn key(number: u64) -> EventKey {
 impl Link {
     pub fn content(&self, number: u64) -> Content {
         let json = serde_json::to_vec(self).expect("links are plain JSON");
-        Content {
-            tenant: TenantId::new(LINKS).expect("a sound name"),
-            key: key(number),
-            attributes: Vec::new(),
-            content_type: "application/json".into(),
-            payload: canonical::canonicalise(&json).expect("numbers stay below 2^53"),
-            supersedes: None,
-        }
+        let payload = canonical::canonicalise(&json).expect("numbers stay below 2^53");
+        Content::json(TenantId::new(LINKS).expect("a sound name"), key(number), payload)
     }
 
     /// Parses an event as a link, and returns its number too. Returns `None` if it is malformed or not canonical.

@@ -94,14 +94,7 @@ impl Motion {
     /// The event that carries this motion. Returns `None` if the spec cannot be encoded as canonical JSON.
     pub fn content(&self) -> Option<Content> {
         let payload = canonicalise(&serde_json::to_vec(self).ok()?).ok()?;
-        Some(Content {
-            tenant: own(LINKS),
-            key: key(MOTIONS, &sha256(&payload)),
-            attributes: Vec::new(),
-            content_type: "application/json".into(),
-            payload,
-            supersedes: None,
-        })
+        Some(Content::json(own(LINKS), key(MOTIONS, &sha256(&payload)), payload))
     }
 
     /// Parses an event as a motion. Returns `None` if it is malformed or not canonical.

@@ -59,11 +59,7 @@ impl Object {
 /// The hash of a version of an object. `spec` is canonical JSON, or `None` for a deletion.
 pub fn version_hash(id: &ObjectId, version: u64, spec: Option<&[u8]>) -> Hash {
     let out = Writer::new(domain::OBJECT).lp(id.kind.as_bytes()).lp(id.name.as_bytes()).u64(version);
-    match spec {
-        None => out.u8(0),
-        Some(spec) => out.u8(1).lp(spec),
-    }
-    .hash()
+    out.option(spec, Writer::lp).hash()
 }
 
 /// The result of executing a change, and the link that executed it.

@@ -5,11 +5,11 @@
 
 use super::accounts::{self, ACCOUNT, Account, AccountId, Right};
 use super::change::Change;
-use super::execute::{Context, read};
+use super::execute::Context;
 use super::objects::{OBJECTS, key};
 use super::roots::reach_quorum;
 use super::{motion, needing, rules};
-use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers};
+use crate::base::declared::{Declared, Edit, Needs, ObjectId, Writers, parse_spec};
 use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{FedId, TenantId};
 use crate::base::records::{Broken, Records};
@@ -108,7 +108,7 @@ impl Author {
             return refuse(Code::Forbidden, format!("{id}: only {ADMINISTRATOR} may {what}; ask one to apply this"));
         }
         if let Some(own) = self.own_account(id).filter(|_| at.rules >= BOUNDED_SINCE)
-            && let Some(new) = edit.after.and_then(|spec| read::<Account>(spec).ok())
+            && let Some(new) = edit.after.and_then(|spec| parse_spec::<Account>(spec).ok())
             && new.tokens.keys().any(|name| name.len() > MAX_TOKEN_NAME_BYTES && !own.tokens.contains_key(name))
         {
             let detail = format!("{id}: a token's name may have at most {MAX_TOKEN_NAME_BYTES} bytes; shorten it");
@@ -145,7 +145,7 @@ impl Author {
             _ => needs.tenant.as_ref().is_some_and(|tenant| self.has(tenant, right)) || self.keeps_own_rights(id, spec),
         };
         if !may_write {
-            let (required, next) = (holder_of(right, needs.tenant.as_ref()), spec.map(read::<ServiceDefinition>));
+            let (required, next) = (holder_of(right, needs.tenant.as_ref()), spec.map(parse_spec::<ServiceDefinition>));
             return match self.deployed(records, id)? {
                 Some(stored) if next.is_some_and(|it| it.is_ok_and(|next| stored.deployer_may_apply(&next))) => Ok(()),
                 Some(_) => self.forbid(id, &format!("{required}; a deployer may change only {DEPLOYED_FIELDS}")),
@@ -178,7 +178,8 @@ impl Author {
         else {
             return Ok(None);
         };
-        let stored = OBJECTS.get(records, &key(id))?.and_then(|object| read::<ServiceDefinition>(&object.spec?).ok());
+        let stored =
+            OBJECTS.get(records, &key(id))?.and_then(|object| parse_spec::<ServiceDefinition>(&object.spec?).ok());
         Ok(stored.filter(|service| service.deployers.contains(name.as_str())))
     }
 
@@ -199,7 +200,8 @@ impl Author {
     /// Whether the edit is of the author's own account and leaves its rights unchanged. Every account may change its
     /// own keys and tokens.
     fn keeps_own_rights(&self, id: &ObjectId, spec: Option<&[u8]>) -> bool {
-        let keeps = |(own, spec): (&Account, &[u8])| read::<Account>(spec).is_ok_and(|new| new.rights == own.rights);
+        let keeps =
+            |(own, spec): (&Account, &[u8])| parse_spec::<Account>(spec).is_ok_and(|new| new.rights == own.rights);
         self.own_account(id).zip(spec).is_some_and(keeps)
     }
 
@@ -222,7 +224,7 @@ impl Author {
 /// Whether the spec of the object `by` names the account `to` in its `account` field, which delegates rights to that
 /// account.
 pub fn delegates(records: &dyn Records, by: &ObjectId, to: &AccountId) -> Result<bool, Broken> {
-    let spec = OBJECTS.get(records, &key(by))?.and_then(|object| read::<serde_json::Value>(&object.spec?).ok());
+    let spec = OBJECTS.get(records, &key(by))?.and_then(|object| parse_spec::<serde_json::Value>(&object.spec?).ok());
     Ok(spec.is_some_and(|spec| spec["account"] == to.as_str()))
 }
 

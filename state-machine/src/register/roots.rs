@@ -8,6 +8,7 @@ use crate::base::ids::{CloudId, FedId};
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain};
+use hex::FromHex;
 
 /// The maximum difference between the time in a pass (a bearer token signed by root keys) and the clock of the node
 /// that checks it.
@@ -85,8 +86,7 @@ impl Pass {
         let at = WallMillis(parts.next()?.parse().ok()?);
         let mut roots = Vec::new();
         while let Some(cloud) = parts.next() {
-            let mut signature = [0; 64];
-            hex::decode_to_slice(parts.next()?, &mut signature).ok()?;
+            let signature = FromHex::from_hex(parts.next()?).ok()?;
             roots.push(RootSignature { cloud: CloudId::new(cloud).ok()?, signature: Signature(signature) });
         }
         Some(Self { at, roots })

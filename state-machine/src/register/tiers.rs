@@ -1,10 +1,9 @@
 //! Visibility of custom tiers. A tier has a price, so one that a customer names is a term of that customer's contract.
 //! Other tenants must not learn of it, not even by putting a service on it.
 
-use super::execute::read;
 use super::needing;
 use super::objects::{OBJECTS, key};
-use crate::base::declared::ObjectId;
+use crate::base::declared::{ObjectId, parse_spec};
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
 use crate::base::rules::CUSTOMER_TIERS_SINCE;
@@ -31,7 +30,8 @@ impl TierUsers {
                 users.tenants.extend(user.in_tenant().ok().map(|(tenant, _)| tenant));
                 continue;
             }
-            let spec = OBJECTS.get(records, &key(&user))?.and_then(|it| read::<serde_json::Value>(&it.spec?).ok());
+            let spec =
+                OBJECTS.get(records, &key(&user))?.and_then(|it| parse_spec::<serde_json::Value>(&it.spec?).ok());
             users.tenants.extend(spec.and_then(|spec| TenantId::new(spec["tenant"].as_str()?).ok()));
             users.has_customer = true;
         }

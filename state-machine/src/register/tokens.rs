@@ -3,11 +3,12 @@
 //!
 //! Tokens without the prefix [`PREFIX`] are older ones. They are *unbound*: every cloud receives and accepts the same text.
 
-use crate::base::declared::{Declared, Needs, ObjectId};
+use crate::base::declared::{Declared, Needs, ObjectId, singleton};
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::wire::{Writer, domain, sha256};
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 
 /// The prefix of a token's text. `FED_ID.SEED` follows, both in hexadecimal.
@@ -72,7 +73,7 @@ impl SecretToken {
     /// Parses a token. Returns `None` for an unbound token, and for any other text.
     pub fn read(text: &str) -> Option<Self> {
         let (fed, seed) = text.strip_prefix(PREFIX)?.split_once('.')?;
-        Some(Self::new(FedId(from_hex(fed)?), &from_hex(seed)?))
+        Some(Self::new(FedId(FromHex::from_hex(fed).ok()?), &FromHex::from_hex(seed).ok()?))
     }
 
     pub fn to_text(&self) -> String {
@@ -109,7 +110,11 @@ impl BoundValue {
     pub fn read(text: &str) -> Option<Self> {
         let (cloud, rest) = text.strip_prefix(BOUND_PREFIX)?.split_once('.')?;
         let (key, signature) = rest.split_once('.')?;
-        Some(Self { cloud: CloudId::new(cloud).ok()?, key: from_hex(key)?, signature: Signature(from_hex(signature)?) })
+        Some(Self {
+            cloud: CloudId::new(cloud).ok()?,
+            key: FromHex::from_hex(key).ok()?,
+            signature: Signature(FromHex::from_hex(signature).ok()?),
+        })
     }
 
     pub fn to_text(&self) -> String {
@@ -146,14 +151,6 @@ impl Declared for AuthenticationSpec {
     const SINCE: u32 = SINCE;
 
     fn needs(&self, id: &ObjectId) -> Result<Needs, String> {
-        match id.name.as_str() {
-            super::accounts::CLUSTER => Ok(Needs::default()),
-            _ => Err(format!("there is only one {AUTHENTICATION} object; name it {}", super::accounts::CLUSTER)),
-        }
+        singleton(id, super::accounts::CLUSTER)
     }
-}
-
-fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
-    hex::decode_to_slice(text, &mut bytes).ok().map(|()| bytes)
 }

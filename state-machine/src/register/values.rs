@@ -6,13 +6,13 @@
 
 use super::apply::{content, own};
 use super::change::{self, Change};
-use super::objects::{LINKS, OBJECTS, OUTCOMES, Object, VERSIONS, key, key_of_link};
+use super::objects::{LINKS, OUTCOMES, Object, key_of_link};
 use super::{SECRETS, SYSTEM, history, rules};
 use crate::base::content::Content;
 use crate::base::declared::ObjectId;
 use crate::base::ids::{EventKey, Hash};
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 pub(crate) use crate::base::rules::ERASED_SINCE;
 use crate::base::table::{Prefix, Record, Table};
 use crate::domains::secrets::{SECRET, SINCE, SaltedValue, SecretSpec};
@@ -72,11 +72,7 @@ pub fn value(
     secret: &str,
     version: u64,
 ) -> Result<Option<SaltedValue>, Broken> {
-    let object_key = key(&ObjectId::new(SECRET, secret));
-    let object = match OBJECTS.get(records, &object_key)? {
-        Some(current) if current.version == version => Some(current),
-        _ => VERSIONS.get(records, &[object_key, version.to_be_bytes().to_vec()].concat())?,
-    };
+    let object = super::version(records, &ObjectId::new(SECRET, secret), version)?;
     let Some(value) = object.and_then(|object| key_of(secret, &object.spec?)) else { return Ok(None) };
     Ok(held(ledger, records, &value)?.and_then(|content| read(&content).ok()))
 }
@@ -151,7 +147,7 @@ pub(super) fn check_not_deleted(records: &dyn Records, id: &ObjectId, spec: &[u8
         "{id}: that value was erased when the secret was deleted; set it again with `tercet secret set {} --file -`",
         id.name
     );
-    Err(Rejection::Refused { code: Code::MissingReference, detail }.into())
+    refuse(Code::MissingReference, detail)
 }
 
 fn key_of(secret: &str, spec: &[u8]) -> Option<EventKey> {

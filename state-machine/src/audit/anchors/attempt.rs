@@ -6,7 +6,7 @@ use super::{Fact, MAX_PROOF_BYTES, Method, Receipt, first_receipt};
 use crate::audit::snapshot;
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use crate::domains::scope::Scope;
@@ -136,7 +136,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
     let records = scope.records;
     if !is_current(records, snapshot, &digest)? {
         let detail = format!("this cloud has no snapshot {snapshot} with the digest {digest}");
-        return Err(Rejection::Refused { code: Code::NotFound, detail }.into());
+        return refuse(Code::NotFound, detail);
     }
     let stored = attempt(records, method, snapshot)?.filter(|it| it.digest == digest);
     let new = match (step, stored) {

@@ -15,7 +15,6 @@ pub use schedule::Schedule;
 
 use crate::base::ids::TenantId;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The maximum size in bytes of an anchor's proof, and of a transaction that a cloud stores for broadcast.
 pub const MAX_PROOF_BYTES: usize = 32 << 10;
@@ -48,11 +47,7 @@ impl Method {
     }
 }
 
-impl fmt::Display for Method {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+format_as_str!(Display for Method, write_str);
 
 impl std::str::FromStr for Method {
     type Err = String;

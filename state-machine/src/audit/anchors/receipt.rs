@@ -3,10 +3,10 @@
 
 use super::{MAX_PROOF_BYTES, Method};
 use crate::audit::snapshot::{SNAPSHOT, Snapshot};
-use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers};
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, look};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::time::WallMillis;
 use crate::register;
 use serde::{Deserialize, Serialize};
@@ -60,13 +60,12 @@ impl Declared for Receipt {
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let spec = others.get(&ObjectId::new(SNAPSHOT, self.snapshot.to_string()))?;
-        let snapshot = spec.and_then(|spec| serde_json::from_slice::<Snapshot>(&spec).ok());
+        let snapshot = look::<Snapshot>(others, &ObjectId::new(SNAPSHOT, self.snapshot.to_string()))?;
         if snapshot.is_some_and(|snapshot| snapshot.digest() == self.digest) {
             return Ok(());
         }
         let detail = format!("{id}: there is no snapshot {} with the digest {}", self.snapshot, self.digest);
-        Err(Rejection::Refused { code: Code::MissingReference, detail }.into())
+        refuse(Code::MissingReference, detail)
     }
 }
 

@@ -24,8 +24,8 @@ impl Bundle {
     /// Encodes the bundle.
     pub fn bytes(&self) -> Vec<u8> {
         let out = Writer::new(domain::BUNDLE).raw(&self.federation.0).lp(&self.certificate);
-        let out = write_list(write_subject(out, &self.subject), &self.later, |out, it| out.lp(&it.bytes()));
-        let out = write_list(out, &self.receipts, |out, it| out.u64(it.snapshot).lp(it.kind.as_bytes()).lp(&it.bytes));
+        let out = write_subject(out, &self.subject).list(&self.later, |out, it| out.lp(&it.bytes()));
+        let out = out.list(&self.receipts, |out, it| out.u64(it.snapshot).lp(it.kind.as_bytes()).lp(&it.bytes));
         let mut bytes = out.finish();
         bytes.extend(sha256(&bytes).0);
         bytes
@@ -74,16 +74,16 @@ fn write_subject(out: Writer, subject: &Subject) -> Writer {
             write_path(out.u8(EVENT).lp(certificate).u64(*position), path)
         }
         Subject::LedgerRow(LedgerRow { row, salt, path }) => {
-            write_list(out.u8(LEDGER_ROW).raw(&salt.0).lp(row), path, |out, step| match step {
+            out.u8(LEDGER_ROW).raw(&salt.0).lp(row).list(path, |out, step| match step {
                 Step::Left(sibling) => out.u8(0).raw(&sibling.0),
                 Step::Right(sibling) => out.u8(1).raw(&sibling.0),
             })
         }
         Subject::Omission(Omission { certificate, before, gaps }) => {
-            let out = write_option(out.u8(OMISSION).lp(certificate), before.as_ref(), write_cut);
-            write_list(out, gaps, |out, Gap { cut, position, lower, upper }| {
-                let out = write_option(write_cut(out, cut).u64(*position), lower.as_ref(), write_neighbour);
-                write_option(out, upper.as_ref(), write_neighbour)
+            let out = out.u8(OMISSION).lp(certificate).option(before.as_ref(), write_cut);
+            out.list(gaps, |out, Gap { cut, position, lower, upper }| {
+                let out = write_cut(out, cut).u64(*position).option(lower.as_ref(), write_neighbour);
+                out.option(upper.as_ref(), write_neighbour)
             })
         }
     }
@@ -105,13 +105,13 @@ fn read_subject(reader: &mut Reader<'_>) -> Result<Subject, WireError> {
         })),
         OMISSION => Ok(Subject::Omission(Omission {
             certificate: read_bytes(reader)?,
-            before: read_option(reader, read_cut)?,
+            before: reader.option("an optional part", read_cut)?,
             gaps: reader.list("cuts", MAX_CUTS, |reader| {
                 Ok(Gap {
                     cut: read_cut(reader)?,
                     position: reader.u64()?,
-                    lower: read_option(reader, read_neighbour)?,
-                    upper: read_option(reader, read_neighbour)?,
+                    lower: reader.option("an optional part", read_neighbour)?,
+                    upper: reader.option("an optional part", read_neighbour)?,
                 })
             })?,
         })),
@@ -136,30 +136,8 @@ fn read_neighbour(reader: &mut Reader<'_>) -> Result<Neighbour, WireError> {
     Ok(Neighbour { entry, path: read_path(reader)? })
 }
 
-fn write_option<T>(out: Writer, item: Option<&T>, write: fn(Writer, &T) -> Writer) -> Writer {
-    match item {
-        None => out.u8(0),
-        Some(item) => write(out.u8(1), item),
-    }
-}
-
-fn read_option<T>(
-    reader: &mut Reader<'_>,
-    read: fn(&mut Reader<'_>) -> Result<T, WireError>,
-) -> Result<Option<T>, WireError> {
-    match reader.u8()? {
-        0 => Ok(None),
-        1 => read(reader).map(Some),
-        other => Err(WireError(format!("an optional part is absent (0) or present (1), not {other}"))),
-    }
-}
-
-fn write_list<T>(out: Writer, items: &[T], item: impl FnMut(Writer, &T) -> Writer) -> Writer {
-    items.iter().fold(out.u32(items.len() as u32), item)
-}
-
 fn write_path(out: Writer, path: &[Hash]) -> Writer {
-    write_list(out, path, |out, hash| out.raw(&hash.0))
+    out.list(path, |out, hash| out.raw(&hash.0))
 }
 
 fn read_path(reader: &mut Reader<'_>) -> Result<Vec<Hash>, WireError> {

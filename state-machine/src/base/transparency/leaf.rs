@@ -86,10 +86,8 @@ impl Leaf {
         match self {
             Self::Open(open) => {
                 let out = out.u8(OPEN).raw(&open.opening.0).u32(open.config).raw(&open.config_hash.0);
-                match &open.predecessor {
-                    None => out.u8(0).finish(),
-                    Some(Predecessor { epoch, size, root }) => out.u8(1).raw(&epoch.0).u64(*size).raw(&root.0).finish(),
-                }
+                out.option(open.predecessor, |out, head| out.raw(&head.epoch.0).u64(head.size).raw(&head.root.0))
+                    .finish()
             }
             Self::Vote(vote) => vote.write(out.u8(VOTE)).finish(),
             Self::Held { config, tag } => out.u8(HELD).u32(*config).raw(&tag.0).finish(),
@@ -116,17 +114,9 @@ impl Open {
             opening: Hash(reader.array()?),
             config: reader.u32()?,
             config_hash: Hash(reader.array()?),
-            predecessor: match reader.u8()? {
-                0 => None,
-                1 => Some(Predecessor {
-                    epoch: EpochId(reader.array()?),
-                    size: reader.u64()?,
-                    root: Hash(reader.array()?),
-                }),
-                other => {
-                    return Err(WireError(format!("a predecessor is absent (0) or present (1), not {other}")));
-                }
-            },
+            predecessor: reader.option("a predecessor", |reader| {
+                Ok(Predecessor { epoch: EpochId(reader.array()?), size: reader.u64()?, root: Hash(reader.array()?) })
+            })?,
         })
     }
 }

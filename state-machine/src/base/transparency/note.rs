@@ -5,7 +5,7 @@ use crate::base::ids::{CloudId, EpochId, FedId, Hash, NodeId};
 use crate::base::opening::{Closing, Opening, OpeningError};
 use crate::base::quote::shorten;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
-use crate::base::wire::sha256;
+use crate::base::wire::{Reader, WireError, sha256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
@@ -287,6 +287,11 @@ impl SignedNote {
             return Err(NoteError::Malformed("the text is not in canonical form".into()));
         }
         Ok(note)
+    }
+
+    /// Reads and parses a note that is a field of a certificate or of evidence.
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        Self::parse(reader.text(MAX_NOTE_BYTES)?).map_err(|error| WireError(error.to_string()))
     }
 
     /// Verifies that the note names the expected log, and has exactly `threshold` valid signatures by distinct nodes of

@@ -3,7 +3,7 @@
 use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects};
 use crate::base::ids::HolderId;
 use crate::base::quote::shown;
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::billing::declared::{CUSTOMER, CustomerSpec, PRICE, PriceSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,19 +78,7 @@ impl fmt::Display for Change {
     }
 }
 
-impl TryFrom<String> for Change {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Change> for String {
-    fn from(change: Change) -> Self {
-        change.to_string()
-    }
-}
+string_conversions!(Change, str::parse, String);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -199,7 +187,7 @@ fn check_known(
     let Some(unknown) = changes.keys().find(|selector| !is_known(selector)) else { return Ok(()) };
     let choices: Vec<_> = known.iter().take(MAX_LISTED).map(String::as_str).chain([ALL]).map(shown).collect();
     let detail = format!("{id}: no {what} {}; use one of {}", shown(unknown), choices.join(", "));
-    Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into())
+    refuse(Code::InvalidRequest, detail)
 }
 
 fn check_selectors<T>(field: &str, values: &BTreeMap<String, T>) -> Result<(), String> {

@@ -34,11 +34,7 @@ pub const REPORT_WINDOW_MS: u64 = 300_000;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSecret(#[serde(with = "hex::serde")] pub [u8; 32]);
 
-impl std::fmt::Debug for AgentSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("AgentSecret(..)")
-    }
-}
+debug_redacted!(AgentSecret);
 
 /// An agent's settings on one cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

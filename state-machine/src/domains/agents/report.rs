@@ -89,9 +89,8 @@ impl Report {
             .lp(self.agent.as_str().as_bytes())
             .u64(self.boot)
             .u64(self.sequence)
-            .u64(self.sent_at.0)
-            .u32(self.standing.len() as u32);
-        self.standing.iter().fold(out, |out, standing| standing.write(out)).finish()
+            .u64(self.sent_at.0);
+        out.list(&self.standing, |out, standing| standing.write(out)).finish()
     }
 
     /// Sets `mac` to the MAC over all other fields.

@@ -6,6 +6,7 @@ pub use crate::base::rules::KEYS_SINCE;
 use crate::base::signature::{PublicKey, Signature, SigningKey};
 use crate::base::time::WallMillis;
 use crate::base::wire::{Writer, domain, sha256};
+use hex::FromHex;
 use std::fmt;
 use std::str::FromStr;
 
@@ -60,8 +61,7 @@ impl FromStr for RequestSignature {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const FORM: &str = "a request's signature is the time in milliseconds, a dot, and 128 hexadecimal digits";
         let (sent_at, digits) = text.split_once('.').ok_or(FORM)?;
-        let mut signature = Signature([0; 64]);
-        hex::decode_to_slice(digits, &mut signature.0).map_err(|_| FORM)?;
+        let signature = Signature(FromHex::from_hex(digits).map_err(|_| FORM)?);
         Ok(Self { sent_at: WallMillis(sent_at.parse().map_err(|_| FORM)?), signature })
     }
 }

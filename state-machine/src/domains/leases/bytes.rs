@@ -35,11 +35,11 @@ impl Claim {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
         Ok(Self {
-            tenant: id(TenantId::new(reader.text(TenantId::MAX_BYTES)?))?,
-            lease: id(LeaseId::new(reader.text(LeaseId::MAX_BYTES)?))?,
+            tenant: reader.name(TenantId::MAX_BYTES)?,
+            lease: reader.name(LeaseId::MAX_BYTES)?,
             token: reader.u64()?,
             renewal: reader.u64()?,
-            holder: id(HolderId::new(reader.text(HolderId::MAX_BYTES)?))?,
+            holder: reader.name(HolderId::MAX_BYTES)?,
             session: PublicKey::from_bytes(&reader.array()?).map_err(|error| WireError(error.to_string()))?,
             duration_ms: reader.u32()?,
         })
@@ -55,10 +55,7 @@ impl Release {
             .lp(self.lease.as_str().as_bytes())
             .u64(self.token)
             .raw(&self.session.to_bytes());
-        match &self.to {
-            None => out.u8(0).finish(),
-            Some(to) => out.u8(1).lp(to.as_str().as_bytes()).finish(),
-        }
+        out.option(self.to.as_ref(), |out, to| out.lp(to.as_str().as_bytes())).finish()
     }
 }
 
@@ -80,7 +77,7 @@ impl SignedVote {
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
-        let cloud = id(CloudId::new(reader.text(CloudId::MAX_BYTES)?))?;
+        let cloud = reader.name(CloudId::MAX_BYTES)?;
         let (epoch, claim, scope) = (EpochId(reader.array()?), Claim::read(reader)?, Scope::read(reader)?);
         let vote = Vote { cloud, epoch, claim, scope, voted_at: WallMillis(reader.u64()?) };
         Ok(Self { vote, signatures: read_signatures(reader)? })
@@ -100,7 +97,7 @@ impl Scope {
         match reader.u8()? {
             GLOBAL => Ok(Self::Global),
             STRICT => Ok(Self::Strict),
-            CLOUD => Ok(Self::Cloud(id(CloudId::new(reader.text(CloudId::MAX_BYTES)?))?)),
+            CLOUD => Ok(Self::Cloud(reader.name(CloudId::MAX_BYTES)?)),
             other => Err(WireError(format!("unknown scope {other}"))),
         }
     }
@@ -110,12 +107,10 @@ impl Grant {
     /// Encodes the grant (PROTOCOL.md section 14).
     pub fn bytes(&self) -> Vec<u8> {
         let out = self.claim.write(Writer::new(domain::LEASE_GRANT));
-        let mut out = self.scope.write(out).u32(self.votes.len() as u32);
-        for SignedVote { vote, signatures } in &self.votes {
-            out = out.lp(vote.cloud.as_str().as_bytes()).raw(&vote.epoch.0).u64(vote.voted_at.0);
-            out = write_signatures(out, signatures);
-        }
-        out.finish()
+        let write_vote = |out: Writer, SignedVote { vote, signatures }: &SignedVote| {
+            write_signatures(out.lp(vote.cloud.as_str().as_bytes()).raw(&vote.epoch.0).u64(vote.voted_at.0), signatures)
+        };
+        self.scope.write(out).list(&self.votes, write_vote).finish()
     }
 
     /// Decodes a grant without checking its signatures or its quorum; `verify` checks those.
@@ -126,40 +121,23 @@ impl Grant {
         let mut reader = Reader::new(bytes, domain::LEASE_GRANT)?;
         let claim = Claim::read(&mut reader)?;
         let scope = Scope::read(&mut reader)?;
-        let mut votes = Vec::new();
-        for _ in 0..count(&mut reader, "votes", CLOUDS)? {
-            let cloud = id(CloudId::new(reader.text(CloudId::MAX_BYTES)?))?;
+        let votes = reader.list("votes", CLOUDS, |reader| {
+            let cloud = reader.name(CloudId::MAX_BYTES)?;
             let (epoch, voted_at) = (EpochId(reader.array()?), WallMillis(reader.u64()?));
             let vote = Vote { cloud, epoch, claim: claim.clone(), scope: scope.clone(), voted_at };
-            votes.push(SignedVote { vote, signatures: read_signatures(&mut reader)? });
-        }
+            Ok(SignedVote { vote, signatures: read_signatures(reader)? })
+        })?;
         reader.finish()?;
         Ok(Self { claim, scope, votes })
     }
 }
 
 fn write_signatures(out: Writer, signatures: &[(NodeId, Signature)]) -> Writer {
-    let signed =
-        |out: Writer, (node, signature): &(NodeId, Signature)| out.lp(node.as_str().as_bytes()).raw(&signature.0);
-    signatures.iter().fold(out.u32(signatures.len() as u32), signed)
+    out.list(signatures, |out, (node, signature)| out.lp(node.as_str().as_bytes()).raw(&signature.0))
 }
 
 fn read_signatures(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, Signature)>, WireError> {
-    let mut signatures = Vec::new();
-    for _ in 0..count(reader, "signatures", MAX_NODES_PER_CLOUD)? {
-        signatures.push((id(NodeId::new(reader.text(NodeId::MAX_BYTES)?))?, Signature(reader.array()?)));
-    }
-    Ok(signatures)
-}
-
-fn count(reader: &mut Reader<'_>, what: &str, most: usize) -> Result<usize, WireError> {
-    let count = reader.u32()? as usize;
-    if count > most {
-        return Err(WireError(format!("{count} {what}, at most {most} are allowed")));
-    }
-    Ok(count)
-}
-
-fn id<T>(parsed: Result<T, crate::base::ids::InvalidId>) -> Result<T, WireError> {
-    parsed.map_err(|error| WireError(error.to_string()))
+    reader.list("signatures", MAX_NODES_PER_CLOUD, |reader| {
+        Ok((reader.name(NodeId::MAX_BYTES)?, Signature(reader.array()?)))
+    })
 }

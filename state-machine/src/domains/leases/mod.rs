@@ -511,25 +511,10 @@ impl std::str::FromStr for Scope {
             "strict" => Ok(Self::Strict),
             other => match other.strip_prefix("cloud:") {
                 Some(cloud) => CloudId::new(cloud).map(Self::Cloud),
-                None => Err(InvalidId {
-                    what: "scope",
-                    value: other.chars().take(80).collect(),
-                    rule: "use global, strict or cloud:NAME",
-                }),
+                None => Err(InvalidId::new("scope", other, "use global, strict or cloud:NAME")),
             },
         }
     }
 }
 
-impl TryFrom<String> for Scope {
-    type Error = InvalidId;
-    fn try_from(text: String) -> Result<Self, InvalidId> {
-        text.parse()
-    }
-}
-
-impl From<Scope> for String {
-    fn from(scope: Scope) -> String {
-        scope.to_string()
-    }
-}
+string_conversions!(Scope, str::parse, InvalidId);

@@ -136,8 +136,4 @@ impl From<SaltedValue> for String {
     }
 }
 
-impl std::fmt::Debug for SaltedValue {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SaltedValue(..)")
-    }
-}
+debug_redacted!(SaltedValue);

@@ -4,14 +4,13 @@
 //! All of them are public. This module only checks their form; `tercet-sealing` splits, seals and opens.
 
 use super::SecretSpec;
-use crate::base::declared::{Declared, Needs, ObjectId, Objects};
+use crate::base::declared::{Declared, Needs, ObjectId, Objects, look};
 use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{CloudId, FedId, Hash};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 pub use crate::base::rules::SHARED_SINCE;
 use crate::base::signature::{Signature, SigningKey};
 use crate::base::wire::{Writer, domain};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -51,11 +50,7 @@ impl SealedShare {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share(#[serde(with = "hex::serde")] pub Vec<u8>);
 
-impl std::fmt::Debug for Share {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Share(..)")
-    }
-}
+debug_redacted!(Share);
 
 /// The public HPKE keys of one cloud, certified by its root key. New shares are sealed to the last one. The others stay in use
 /// until a rotation has finished.
@@ -99,8 +94,7 @@ impl SealingKey {
 
     fn message(&self, fed: &FedId) -> Vec<u8> {
         let head = Writer::new(domain::SEALING_KEY).raw(&fed.0).lp(self.cloud.as_str().as_bytes());
-        let head = head.u32(self.first).u32(self.keys.len() as u32);
-        self.keys.iter().fold(head, |out, key| out.raw(&key.0)).finish()
+        head.u32(self.first).list(&self.keys, |out, key| out.raw(&key.0)).finish()
     }
 }
 
@@ -174,20 +168,16 @@ pub(super) fn check_current(id: &ObjectId, spec: &SecretSpec, objects: &dyn Obje
     if spec.shares.is_empty() {
         return Ok(());
     }
-    let reshare: Option<ReshareSpec> = read(objects.get(&ObjectId::new(RESHARE, &id.name))?);
+    let reshare: Option<ReshareSpec> = look(objects, &ObjectId::new(RESHARE, &id.name))?;
     for (cloud, share) in spec.shares_in_use(reshare.as_ref()) {
-        let key: Option<SealingKey> = read(objects.get(&ObjectId::new(SEALING_KEY, cloud.as_str()))?);
+        let key: Option<SealingKey> = look(objects, &ObjectId::new(SEALING_KEY, cloud.as_str()))?;
         if key.is_some_and(|key| share.serial < key.serial()) {
             let detail = format!(
                 "{id}: that value is sealed to a former key of {cloud}; set it again with `tercet secret set {} --file -`",
                 id.name
             );
-            return Err(Rejection::Refused { code: Code::ChangeConflict, detail }.into());
+            return refuse(Code::ChangeConflict, detail);
         }
     }
     Ok(())
-}
-
-fn read<T: DeserializeOwned>(spec: Option<Vec<u8>>) -> Option<T> {
-    serde_json::from_slice(&spec?).ok()
 }

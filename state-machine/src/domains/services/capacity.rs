@@ -8,9 +8,8 @@ use super::declared::{DeviceDefinition, PlacementSpec};
 use super::device::DeviceId;
 use super::kind::{DEVICE, MOVE, PLACEMENT, SERVICE};
 use super::service::ServiceDefinition;
-use crate::base::declared::{ObjectId, Objects};
+use crate::base::declared::{ObjectId, Objects, look};
 use crate::base::rejection::{Answer, Code, refuse};
-use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -136,7 +135,7 @@ pub(super) fn check_updated<'a>(services: impl Iterator<Item = &'a ObjectId>, ob
     let mut arrivals: BTreeMap<DeviceId, BTreeSet<&str>> = BTreeMap::new();
     for id in services {
         for kind in [PLACEMENT, MOVE] {
-            let placed = read::<PlacementSpec>(objects, kind, &id.name)?;
+            let placed = look::<PlacementSpec>(objects, &ObjectId::new(kind, &id.name))?;
             for device in placed.into_iter().flat_map(|placed| placed.devices) {
                 arrivals.entry(device).or_default().insert(&id.name);
             }
@@ -174,11 +173,13 @@ fn check(
     message: fn(&str, &DeviceId, Exclusion) -> String,
 ) -> Answer {
     for (device, names) in arrivals {
-        let capacity = read::<DeviceDefinition>(objects, DEVICE, device.as_str())?;
+        let capacity = look::<DeviceDefinition>(objects, &ObjectId::new(DEVICE, device.as_str()))?;
         let capacity = capacity.map(|it| it.capacity()).unwrap_or_default();
         let mut services = Vec::new();
         for name in names {
-            services.extend(read::<ServiceDefinition>(objects, SERVICE, name)?.map(|service| (*name, service)));
+            services.extend(
+                look::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))?.map(|service| (*name, service)),
+            );
         }
         // The other services on the device are read only if something can conflict.
         let is_limited = capacity != Resources::default();
@@ -202,15 +203,11 @@ fn usage_without(device: &str, left_out: &BTreeSet<&str>, objects: &dyn Objects)
     let names: BTreeSet<&str> = placed.map(|id| id.name.as_str()).collect();
     let mut usage = Usage::default();
     for name in names.difference(left_out) {
-        if let Some(service) = read::<ServiceDefinition>(objects, SERVICE, name)? {
+        if let Some(service) = look::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))? {
             usage.add(&service);
         }
     }
     Ok(usage)
-}
-
-fn read<T: DeserializeOwned>(objects: &dyn Objects, kind: &str, name: &str) -> Answer<Option<T>> {
-    Ok(objects.get(&ObjectId::new(kind, name))?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
 /// Formats a size in the largest binary unit that divides it exactly: `256MiB`.

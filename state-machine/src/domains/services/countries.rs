@@ -3,9 +3,8 @@
 
 use crate::base::ids::InvalidId;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-texts!(Country);
+string_conversions!(Country, Self::new, InvalidId);
 
 /// A country by its code of two letters (ISO 3166-1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -26,11 +25,7 @@ impl Country {
         };
         match found.or_else(|| rows().find(|(.., names)| is_named(names))) {
             Some((code, ..)) => Ok(Self(code.as_bytes().try_into().expect("a code has two letters"))),
-            None => Err(InvalidId {
-                what: "country",
-                value: text.chars().take(80).collect(),
-                rule: "use a code such as US or DE, or the English name",
-            }),
+            None => Err(InvalidId::new("country", text, "use a code such as US or DE, or the English name")),
         }
     }
 
@@ -39,17 +34,8 @@ impl Country {
     }
 }
 
-impl fmt::Display for Country {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
-impl fmt::Debug for Country {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+format_as_str!(Display for Country, pad);
+format_as_str!(Debug for Country, write_str);
 
 /// Normalizes a name to lower-case letters and digits without accents, so that `Québec` and `QUEBEC` compare equal.
 pub(super) fn fold(text: &str) -> String {

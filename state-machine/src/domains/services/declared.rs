@@ -10,7 +10,9 @@ use super::service::ServiceDefinition;
 use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, checks, kind, volumes};
-use crate::base::declared::{Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, since_unless};
+use crate::base::declared::{
+    Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, look, since_unless,
+};
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, refuse};
 use serde::de::{DeserializeOwned, Error as _};
@@ -320,10 +322,6 @@ fn keeps(requirements: &Requirements, devices: &[Device], id: &ObjectId) -> Answ
 fn find<T: Declared + DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Answer<T> {
     look(others, id)?
         .map_or_else(|| refuse(Code::MissingReference, format!("{id} does not exist; declare it first")), Ok)
-}
-
-pub(super) fn look<T: Declared>(others: Others<'_>, id: &ObjectId) -> Answer<Option<T>> {
-    Ok(others.get(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 
 pub(super) fn short(text: Option<&str>) -> Result<(), String> {

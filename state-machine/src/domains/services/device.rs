@@ -6,7 +6,6 @@ use super::region::{Region, Regions};
 use crate::base::ids::{CloudId, Hash, InvalidId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
 name_id!(
@@ -72,11 +71,7 @@ impl Vendor {
     }
 }
 
-impl fmt::Display for Vendor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+format_as_str!(Display for Vendor, pad);
 
 impl FromStr for Vendor {
     type Err = InvalidId;
@@ -96,16 +91,12 @@ impl FromStr for Vendor {
         .collect();
         match found[..] {
             [vendor] => Ok(vendor),
-            _ => Err(InvalidId {
-                what: "trusted hardware",
-                value: text.chars().take(80).collect(),
-                rule: "use amd-sev-snp, intel-tdx or arm-cca",
-            }),
+            _ => Err(InvalidId::new("trusted hardware", text, "use amd-sev-snp, intel-tdx or arm-cca")),
         }
     }
 }
 
-texts!(Label);
+string_conversions!(Label, Self::new, InvalidId);
 
 /// A compliance label, such as `SOC2` or `PCI-DSS`. Labels are case-insensitive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -122,8 +113,7 @@ impl Label {
         if (1..=Self::MAX_BYTES).contains(&text.len()) && text.bytes().all(allowed) {
             return Ok(Self(text.to_ascii_uppercase()));
         }
-        let value = text.chars().take(80).collect();
-        Err(InvalidId { what: "compliance label", value, rule: "use 1 to 32 of A-Z, 0-9, '-', '.' and '_'" })
+        Err(InvalidId::new("compliance label", text, "use 1 to 32 of A-Z, 0-9, '-', '.' and '_'"))
     }
 
     pub fn as_str(&self) -> &str {
@@ -131,11 +121,7 @@ impl Label {
     }
 }
 
-impl fmt::Display for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
+format_as_str!(Display for Label, pad);
 
 /// The facts about a device that placement uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::device::DeviceId;
 use super::status::StatusReport;
 use crate::base::ids::{HolderId, TenantId};
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::signature::PublicKey;
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
@@ -136,7 +136,7 @@ pub(crate) fn apply(scope: Scope<'_, Fact>, command: &Command) -> Answer {
                     "a report may have up to {MAX_MINUTES} minutes, each with up to {MAX_PROBES} probes and \
                          consistent counts"
                 );
-                return Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into());
+                return refuse(Code::InvalidRequest, detail);
             }
             minutes.iter().try_for_each(|minute| count(records, (device.clone(), *boot), minute))?;
         }

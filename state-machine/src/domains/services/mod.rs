@@ -1,26 +1,6 @@
 //! Placement of services on devices that share no single point of failure. This domain holds the decision logic: device facts, diversity
 //! scores, tier requirements, the choice of devices, and SLA compliance. All of it is pure and uses integer arithmetic.
 
-/// Implements the string conversions for types that JSON holds as text: `new` parses it and `Display` writes it.
-macro_rules! texts {
-    ($($name:ident),*) => {
-        $(
-            impl TryFrom<String> for $name {
-                type Error = InvalidId;
-                fn try_from(text: String) -> Result<Self, InvalidId> {
-                    Self::new(text)
-                }
-            }
-
-            impl From<$name> for String {
-                fn from(value: $name) -> String {
-                    value.to_string()
-                }
-            }
-        )*
-    };
-}
-
 #[doc(hidden)]
 pub mod agreement;
 mod atlas;

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-texts!(Region, Regions);
+string_conversions!(Region, Self::new, InvalidId);
+string_conversions!(Regions, Self::new, InvalidId);
 
 /// A power region by its short name: `NPCC`, `EUROPE`, or one of a user's own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -25,8 +26,7 @@ impl Region {
         let name = name.as_ref();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         if name.is_empty() || name.len() > Self::MAX_BYTES || !name.bytes().all(allowed) {
-            let value = name.chars().take(80).collect();
-            return Err(InvalidId { what: "power region", value, rule: "use 1 to 8 of A-Z, 0-9 and '-'" });
+            return Err(InvalidId::new("power region", name, "use 1 to 8 of A-Z, 0-9 and '-'"));
         }
         let upper = name.to_ascii_uppercase();
         // Map aliases to one name, or a single region would count as two.
@@ -60,17 +60,8 @@ impl Region {
     }
 }
 
-impl fmt::Display for Region {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
-impl fmt::Debug for Region {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+format_as_str!(Display for Region, pad);
+format_as_str!(Debug for Region, write_str);
 
 /// One power region, or the two that share a place. As text: `NPCC`, `RFC/SERC`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -123,11 +114,7 @@ impl fmt::Display for Regions {
     }
 }
 
-impl fmt::Debug for Regions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(Regions);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownPlace {

@@ -1,13 +1,12 @@
 //! Tiers: the SLA of a service, and the requirements that follow for its placement. Three tiers are built in; a custom
 //! tier extends one of them and overrides some values.
 
-use super::declared::look;
 use super::device::{Evidence, Label, Vendor};
 use super::kind;
 use super::level::{Level, Rule};
 use super::requirements::{Constraints, Spread};
 use super::service::ServiceDefinition;
-use crate::base::declared::{ObjectId, Objects};
+use crate::base::declared::{ObjectId, Objects, look};
 use crate::base::genesis::CLOUDS;
 use crate::base::rejection::{Answer, Code, refuse};
 use serde::{Deserialize, Serialize};

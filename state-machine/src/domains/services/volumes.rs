@@ -1,13 +1,13 @@
 //! Volumes do not move, so a replica with a volume is pinned to its device. The planner leaves it there, and the register refuses a
 //! placement that drops it. It may leave only if the volume is disposable, or if its device is drained with `abandon_volumes`.
 
-use super::declared::{DeviceDefinition, PlacementSpec, look};
+use super::declared::{DeviceDefinition, PlacementSpec};
 use super::device::DeviceId;
 use super::fleet::Fleet;
 use super::rollout::RolloutSpec;
 use super::service::ServiceDefinition;
 use super::{RELEASES_SINCE, kind};
-use crate::base::declared::{Edit, ObjectId, Objects};
+use crate::base::declared::{Edit, ObjectId, Objects, look};
 use crate::base::rejection::{Answer, Code, refuse};
 use std::collections::BTreeSet;
 

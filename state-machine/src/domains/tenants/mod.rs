@@ -10,7 +10,7 @@ pub use declared::TenantSpec;
 use crate::base::content::TenantSecret;
 use crate::base::ids::TenantId;
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::signature::PublicKey;
 use crate::base::table::{Prefix, Record, Table};
 use crate::domains::scope::Scope;
@@ -83,7 +83,7 @@ pub(crate) fn apply(mut scope: Scope<'_, Fact>, command: &Command) -> Answer {
         }
         None if tenant.id.is_reserved() => {
             let detail = format!("the name {} is reserved; choose another", tenant.id);
-            return Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into());
+            return refuse(Code::InvalidRequest, detail);
         }
         None if scope.rights.tenants() >= MAX_TENANTS => return Err(Rejection::TooManyTenants.into()),
         _ => {}

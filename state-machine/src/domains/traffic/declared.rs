@@ -6,7 +6,7 @@ use super::{ENDPOINT, POLICIES_SINCE, ROUTE, SINCE, ZONE, validate};
 use crate::base::address::{Probe, Range};
 use crate::base::declared::{Declared, Edit, MAX_NAME_BYTES, Needs, ObjectId, Objects, Others, Writers, since_unless};
 use crate::base::ids::{CloudId, TenantId};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, refuse};
 use crate::base::time::DAY_MS;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -258,7 +258,7 @@ impl Declared for EndpointSpec {
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
         if zone_of(id, &self.host, others)? == self.host && self.address.parse::<IpAddr>().is_err() {
             let detail = format!("{id}: a zone's apex cannot have a CNAME; give the endpoint an IP address");
-            return Err(Rejection::Refused { code: Code::InvalidRequest, detail }.into());
+            return refuse(Code::InvalidRequest, detail);
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ fn zone_of<'a>(id: &ObjectId, host: &'a str, others: Others<'_>) -> Answer<&'a s
         }
     }
     let detail = format!("{id}: {host} is in no declared zone; write the full host name, and declare its [[zone]]");
-    Err(Rejection::Refused { code: Code::MissingReference, detail }.into())
+    refuse(Code::MissingReference, detail)
 }
 
 fn host<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {

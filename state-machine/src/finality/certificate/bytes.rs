@@ -8,7 +8,7 @@ use crate::base::content::{
 use crate::base::genesis::CLOUDS;
 use crate::base::ids::{CloudId, EpochId, EventKey, Hash, TenantId};
 use crate::base::time::WallMillis;
-use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_NOTE_BYTES, MAX_PATH, SignedNote};
+use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_PATH, SignedNote};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use crate::finality::events::Level;
 
@@ -28,14 +28,9 @@ impl Certificate {
             Level::Pending | Level::Quarantined => 0,
         };
         let mut out = Writer::new(domain::CERTIFICATE).u8(level);
-        out = write_envelope(write_content(out, &self.content), &self.envelope);
+        out = write_envelope(self.content.write(out), &self.envelope);
         out = out.raw(&self.key_salt.0).raw(&self.content_salt.0).raw(&self.envelope_salt.0);
-        out = out.u32(self.notes.len() as u32);
-        for note in &self.notes {
-            out = out.lp(note.text().as_bytes());
-        }
-        out = out.u32(self.votes.len() as u32);
-        self.votes.iter().fold(out, write_vote).finish()
+        out.list(&self.notes, |out, note| out.lp(note.text().as_bytes())).list(&self.votes, write_vote).finish()
     }
 
     /// Decodes a certificate without verifying it.
@@ -56,7 +51,7 @@ impl Certificate {
             key_salt: Hash(reader.array()?),
             content_salt: Hash(reader.array()?),
             envelope_salt: Hash(reader.array()?),
-            notes: reader.list("notes", CLOUDS, read_note)?,
+            notes: reader.list("notes", CLOUDS, SignedNote::read)?,
             votes: reader.list("votes", CLOUDS, read_vote)?,
         };
         reader.finish()?;
@@ -67,40 +62,17 @@ impl Certificate {
     }
 }
 
-/// Writes the fields of an event's content in the order in which the content hash covers them.
-fn write_content(out: Writer, content: &Content) -> Writer {
-    let mut out = write_key(out.lp(content.tenant.as_str().as_bytes()), &content.key);
-    out = out.u32(content.attributes.len() as u32);
-    for (name, value) in &content.attributes {
-        out = out.lp(name.as_bytes()).lp(value.as_bytes());
-    }
-    out = out.lp(content.content_type.as_bytes());
-    out = match &content.supersedes {
-        None => out.u8(0),
-        Some(key) => write_key(out.u8(1), key),
-    };
-    out.lp(&content.payload)
-}
-
 fn read_content(reader: &mut Reader<'_>) -> Result<Content, WireError> {
-    let tenant = TenantId::new(reader.text(TenantId::MAX_BYTES)?).map_err(|error| WireError(error.to_string()))?;
+    let tenant = reader.name(TenantId::MAX_BYTES)?;
     let key = read_key(reader)?;
     let attributes = reader.list("attributes", MAX_ATTRIBUTES, |reader| {
         let name = reader.text(MAX_ATTRIBUTE_NAME_BYTES)?.to_owned();
         Ok((name, reader.text(MAX_ATTRIBUTE_BYTES)?.to_owned()))
     })?;
     let content_type = reader.text(MAX_ATTRIBUTE_BYTES)?.to_owned();
-    let supersedes = match reader.u8()? {
-        0 => None,
-        1 => Some(read_key(reader)?),
-        other => return invalid(format!("a superseded key is absent (0) or present (1), not {other}")),
-    };
+    let supersedes = reader.option("a superseded key", read_key)?;
     let payload = reader.lp(MAX_PAYLOAD_BYTES)?.to_vec();
     Ok(Content { tenant, key, attributes, content_type, payload, supersedes })
-}
-
-fn write_key(out: Writer, key: &EventKey) -> Writer {
-    out.lp(key.source().as_bytes()).lp(key.id().as_bytes())
 }
 
 fn read_key(reader: &mut Reader<'_>) -> Result<EventKey, WireError> {
@@ -115,31 +87,21 @@ fn write_envelope(out: Writer, envelope: &Envelope) -> Writer {
 
 fn read_envelope(reader: &mut Reader<'_>) -> Result<Envelope, WireError> {
     Ok(Envelope {
-        origin_cloud: read_cloud(reader)?,
+        origin_cloud: reader.name(CloudId::MAX_BYTES)?,
         logical_clock: reader.u64()?,
         region: reader.text(MAX_REGION_BYTES)?.to_owned(),
         created_at: WallMillis(reader.u64()?),
     })
 }
 
-fn read_cloud(reader: &mut Reader<'_>) -> Result<CloudId, WireError> {
-    CloudId::new(reader.text(CloudId::MAX_BYTES)?).map_err(|error| WireError(error.to_string()))
-}
-
-fn read_note(reader: &mut Reader<'_>) -> Result<SignedNote, WireError> {
-    SignedNote::parse(reader.text(MAX_NOTE_BYTES)?).map_err(|error| WireError(error.to_string()))
-}
-
 fn write_vote(out: Writer, proven: &ProvenVote) -> Writer {
     let out = out.lp(proven.cloud.as_str().as_bytes()).raw(&proven.epoch.0).u64(proven.index);
-    let out = out.lp(&Leaf::Vote(proven.vote.clone()).bytes()).u32(proven.proofs.len() as u32);
-    proven.proofs.iter().fold(out, |out, InclusionProof { size, path }| {
-        path.iter().fold(out.u64(*size).u32(path.len() as u32), |out, hash| out.raw(&hash.0))
-    })
+    let out = out.lp(&Leaf::Vote(proven.vote.clone()).bytes());
+    out.list(&proven.proofs, |out, proof| out.u64(proof.size).list(&proof.path, |out, hash| out.raw(&hash.0)))
 }
 
 fn read_vote(reader: &mut Reader<'_>) -> Result<ProvenVote, WireError> {
-    let cloud = read_cloud(reader)?;
+    let cloud = reader.name(CloudId::MAX_BYTES)?;
     let epoch = EpochId(reader.array()?);
     let index = reader.u64()?;
     let Leaf::Vote(vote) = Leaf::decode(reader.lp(MAX_LEAF_BYTES)?)? else {

@@ -5,7 +5,7 @@ use super::{BodyRef, Command, EventRecord, Level, MAX_SUBMIT, Marks, PackedBody,
 use crate::base::content::{Content, Envelope, MAX_LOGICAL_CLOCK, salted};
 use crate::base::ids::{EpochId, EventKey, Hash, Tag, TenantId};
 use crate::base::records::{Broken, Records};
-use crate::base::rejection::{Answer, Code, Rejection, reply};
+use crate::base::rejection::{Answer, Code, Rejection, refuse, reply};
 use crate::base::time::WallMillis;
 use crate::base::transparency::{Leaf, Predecessor, Verdict, Vote};
 use crate::base::wire::sha256;
@@ -47,7 +47,7 @@ pub(crate) fn submit(tx: &mut Tx<'_>, created_at: WallMillis, item: &Submission)
     };
     if tenant.is_written_by_clouds() {
         let detail = format!("events of {} are written only by the clouds; submit to another tenant", tenant.id);
-        return Err(Rejection::Refused { code: Code::Forbidden, detail }.into());
+        return refuse(Code::Forbidden, detail);
     }
     content.check().map_err(|error| Rejection::InvalidContent(error.to_string()))?;
     let content_hash = content.hash();

@@ -2,7 +2,7 @@
 
 use super::{Evidence, Lie, Statement};
 use crate::base::ids::{CloudId, Hash};
-use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_NOTE_BYTES, MAX_PATH, SignedNote};
+use crate::base::transparency::{Leaf, MAX_LEAF_BYTES, MAX_PATH, SignedNote};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use crate::domains::leases::SignedVote;
 
@@ -30,12 +30,16 @@ impl Evidence {
     /// Decodes evidence without verifying it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes, domain::EVIDENCE)?;
-        let cloud = CloudId::new(reader.text(CloudId::MAX_BYTES)?).map_err(|error| WireError(error.to_string()))?;
+        let cloud = reader.name(CloudId::MAX_BYTES)?;
         let lie = match reader.u8()? {
             DOUBLE_VOTE => Lie::DoubleVote(read_statement(&mut reader)?, read_statement(&mut reader)?),
-            FORK_AT_SIZE => Lie::ForkAtSize(read_note(&mut reader)?.into(), read_note(&mut reader)?.into()),
+            FORK_AT_SIZE => {
+                Lie::ForkAtSize(SignedNote::read(&mut reader)?.into(), SignedNote::read(&mut reader)?.into())
+            }
             FORK_AT_INDEX => Lie::ForkAtIndex(read_statement(&mut reader)?, read_statement(&mut reader)?),
-            DIVERGING_NOTES => Lie::DivergingNotes(read_note(&mut reader)?.into(), read_note(&mut reader)?.into()),
+            DIVERGING_NOTES => {
+                Lie::DivergingNotes(SignedNote::read(&mut reader)?.into(), SignedNote::read(&mut reader)?.into())
+            }
             DOUBLE_LEASE_VOTE => {
                 let (a, b) = (SignedVote::read(&mut reader)?, SignedVote::read(&mut reader)?);
                 Lie::DoubleLeaseVote(a.into(), b.into())
@@ -57,16 +61,12 @@ impl Evidence {
 impl Statement {
     pub(super) fn bytes(&self) -> Vec<u8> {
         let out = Writer::default().lp(self.note.text().as_bytes()).u64(self.index).lp(&self.leaf.bytes());
-        self.proof.iter().fold(out.u32(self.proof.len() as u32), |out, hash| out.raw(&hash.0)).finish()
+        out.list(&self.proof, |out, hash| out.raw(&hash.0)).finish()
     }
 }
 
-fn read_note(reader: &mut Reader<'_>) -> Result<SignedNote, WireError> {
-    SignedNote::parse(reader.text(MAX_NOTE_BYTES)?).map_err(|error| WireError(error.to_string()))
-}
-
 fn read_statement(reader: &mut Reader<'_>) -> Result<Box<Statement>, WireError> {
-    let note = read_note(reader)?;
+    let note = SignedNote::read(reader)?;
     let index = reader.u64()?;
     let leaf = Leaf::decode(reader.lp(MAX_LEAF_BYTES)?)?;
     let hashes = reader.u32()? as usize;

@@ -78,30 +78,28 @@ impl Evidence {
         if a.place() == b.place() {
             return Self::fork_at_index(a, b);
         }
-        let cloud = a.note.body.origin.cloud.clone();
-        let (a, b) = ordered(a, b, Statement::bytes);
-        Self { cloud, lie: Lie::DoubleVote(Box::new(a), Box::new(b)) }
+        Self { cloud: a.note.body.origin.cloud.clone(), lie: ordered(Lie::DoubleVote, a, b, Statement::bytes) }
     }
 
     /// Builds evidence from two checkpoints of one log with the same size and different roots.
     pub fn fork_at_size(a: SignedNote, b: SignedNote) -> Self {
-        let cloud = a.body.origin.cloud.clone();
-        let (a, b) = ordered(a, b, |note| note.text().into_bytes());
-        Self { cloud, lie: Lie::ForkAtSize(Box::new(a), Box::new(b)) }
+        Self {
+            cloud: a.body.origin.cloud.clone(),
+            lie: ordered(Lie::ForkAtSize, a, b, |note| note.text().into_bytes()),
+        }
     }
 
     /// Builds evidence from two checkpoints of one log, neither of which extends the other.
     pub fn diverging_notes(a: SignedNote, b: SignedNote) -> Self {
-        let cloud = a.body.origin.cloud.clone();
-        let (a, b) = ordered(a, b, |note| note.text().into_bytes());
-        Self { cloud, lie: Lie::DivergingNotes(Box::new(a), Box::new(b)) }
+        Self {
+            cloud: a.body.origin.cloud.clone(),
+            lie: ordered(Lie::DivergingNotes, a, b, |note| note.text().into_bytes()),
+        }
     }
 
     /// Builds evidence from two contradictory votes of one cloud on a role.
     pub fn double_lease_vote(a: SignedVote, b: SignedVote) -> Self {
-        let cloud = a.vote.cloud.clone();
-        let (a, b) = ordered(a, b, SignedVote::bytes);
-        Self { cloud, lie: Lie::DoubleLeaseVote(Box::new(a), Box::new(b)) }
+        Self { cloud: a.vote.cloud.clone(), lie: ordered(Lie::DoubleLeaseVote, a, b, SignedVote::bytes) }
     }
 
     /// The evidence from two lease votes, if they contradict each other.
@@ -122,9 +120,7 @@ impl Evidence {
 
     /// Builds evidence from two different leaves at the same index of one log.
     pub fn fork_at_index(a: Statement, b: Statement) -> Self {
-        let cloud = a.note.body.origin.cloud.clone();
-        let (a, b) = ordered(a, b, Statement::bytes);
-        Self { cloud, lie: Lie::ForkAtIndex(Box::new(a), Box::new(b)) }
+        Self { cloud: a.note.body.origin.cloud.clone(), lie: ordered(Lie::ForkAtIndex, a, b, Statement::bytes) }
     }
 
     /// The id of the evidence: the SHA-256 of its encoding.
@@ -321,8 +317,9 @@ fn refuse(why: String) -> Result<(), NotEvidence> {
     Err(NotEvidence(why))
 }
 
-fn ordered<T>(a: T, b: T, bytes: impl Fn(&T) -> Vec<u8>) -> (T, T) {
-    if bytes(&b) < bytes(&a) { (b, a) } else { (a, b) }
+fn ordered<T>(lie: fn(Box<T>, Box<T>) -> Lie, a: T, b: T, bytes: impl Fn(&T) -> Vec<u8>) -> Lie {
+    let (a, b) = if bytes(&b) < bytes(&a) { (b, a) } else { (a, b) };
+    lie(Box::new(a), Box::new(b))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

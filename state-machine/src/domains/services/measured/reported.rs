@@ -5,7 +5,7 @@
 use super::{DAY_MS, KEPT_DAYS, KEPT_MINUTES, MINUTE_MS, key};
 use crate::base::ids::HolderId;
 use crate::base::records::{Broken, Records, RecordsMut};
-use crate::base::rejection::{Answer, Code, Rejection};
+use crate::base::rejection::{Answer, Code, Rejection, refuse};
 use crate::base::table::{Prefix, Record, Table};
 use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
@@ -138,7 +138,7 @@ pub(super) fn store(
     let mut row = row.unwrap_or(MinuteRow { minute, ..MinuteRow::default() });
     if row.sources.len() >= MAX_SOURCES && !row.sources.contains_key(source) {
         let detail = format!("at most {MAX_SOURCES} sources may report one minute of {service}; add their figures up");
-        return Err(Rejection::Refused { code: Code::TooLarge, detail }.into());
+        return refuse(Code::TooLarge, detail);
     }
     let known = row.sources.entry(source.clone()).or_default();
     if requests.total < known.total {
