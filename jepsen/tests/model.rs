@@ -2,8 +2,8 @@
 //! trace, and the known counterexample ends in a conviction.
 
 use jepsen::model::leases::{self, LeaseModel};
-use jepsen::model::register;
-use jepsen::model::{Action, CONFIGS, Config, FinalityModel, Limits, Reach, What, explore, run};
+use jepsen::model::{Action, CONFIGS, Config, FinalityModel, Limits, Outcome, Reach, What, explore, run};
+use jepsen::model::{register, replacement};
 use stateright::Model as _;
 
 fn config(name: &str) -> Config {
@@ -124,4 +124,70 @@ fn who_was_told_that_a_link_is_in_force_stays_right_and_two_clouds_go_on() {
         let outcome = register::run(register::Config { floor: 500, reaches: &[], ..config }, limits(6), |_| {});
         assert!(outcome.is_green(), "{}: {:?}\n{:?}", config.name, outcome.failures, outcome.counterexample);
     }
+}
+
+fn replacement_config(name: &str) -> replacement::Config {
+    replacement::CONFIGS.into_iter().find(|config| config.name == name).expect("a configuration of this name")
+}
+
+fn run_replacement(config: replacement::Config) -> Outcome {
+    let outcome = replacement::run(config, Limits { threads: 1, depth: None }, |_| {});
+    assert!(outcome.is_green(), "{}: {:?}\n{:?}", config.name, outcome.failures, outcome.counterexample);
+    outcome
+}
+
+/// Asserts that a configuration reaches the violation, by a trace that contains this step.
+fn assert_violation(name: &str, violation: &str, step: &str) {
+    let trace = &run_replacement(replacement_config(name)).expected[violation];
+    assert!(trace.contains(step) && trace.contains(&format!("violation: {violation}")), "{trace}");
+}
+
+#[test]
+fn a_replaced_cloud_that_goes_on_lying_seals_no_second_content_and_convicts_no_honest_cloud() {
+    assert!(run_replacement(replacement_config("replace-event")).complete);
+}
+
+#[test]
+fn a_replaced_cloud_rolls_back_no_link_that_is_sealed_or_in_force_by_honest_clouds() {
+    // Forged evidence triples the states. The test of events covers it, and so does the command.
+    let smaller = replacement::Config { forges: false, floor: 500_000, ..replacement_config("replace-links") };
+    assert!(run_replacement(smaller).complete);
+}
+
+#[test]
+fn a_successor_that_votes_on_its_predecessors_tags_seals_a_second_content() {
+    assert_violation("replace-revote", "two contents SEALED", "the successor votes for");
+}
+
+#[test]
+fn old_keys_convict_the_successor_if_votes_outside_the_named_heads_count_against_it() {
+    assert_violation("replace-forgery", "the successor convicted", "the old keys sign a vote");
+}
+
+#[test]
+fn the_predecessors_fork_convicts_the_successor_if_evidence_accuses_the_clouds_name() {
+    assert_violation("replace-inherit", "the successor convicted", "azure audits a vote of the predecessor");
+}
+
+#[test]
+fn a_branch_that_only_one_peer_stores_convicts_the_successor_after_two_losses_but_not_after_one() {
+    assert_violation("replace-1-branch", "the successor convicted", "the successor loses its state");
+    let one_loss = replacement::Config { losses: 1, reaches: &[], ..replacement_config("replace-1-branch") };
+    assert!(run_replacement(one_loss).complete);
+}
+
+#[test]
+fn peers_that_audit_both_branches_seal_two_contents() {
+    assert_violation("replace-reaudit", "two contents SEALED", "accepts the successor's first leaf");
+}
+
+#[test]
+fn old_keys_outrank_a_sealed_link_if_votes_outside_the_named_heads_count_for_links() {
+    assert_violation("replace-unnamed", "a sealed link outranked", "the old keys sign a vote");
+}
+
+#[test]
+fn a_link_in_force_is_outranked_if_the_predecessor_and_the_successor_share_a_range_of_numbers() {
+    assert_violation("replace-ahead", "a link in force by honest clouds outranked", "B is link 102");
+    assert_violation("replace-behind", "a link in force by honest clouds outranked", "A is link 1,");
 }

@@ -1,9 +1,10 @@
-//! `jepsen model`: explores every interleaving of finality, of votes on a lease, and of the register's links, within bounds.
+//! `jepsen model`: explores every interleaving of finality, of votes on a lease, of the register's links, and of
+//! replacing a cloud, within bounds.
 
 use super::{Output, not_shown};
 use anyhow::{Result, bail};
 use comfy_table::{Table, presets};
-use jepsen::model::{self, CONFIGS, Config, Limits, Outcome, Progress, leases, register};
+use jepsen::model::{self, CONFIGS, Config, Limits, Outcome, Progress, leases, register, replacement};
 use serde_json::json;
 use std::io::{IsTerminal as _, Write as _};
 
@@ -66,7 +67,12 @@ pub fn run(args: &Args) -> Result<()> {
     let register = register::CONFIGS.into_iter().filter(|config| wanted(config.name));
     let register =
         register.map(|config| Chosen::Register(register::Config { floor: args.floor(config.floor), ..config }));
-    let chosen: Vec<Chosen> = finality.chain(leases).chain(register).collect();
+    let replacement = replacement::CONFIGS.into_iter().filter(|config| wanted(config.name));
+    let replacement = replacement.map(|config| {
+        let (losses, floor) = (args.losses.unwrap_or(config.losses), args.floor(config.floor));
+        Chosen::Replacement(replacement::Config { losses, floor, ..config })
+    });
+    let chosen: Vec<Chosen> = finality.chain(leases).chain(register).chain(replacement).collect();
     if chosen.is_empty() {
         bail!("there is no configuration {:?}; `jepsen model --list` shows all", args.config);
     }
@@ -77,6 +83,7 @@ pub fn run(args: &Args) -> Result<()> {
             Chosen::Finality(config) => model::run(*config, limits, |progress| show(config.name, progress)),
             Chosen::Lease(config) => leases::run(config, limits, |progress| show(config.name, progress)),
             Chosen::Register(config) => register::run(config, limits, |progress| show(config.name, progress)),
+            Chosen::Replacement(config) => replacement::run(config, limits, |progress| show(config.name, progress)),
         };
         clear();
         explain(args, &outcome);
@@ -110,13 +117,16 @@ fn list(args: &Args) -> Result<()> {
 fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     let finality = CONFIGS.into_iter().map(|config| (config.name, config.about));
     let leases = leases::CONFIGS.into_iter().map(|config| (config.name, config.about));
-    finality.chain(leases).chain(register::CONFIGS.into_iter().map(|config| (config.name, config.about)))
+    let register = register::CONFIGS.into_iter().map(|config| (config.name, config.about));
+    let replacement = replacement::CONFIGS.into_iter().map(|config| (config.name, config.about));
+    finality.chain(leases).chain(register).chain(replacement)
 }
 
 enum Chosen {
     Finality(Box<Config>),
     Lease(leases::Config),
     Register(register::Config),
+    Replacement(replacement::Config),
 }
 
 impl Args {
@@ -175,7 +185,9 @@ fn table(outcomes: &[Outcome]) -> Table {
     table.set_header(["config", "states", "unique", "cloud states", "depth", "all", "restarts", "seconds", "outcome"]);
     for outcome in outcomes {
         let reached: Vec<String> = outcome.reached.iter().map(|(name, steps)| format!("{name} in {steps}")).collect();
+        let has_flaw = replacement::CONFIGS.iter().any(|config| config.name == outcome.config && config.flaw.is_some());
         let verdict = match &outcome.counterexample {
+            _ if outcome.is_green() && has_flaw => format!("fails as expected; {}", reached.join(", ")),
             _ if outcome.is_green() => format!("holds; {}", reached.join(", ")),
             None if outcome.unique > 0 => "REJECTED: it did too little".into(),
             _ => "BROKEN".into(),

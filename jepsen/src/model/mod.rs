@@ -1,6 +1,7 @@
 //! Bounded model checking of the product's `State::apply` with `stateright`. A configuration names the Byzantine clouds
 //! and the possible actions. The shared invariants are evaluated in every reached state, and again after the honest
 //! clouds have exchanged all they know. `leases` models leader election, and `register` the ordering of links.
+//! `replacement` is an abstract model of replacing a cloud.
 
 mod clouds;
 mod config;
@@ -10,6 +11,7 @@ mod finality;
 pub mod leases;
 mod quiet;
 pub mod register;
+pub mod replacement;
 mod rows;
 mod run;
 mod system;
