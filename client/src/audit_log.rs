@@ -16,6 +16,7 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(35);
 /// The result of reading the audit log at a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resumed {
+    /// The cursor is still valid, and this is the page that begins there.
     Page(AuditLogListing),
     /// The log has gone back, as after a restore. The reader must resume from this cursor, and skip the events that it has seen.
     Rewound(Cursor),

@@ -87,14 +87,18 @@ impl Patience {
 /// One node, as the context or a member list names it.
 #[derive(Debug)]
 pub struct Node {
+    /// The node's name, by which leader hints and error messages refer to it.
     pub id: NodeId,
+    /// The base URL of the node's client listener.
     pub url: Url,
 }
 
 /// One cloud: its nodes, and the client's routing state for it.
 #[derive(Debug)]
 pub struct Cloud {
+    /// The name by which a [`Route`] selects this cloud.
     pub name: CloudId,
+    /// The context's nodes that were not removed, followed by those that have joined since.
     pub nodes: Vec<Node>,
     /// Index of the node that answered last or that is the leader.
     first: AtomicUsize,

@@ -15,14 +15,22 @@ use tercet_core::ids::{EventKey, Hash, TenantId};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ContentsView {
+    /// The tenant that owns the event key.
     pub tenant: TenantId,
+    /// The event's id, which is unique within its tenant and source.
     pub id: String,
+    /// The event's CloudEvents source; empty if it has none.
     #[serde(default)]
     pub source: String,
+    /// The level of the event as a whole. Each content also has its own.
     pub level: Level,
+    /// The flags beside the level. `conflict` means that an operator must choose a content.
     pub marks: Marks,
+    /// Each content that was submitted under this key, with its votes.
     pub contents: Vec<ContentView>,
+    /// The operator's choice, once one is recorded.
     pub decision: Option<DecisionView>,
+    /// The fields that this version of the library does not know.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
@@ -33,11 +41,15 @@ pub struct ContentsView {
 pub struct ContentView {
     /// `None`, like `level`, while the answering cloud has votes for this content but not its body.
     pub content_hash: Option<Hash>,
+    /// The level of this content alone.
     pub level: Option<Level>,
     /// Whether the event's level refers to this content.
     pub settled: bool,
+    /// The content with the envelope that its origin cloud added, if the answering cloud has the body.
     pub envelope: Option<Map<String, Value>>,
+    /// The votes on this content.
     pub votes: Vec<VoteView>,
+    /// The fields that this version of the library does not know.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
@@ -46,12 +58,18 @@ pub struct ContentView {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DecisionView {
+    /// The id of the event that records the decision, not that of the disputed event.
     pub id: String,
+    /// The source of the event that records the decision.
     #[serde(default)]
     pub source: String,
+    /// The hash of the chosen content.
     pub content_hash: Hash,
+    /// The reason that the operator gave.
     pub why: String,
+    /// The level of the event that records the decision.
     pub level: Level,
+    /// The fields that this version of the library does not know.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }

@@ -19,15 +19,19 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// Why a context, or a file that it names, cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ContextError {
+    /// No context file was named, and none is in this folder or above it.
     #[error(
         "no cluster context found: neither --context nor {ENV} is set, and no {DEFAULT_PATH} is in {0} or above; \
          start a cluster with `tercetd up`, or name the file with --context"
     )]
     NotFound(PathBuf),
+    /// The file at `path` cannot be read or written. `why` is the operating system's error.
     #[error("cannot read {path}: {why}")]
     Unreadable { path: PathBuf, why: String },
+    /// The file at `path` is too large or has the wrong content, as `why` explains.
     #[error("{path} is not valid: {why}")]
     Invalid { path: PathBuf, why: String },
+    /// Other users can read or replace the secret at `path`, whose permission bits are `mode`.
     #[error(
         "{} holds a secret, and others may read or replace it (mode {mode:03o}); run `chmod 600 {}` as its owner. In a secret that \
          Kubernetes mounts, set `defaultMode: 0440`, and an `fsGroup` for the pod",
@@ -35,6 +39,7 @@ pub enum ContextError {
         word(path)
     )]
     LoosePermissions { path: PathBuf, mode: u32 },
+    /// The signing key of `tenant` is not at `path`, and the tenant is not known to be unsigned.
     #[error(
         "there is no key for tenant {tenant} at {path}; copy it there from the tenant's administrator, or pass --tenant-key. To create the \
          tenant or replace a lost key, run `tercet tenant create {tenant}`"
@@ -46,7 +51,9 @@ pub enum ContextError {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeAddress {
+    /// The node's name, such as `aws-1`.
     pub id: NodeId,
+    /// The address as `https://HOST:PORT`. The node's certificate must name that host.
     pub url: String,
 }
 
@@ -54,7 +61,9 @@ pub struct NodeAddress {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CloudAddress {
+    /// The cloud's name, which is unique in a context.
     pub name: CloudId,
+    /// The nodes that a client begins with. It learns of later ones from the cloud's member list.
     pub nodes: Vec<NodeAddress>,
 }
 
@@ -76,10 +85,15 @@ pub struct Context {
     pub path: PathBuf,
     /// The PEM file of the certificate authority that signs the nodes' client listeners.
     pub ca: PathBuf,
+    /// The file with the API token, which other users must not be able to read.
     pub token_file: PathBuf,
+    /// The file with the trust bundle, which signing and offline verification need.
     pub trust: Option<PathBuf>,
+    /// The tenant of commands that name none.
     pub tenant: Option<TenantId>,
+    /// The signing key of the default tenant, if it is not at `tenants/NAME.key`.
     pub tenant_key: Option<PathBuf>,
+    /// The clouds, in the order in which a client without a preferred cloud asks them.
     pub clouds: Vec<CloudAddress>,
 }
 

@@ -29,6 +29,7 @@ pub fn problem(code: Code, detail: String) -> Box<Problem> {
 /// Why a call failed. The variant says whether the request may have taken effect.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
+    /// The context, or a file that it names, cannot be used.
     #[error(transparent)]
     Context(#[from] ContextError),
     /// The caller's input is invalid, and nothing was sent.
@@ -101,11 +102,13 @@ impl Error {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperationError {
+    /// One of the operation's calls failed.
     #[error(transparent)]
     Call(#[from] Error),
     /// The state of the cluster does not allow the operation, and nothing was changed.
     #[error("{0}")]
     Refused(String),
+    /// The operation began, but did not finish in time.
     #[error("{0}")]
     TimedOut(String),
     /// Anything else, such as an interrupt or an object that this version cannot read.

@@ -43,15 +43,20 @@ const GRACE: Duration = Duration::from_secs(5);
 /// An event in the plain form, before it is signed.
 #[derive(Debug, Clone)]
 pub struct Draft {
+    /// The source and id, by which the clouds deduplicate the event.
     pub key: EventKey,
+    /// The payload's media type, such as `application/json`.
     pub content_type: String,
+    /// The event's data. Its variant must fit `content_type`.
     pub payload: Payload,
+    /// The key of an earlier event that this one supersedes.
     pub supersedes: Option<EventKey>,
 }
 
 /// The payload of an event that is about to be submitted.
 #[derive(Debug, Clone)]
 pub enum Payload {
+    /// The event carries no data.
     None,
     /// JSON as the user wrote it; both sides canonicalise it.
     Json(Box<RawValue>),
@@ -63,17 +68,27 @@ pub enum Payload {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EventView {
+    /// The tenant that owns the event.
     pub tenant: TenantId,
+    /// The event's id, which is unique within its tenant and source.
     pub id: String,
+    /// The event's CloudEvents source; empty if it has none.
     #[serde(default)]
     pub source: String,
+    /// The position in the answering cloud's order of acceptance. It differs between clouds.
     pub seq: Option<u64>,
+    /// The level according to the answering cloud alone. [`Client::confirm_level`] asks a quorum.
     pub level: Level,
+    /// The flags beside the level, such as a conflict between two FINAL contents.
     pub marks: Marks,
+    /// The content that the level applies to, or the first one seen if none is settled. It is `None` until the cloud
+    /// has received the settled content.
     pub content_hash: Option<Hash>,
     /// The envelope that the origin cloud added, as the server sent it.
     pub envelope: Option<Map<String, Value>>,
+    /// The votes that the answering cloud knows.
     pub votes: Vec<VoteView>,
+    /// The fields that this version of the library does not know.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
@@ -88,13 +103,20 @@ impl From<&EventView> for Reached {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoteView {
+    /// The cloud that cast the vote. A cloud votes once per event.
     pub cloud: CloudId,
+    /// Whether the cloud confirmed the content or its operator rejected it, in the API's spelling.
     pub verdict: String,
+    /// The content that was voted on; `None` until the answering cloud has its body.
     pub content_hash: Option<Hash>,
+    /// The epoch of the log that holds the vote, in hexadecimal.
     pub epoch: String,
+    /// The index of the vote's leaf in that epoch's log.
     pub index: u64,
+    /// The clouds that audited a checkpoint containing the vote.
     #[serde(default)]
     pub audited_by: Vec<CloudId>,
+    /// The fields that this version of the library does not know.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
@@ -102,6 +124,7 @@ pub struct VoteView {
 /// One page of a list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Page {
+    /// The events as the server sent them. The list can be empty although more pages follow.
     pub events: Vec<Value>,
     /// Where the next page begins, if there may be one.
     pub next: Option<u64>,
@@ -110,7 +133,9 @@ pub struct Page {
 /// The level that a caller waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
+    /// FINAL or SEALED: a quorum of clouds voted for the event and audited each other.
     Final,
+    /// SEALED, which no event reaches while a cloud is down.
     Sealed,
 }
 
@@ -135,7 +160,9 @@ impl Wait {
 /// One element of a batch: its JSON as it will be sent, and the content hash to sign.
 #[derive(Debug, Clone)]
 pub struct BatchItem {
+    /// The event without a signature, because one signature covers the whole batch.
     pub json: Box<RawValue>,
+    /// The hash of the canonical content. The server must compute the same from `json`.
     pub content: Hash,
 }
 

@@ -10,9 +10,11 @@ use tercet_api::evidence::{Evidence, EvidenceList};
 /// A summary of one piece of evidence. Unlike [`Evidence`], it has its id and cloud as strings, which callers rely on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvidenceSummary {
+    /// The hash of the evidence in hexadecimal, which [`Client::evidence`] takes.
     pub id: String,
     /// The cloud that lied.
     pub cloud: String,
+    /// The kind of fault, such as `double-vote` or `fork-at-size`.
     pub kind: String,
 }
 

@@ -20,6 +20,7 @@ use tercet_core::rejection::Code;
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Proof<'a> {
+    /// The certificate that an event is FINAL or SEALED.
     Certificate(&'a TenantId, &'a EventKey),
     /// An event's bundle, under this snapshot or else the first one that covers it.
     Bundle(&'a TenantId, &'a EventKey, Option<u64>),
@@ -35,6 +36,7 @@ pub enum Proof<'a> {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct CheckedProof {
+    /// The proof in its binary form, ready to be stored or passed on.
     pub bytes: Bytes,
     /// The event, if the proof is its certificate.
     pub event: Option<Verified>,

@@ -31,11 +31,15 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A request, independent of the node that it is sent to.
 #[derive(Debug, Clone)]
 pub struct Call {
+    /// The HTTP method. A client retries calls of every method, so each call must be idempotent.
     pub method: Method,
     /// Unescaped path segments.
     pub path: Vec<String>,
+    /// The query parameters, unescaped.
     pub query: Vec<(&'static str, String)>,
+    /// Further headers. An `authorization` header here is sent in place of the client's token.
     pub headers: Vec<(&'static str, String)>,
+    /// The body's media type and bytes.
     pub body: Option<(&'static str, Bytes)>,
     /// How long one node may take to answer.
     pub attempt_timeout: Duration,
@@ -44,7 +48,9 @@ pub struct Call {
 /// A successful answer.
 #[derive(Debug, Clone)]
 pub struct Answer {
+    /// The HTTP status, from 200 to 299.
     pub status: u16,
+    /// The whole body, of at most 64 MiB.
     pub body: Bytes,
     /// The node that answered, for use in messages.
     pub node: String,

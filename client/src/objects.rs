@@ -42,6 +42,7 @@ pub struct Author {
 pub struct Draft {
     /// The register's height when the author read it (`height` of an answer). The change expires 10,000 links later.
     pub after: u64,
+    /// The objects to write or delete. [`Edit::operation`](crate::plan::Edit::operation) builds one.
     pub operations: Vec<Operation>,
     /// The secrets that the operations name by hash and that the clouds do not have yet.
     pub secrets: Vec<[u8; 32]>,

@@ -56,6 +56,7 @@ pub struct Endpoint {
     pub name: String,
     /// The endpoint's share of requests among equally fast endpoints. With 0 it gets none.
     pub weight: u32,
+    /// The endpoint's country, which [`Picker::only_in`] compares without regard to case.
     pub country: Option<String>,
 }
 
@@ -267,6 +268,7 @@ fn millis(time: Duration) -> f64 {
 pub struct Chance(pub u64);
 
 impl Chance {
+    /// Draws a number from `0..end`, or returns 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

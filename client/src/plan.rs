@@ -23,6 +23,7 @@ use tercet_core::register::objects::version_hash;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Edit {
+    /// The object's kind and name.
     pub id: ObjectId,
     /// The latest version, also if it is a deletion; `None` if the object never existed.
     pub before: Option<Agreed<Object>>,
@@ -34,17 +35,23 @@ pub struct Edit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
+    /// The object has no spec now, because it never existed or was deleted.
     Create,
+    /// The object exists, and gets the new spec.
     Change,
+    /// The object is deleted. Its history stays.
     Delete,
 }
 
 /// A field that changes. A member of a map is a field of its own, such as `rights.shop`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Difference {
+    /// The field's name in the spec, with a dot before the member of a map.
     pub field: String,
+    /// The stored value; `None` if the edit adds the field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<Value>,
+    /// The new value; `None` if the edit removes the field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Value>,
 }

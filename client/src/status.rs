@@ -26,34 +26,49 @@ pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
+    /// The federation's id in hexadecimal, which is the same on all nodes of a cluster.
     pub fed_id: String,
+    /// The node's Raft role: `leader` or `follower`.
     pub role: String,
+    /// The Raft leader of the node's cloud, if the node knows one.
     pub leader: Option<String>,
+    /// The node's Raft term.
     #[serde(default)]
     pub term: u64,
+    /// The index up to which the node has applied the Raft log.
     #[serde(default)]
     pub applied: u64,
+    /// The node's view of each cloud's log, including its own.
     #[serde(default)]
     pub clouds: Vec<CloudSeen>,
+    /// The other nodes of the cloud. Only a leader lists them.
     #[serde(default)]
     pub members: Vec<MemberSeen>,
+    /// The number of tenants that the cloud knows, which can differ between clouds.
     #[serde(default)]
     pub tenants: u64,
+    /// The number of events under `events`, and by level under `pending`, `quarantined`, `final` and `sealed`.
     #[serde(default)]
     pub counts: BTreeMap<String, u64>,
+    /// The size of the cloud's log in its latest checkpoint; `None` on a follower.
     pub signed_size: Option<u64>,
     /// The reasons why the node's cloud refuses to sign, if it does.
     #[serde(default)]
     pub refusals: Vec<String>,
     /// The condition that the node waits for before it accepts submissions.
     pub waits_for: Option<String>,
+    /// The node's process id on its own machine.
     pub pid: Option<u32>,
+    /// The address at which clients reach the node.
     pub addr: Option<String>,
     /// The time on the node's wall clock.
     pub now: Option<String>,
+    /// The disk that holds the node's state; `None` if the state is in memory.
     pub disk: Option<Disk>,
+    /// When the node's TLS certificates expire.
     #[serde(default)]
     pub certificates: Vec<CertificateEnd>,
+    /// How long the node's clients wait for FINAL. Older nodes do not report it.
     pub finality: Option<Finality>,
 }
 
@@ -61,7 +76,9 @@ pub struct NodeStatus {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberSeen {
+    /// The name of another node in the leader's cloud.
     pub node: NodeId,
+    /// The time since the node last answered its leader; `None` if it has not in this term.
     pub heard_ms_ago: Option<u64>,
 }
 
@@ -69,21 +86,31 @@ pub struct MemberSeen {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CloudSeen {
+    /// The cloud whose log the other fields describe.
     pub cloud: CloudId,
+    /// The weight of the cloud's vote in a quorum.
     #[serde(default)]
     pub weight: u64,
+    /// The epoch of the cloud's log, if the node knows one.
     pub epoch: Option<String>,
+    /// The number of leaves that the node has of this log.
     #[serde(default)]
     pub size: u64,
+    /// The Merkle root of those leaves, in hexadecimal.
     pub root: Option<String>,
+    /// How far each other cloud has audited this log, by that cloud's name.
     #[serde(default)]
     pub audited: BTreeMap<String, Value>,
+    /// Whether the cloud is convicted: evidence proves that it signed contradictory statements.
     #[serde(default)]
     pub flagged: bool,
+    /// Whether a stream from the cloud is up. Only a leader has such streams; it is true for the node's own cloud.
     #[serde(default)]
     pub connected: bool,
+    /// Whether the other clouds form a quorum without this one.
     #[serde(default)]
     pub lives_without: bool,
+    /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
     #[serde(default)]
     pub safe_if_it_lies: bool,
 }
@@ -92,7 +119,9 @@ pub struct CloudSeen {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
+    /// The federation's id in hexadecimal; `None` if no node reports its status.
     pub fed_id: Option<String>,
+    /// Every cloud of the context, including those that do not answer.
     pub clouds: Vec<CloudStatus>,
     /// The number of events by level, from the ready cloud with the fewest SEALED, ignoring clouds that lack tenants.
     /// If no cloud is ready, they come from the one with the most events.
@@ -106,16 +135,23 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CloudStatus {
+    /// The cloud's name in the context.
     pub cloud: CloudId,
     /// Whether the cloud has a ready leader and enough nodes that can sign, and is not convicted.
     pub ready: bool,
+    /// The cloud's Raft leader, if a node that answers knows one.
     pub leader: Option<String>,
+    /// The epoch of the log that `size` and `root` describe.
     pub epoch: Option<String>,
     /// The size of the cloud's log. If the cloud does not answer, it is that of the longest mirror.
     pub size: Option<u64>,
+    /// The Merkle root of the log at `size`, in hexadecimal.
     pub root: Option<String>,
+    /// The weight of the cloud's vote in a quorum; `None` if no node reports on this cloud.
     pub weight: Option<u64>,
+    /// Whether the other clouds form a quorum without this one.
     pub lives_without: Option<bool>,
+    /// Whether two conflicting contents cannot both become FINAL, even if this cloud is Byzantine.
     pub safe_if_it_lies: Option<bool>,
     /// Whether the cloud is convicted. JSON has it as `convicted`, and under its former name `flagged`.
     #[serde(flatten, serialize_with = "convicted")]
@@ -124,7 +160,9 @@ pub struct CloudStatus {
     pub mirrors: Vec<MirrorStatus>,
     /// The number of tenants that the cloud knows.
     pub tenants: Option<u64>,
+    /// The cloud's events by level, as in [`NodeStatus::counts`]. It is empty if no node of the cloud answers.
     pub counts: BTreeMap<String, u64>,
+    /// Every node of the cloud, including those that do not answer.
     pub nodes: Vec<NodeLine>,
 }
 
@@ -136,10 +174,15 @@ fn convicted<S: serde::Serializer>(is_convicted: &bool, serializer: S) -> Result
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MirrorStatus {
+    /// The cloud that holds the copy.
     pub by: CloudId,
+    /// The number of leaves in the copy.
     pub size: u64,
+    /// The Merkle root of the copy, in hexadecimal.
     pub root: Option<String>,
+    /// The size up to which the holder of the copy has audited the log.
     pub audited: Option<u64>,
+    /// Whether the holder of the copy has a stream from the log's cloud.
     pub connected: bool,
 }
 
@@ -147,12 +190,19 @@ pub struct MirrorStatus {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeLine {
+    /// The node's name in the context or in its cloud's member list.
     pub id: NodeId,
+    /// The node's Raft role, `leader` or `follower`; `None` if it reports no status.
     pub role: Option<String>,
+    /// The URL at which the node was asked.
     pub address: String,
+    /// The index up to which the node has applied the Raft log.
     pub applied: Option<u64>,
+    /// The node's process id on its own machine.
     pub pid: Option<u32>,
+    /// Whether the node answered the status request, with its status or with a retryable refusal.
     pub reachable: bool,
+    /// Whether the node's `/readyz` succeeded.
     pub ready: bool,
     /// The time since the node last answered its leader. It is absent for the leader itself, and if no leader answers.
     pub heard_ms_ago: Option<u64>,
@@ -168,10 +218,13 @@ pub struct NodeLine {
     /// The node's clock, compared with that of most nodes and of this machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<Clock>,
+    /// The free and the total space of the disk that holds the node's state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
+    /// When the node's TLS certificates expire.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateEnd>,
+    /// How long the node's clients wait for FINAL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finality: Option<Finality>,
 }

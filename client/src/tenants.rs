@@ -23,9 +23,13 @@ pub const DEFAULT_MAX_PENDING: u64 = 100_000;
 /// The settings of a new tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTenant {
+    /// The tenant's name, which never changes.
     pub id: TenantId,
+    /// Whether each cloud votes on an event by itself, or waits for its operator.
     pub confirm: Confirm,
+    /// Whether events need no signature. Any one cloud can then take or block the tenant's ids.
     pub unsigned: bool,
+    /// The most events that may wait for FINAL in one cloud; see [`DEFAULT_MAX_PENDING`].
     pub max_pending: u64,
 }
 

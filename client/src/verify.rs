@@ -19,16 +19,21 @@ const HEAD_BYTES: usize = 128;
 /// Why a file was not verified.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
+    /// The trust bundle is damaged, has an unknown version, or fails its own checks.
     #[error("the trust bundle cannot be used: {0}")]
     BadTrust(String),
+    /// The trust bundle is valid, but its federation id is `found` instead of the pinned one, `expected`.
     #[error("the trust bundle is of federation {found}, not of {expected}")]
     OtherFederation { found: FedId, expected: FedId },
+    /// The file is neither a certificate nor evidence, in either form.
     #[error(
         "this is neither a certificate nor evidence; pass what `tercet event certificate` or `tercet evidence get` wrote"
     )]
     Unknown,
+    /// The file is a certificate that is damaged or does not verify. The text says which.
     #[error("REFUSED certificate: {0}")]
     Certificate(String),
+    /// The file is evidence that is damaged or does not verify. The text says which.
     #[error("REFUSED evidence: {0}")]
     Evidence(String),
 }
@@ -36,16 +41,20 @@ pub enum VerifyError {
 /// A verified certificate or piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Checked {
+    /// The event, and the level that its certificate proves.
     Certificate(Box<Verified>),
+    /// The proof that a cloud signed contradictory statements.
     Evidence(CheckedEvidence),
 }
 
 /// Verified evidence, which convicts a cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CheckedEvidence {
+    /// The hash by which the clouds list this evidence.
     pub id: Hash,
     /// The cloud that is proven to have lied.
     pub cloud: CloudId,
+    /// The kind of fault, such as `double-vote` or `fork-at-size`.
     pub kind: &'static str,
 }
 

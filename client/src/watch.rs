@@ -19,8 +19,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// One message of the stream: a fact, or `reset`, which means that earlier facts were compacted and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
+    /// The position in the stream. Pass the latest one to [`Watch::new`] to resume after it.
     pub id: Option<String>,
+    /// The kind of fact, or `reset`.
     pub event: String,
+    /// The message's `data` lines, joined by line feeds.
     pub data: String,
 }
 

@@ -20,6 +20,7 @@ const MAX_IMAGE_BYTES: usize = 255;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
+    /// The agent's id, as registered with `tercet agent create`. It holds roles under this name.
     pub id: HolderId,
     /// The interval between the agent's heartbeat reports to the clouds when nothing changes.
     #[serde(default = "five_seconds", deserialize_with = "duration::deserialize")]
@@ -31,6 +32,7 @@ pub struct Config {
     pub engine: Option<PathBuf>,
     /// The loopback address of the agent's HTTP API, which serves the requests that only a role's holder accepts.
     pub listen: Option<SocketAddr>,
+    /// The roles that the agent campaigns for, each a `[[role]]` table in the file. There must be at least one.
     #[serde(rename = "role")]
     pub roles: Vec<RoleConfig>,
 }
@@ -39,6 +41,7 @@ pub struct Config {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoleConfig {
+    /// The name of a role that exists in the agent's tenant.
     pub name: LeaseId,
     /// The command that runs after the election, before the agent announces that it leads. A failure releases the role.
     #[serde(default)]
@@ -58,6 +61,7 @@ pub struct RoleConfig {
     /// How long the former holder's container keeps running after a handover, to finish its requests.
     #[serde(default = "two_seconds", deserialize_with = "duration::deserialize")]
     pub drain: Duration,
+    /// The container to run for the role, which needs [`Config::engine`]. Without one, only hooks run.
     pub container: Option<ContainerConfig>,
 }
 
@@ -78,14 +82,18 @@ pub enum Standby {
 pub struct ContainerConfig {
     /// The container's name on the container engine.
     pub name: String,
+    /// The image, until a deployment replaces it. The engine must have it already, because agents do not pull images.
     pub image: String,
+    /// The command and its arguments. If it is empty, the image's default command runs.
     #[serde(default)]
     pub command: Vec<String>,
+    /// The environment variables, each as `NAME=value`.
     #[serde(default)]
     pub env: Vec<String>,
     /// The container's network: `host`, `none`, `bridge` or a network's name.
     #[serde(default = "bridge")]
     pub network: String,
+    /// Whether the container also runs while another agent leads. By default it does not.
     #[serde(default)]
     pub standby: Standby,
 }

@@ -94,7 +94,7 @@ impl Health {
         }
     }
 
-    /// Records that a starting replica waits for the first result of its image's health check.
+    /// Records that a starting replica is waiting for its image's health check to pass.
     pub fn waits(&mut self, why: &str) {
         if self.status.phase == Phase::Starting {
             self.status.error = Some(why.into());

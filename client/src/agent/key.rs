@@ -24,7 +24,9 @@ use tercet_core::text;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentKey {
+    /// The id of the agent that the secret belongs to.
     pub agent: HolderId,
+    /// The HMAC key with which the agent authenticates its reports to the clouds.
     pub secret: AgentSecret,
 }
 

@@ -34,13 +34,17 @@ const ADOPTION: Duration = Duration::from_secs(3);
 
 /// The configuration of a device's agent.
 pub struct Placed {
+    /// The device whose assigned services the agent runs.
     pub device: DeviceId,
     /// The tenant of the device's agent.
     pub tenant: TenantId,
+    /// The id and the HMAC secret of the device's agent.
     pub key: AgentKey,
     /// The container engine's socket.
     pub engine: PathBuf,
+    /// The folder for state that must survive a restart, and for the files that containers mount.
     pub state_dir: PathBuf,
+    /// The interval between heartbeat reports when nothing changes.
     pub report_every: Duration,
 }
 

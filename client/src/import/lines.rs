@@ -18,8 +18,11 @@ pub const MAX_SKIPPED_BYTES: usize = 16 << 20;
 /// An event read from the file, ready to send.
 #[derive(Debug, Clone)]
 pub struct Prepared {
+    /// The number of the line on which the event begins, for error reports.
     pub line: u64,
+    /// The event's source and id, by which the import polls its level.
     pub key: EventKey,
+    /// The event as it is submitted, with its time in the normalized spelling.
     pub item: BatchItem,
     /// The event with its time spelled as in the file, if that differs from the normalized spelling in `item`. Earlier
     /// versions sent this form.
@@ -29,7 +32,9 @@ pub struct Prepared {
 /// A line that is not a valid event, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadLine {
+    /// The line's number, counted from 1.
     pub line: u64,
+    /// The reason, as a message for the user.
     pub why: String,
 }
 
@@ -76,6 +81,7 @@ impl Chunk {
     }
 }
 
+/// Splits JSON Lines, indented objects or a JSON array into single events, without holding the whole input in memory.
 pub struct Lines<R> {
     texts: Texts<R>,
     tenant: TenantId,
@@ -83,6 +89,7 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
+    /// A reader that parses the events in `input` as those of `tenant`.
     pub fn new(input: R, tenant: TenantId) -> Self {
         Self { texts: Texts::new(input), tenant, bad_encoding: false }
     }

@@ -57,7 +57,9 @@ const COLLECT: Duration = Duration::from_secs(5);
 
 /// The settings of an import.
 pub struct Options {
+    /// The number of events per request. It is clamped to the range that the server accepts.
     pub batch: usize,
+    /// The level that each event must reach. With `None`, the import ends once all events are accepted.
     pub wait: Option<Wait>,
     /// The timeout of the whole import; `None` waits through any outage.
     pub timeout: Option<Duration>,
@@ -68,14 +70,23 @@ pub struct Options {
 /// The import's live counters, for a progress display.
 #[derive(Debug, Default)]
 pub struct Progress {
+    /// The input bytes read so far. Only [`import`] counts them.
     pub bytes: AtomicU64,
+    /// The events read so far, including invalid ones.
     pub total: AtomicU64,
+    /// The accepted events that the answering cloud did not have yet.
     pub new: AtomicU64,
+    /// The events that the answering cloud had already.
     pub existing: AtomicU64,
+    /// The events that are known to be FINAL or SEALED.
     pub finals: AtomicU64,
+    /// The events that are known to be SEALED.
     pub sealed: AtomicU64,
+    /// The events that were invalid, or were refused for good.
     pub failed: AtomicU64,
+    /// The number of resends. An event counts each time that it is sent again.
     pub again: AtomicU64,
+    /// The events that lost their key to another content, or can reach no quorum.
     pub quarantined: AtomicU64,
     /// The latest retryable error that postponed events.
     pub refusal: Mutex<Option<String>>,
@@ -95,24 +106,33 @@ impl Progress {
 /// The final counts of an import.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
+    /// The number of events read, including invalid ones.
     pub total: u64,
+    /// The number of accepted events that the answering cloud did not have yet.
     pub new: u64,
+    /// The number of events that the answering cloud had already, as after an interrupted import.
     pub existing: u64,
     /// The number of events that were FINAL or SEALED at the end.
     #[serde(rename = "final")]
     pub finals: u64,
+    /// The number of events that were SEALED at the end. They also count in `finals`.
     pub sealed: u64,
+    /// The number of events that were invalid, or were refused for good.
     pub failed: u64,
 }
 
 /// The result of an import: its summary, and the reason if it ended early.
 #[derive(Debug)]
 pub struct Ended {
+    /// The counts, which cover only a part of the input if the import ended early.
     pub summary: Summary,
+    /// The number of events that were found QUARANTINED. Each was passed to `report`.
     pub quarantined: u64,
+    /// Whether [`Options::timeout`] expired before every event was done.
     pub timed_out: bool,
     /// The latest retryable error that postponed events, if any.
     pub refusal: Option<String>,
+    /// The error that ended the import early, such as an unreadable file or a refused signature.
     pub stopped: Option<Error>,
 }
 

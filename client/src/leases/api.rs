@@ -27,10 +27,15 @@ const RESEND_DIVISOR: u32 = 8;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderView {
+    /// The candidate that has this cloud's unexpired vote. Only a grant proves that it holds the role.
     pub leader: Option<HolderId>,
+    /// The fencing token of `leader`.
     pub fencing_token: Option<u64>,
+    /// Whether failover is suspended, so that no new holder gets a vote.
     pub frozen: bool,
+    /// The candidate that gets the first chance when the role is free.
     pub preferred_holder: Option<HolderId>,
+    /// The candidate that would be elected if the role were free now.
     pub elected: Option<HolderId>,
     /// The candidates, highest-ranked first.
     pub candidates: Vec<Candidate>,

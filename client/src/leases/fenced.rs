@@ -16,16 +16,22 @@ const MAX_FILE_BYTES: u64 = 4096;
 /// The reason why a resource refuses a grant.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAdmitted {
+    /// The grant is malformed, or its votes do not verify.
     #[error(transparent)]
     NotGranted(#[from] NotGranted),
+    /// The grant is valid, but for the role `lease` of `tenant` instead of the role that guards this resource.
     #[error("the grant is for role {lease} of tenant {tenant}; this resource is guarded by {expected}")]
     OtherLease { tenant: TenantId, lease: LeaseId, expected: LeaseId },
+    /// The grant has another `scope` than `expected`, so other clouds than the required ones may have signed it.
     #[error("the grant has scope {scope}, but this resource is guarded by scope {expected}")]
     OtherScope { scope: String, expected: Scope },
+    /// The grant's `token` is below the `highest` one admitted, so a later holder has taken over.
     #[error("fencing token {token} is stale: this resource has seen {highest}")]
     StaleToken { token: u64, highest: u64 },
+    /// Another holder has shown a grant with this token, so a cloud has voted twice.
     #[error("token {0} was seen here from another holder: a cloud voted twice; show both grants to the clouds")]
     SplitBrain(u64),
+    /// The new highest token could not be stored, so the write must not happen.
     #[error("cannot store the fencing token: {0}")]
     Storage(#[from] io::Error),
 }

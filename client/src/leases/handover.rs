@@ -10,7 +10,7 @@ use futures::future::join_all;
 use std::time::Duration;
 use tercet_api::agents::Leader;
 use tercet_core::ids::{CloudId, HolderId, LeaseId, TenantId};
-use tercet_core::leases::{Asked, Spec};
+use tercet_core::leases::{Asked, Scope, Spec};
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,7 +23,9 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 pub struct Handover {
     /// The role's settings.
     pub role: Spec,
+    /// The holder when the handover was planned, if there was one.
     pub from: Option<HolderId>,
+    /// The agent that takes the role over.
     pub to: HolderId,
 }
 
@@ -92,8 +94,9 @@ impl Handover {
     ) -> HandoverReport {
         let (to, begun, mut missed) = (&self.to, Instant::now(), Vec::new());
         let moving = async {
-            // A majority of clouds suffices, because the holder reads the preference from a cloud that answers.
-            missed = client.put_lease_at_majority(&self.wanted(), asked).await?;
+            // The holder acts on the preference of two clouds, so a Byzantine cloud's refusal must not end the handover.
+            let may_veto = matches!(self.role.scope, Scope::Cloud(_));
+            missed = client.put_lease_at_all(&self.wanted(), asked, may_veto).await?;
             Ok::<_, OperationError>((self.wait(client, timeout).await?, begun.elapsed()))
         };
         let result = tokio::select! {

@@ -20,7 +20,9 @@ const GRACE: Duration = Duration::from_millis(300);
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Views {
+    /// The answers of the clouds that have the role, sorted by cloud.
     pub views: Vec<LeaseView>,
+    /// The clouds that gave no usable answer, each with its error.
     pub silent: BTreeMap<CloudId, Error>,
     /// The clouds that answer that they have no such role.
     unaware: BTreeSet<CloudId>,
@@ -35,6 +37,7 @@ pub type Ballot<'a> = (&'a Scope, Option<(&'a HolderId, u64)>);
 pub enum Holder<'a> {
     /// The holder and its fencing token.
     Held(&'a HolderId, u64),
+    /// Enough clouds have answered, and no candidate has enough of their unexpired votes.
     Vacant,
     /// Too few of the clouds that vote on the role have answered, or they disagree on its scope.
     Unknown,
@@ -291,16 +294,26 @@ impl Client {
     /// Changes a lease on every cloud that answers. Fails if any cloud refuses, or unless a majority succeeds. Returns
     /// the clouds that failed, each with its error.
     pub async fn put_lease_at_majority(&self, spec: &Spec, asked: &Asked) -> Result<Vec<(CloudId, Error)>, Error> {
+        self.put_lease_at_all(spec, asked, true).await
+    }
+
+    /// As [`Self::put_lease_at_majority`]. Without `may_veto`, a cloud that refuses counts like one that does not answer.
+    pub(super) async fn put_lease_at_all(
+        &self,
+        spec: &Spec,
+        asked: &Asked,
+        may_veto: bool,
+    ) -> Result<Vec<(CloudId, Error)>, Error> {
         let mut puts = Vec::new();
         for cloud in self.clouds() {
             puts.push(async move { Some((cloud.name.clone(), self.put_lease(&cloud.name, spec, asked).await.err()?)) });
         }
         let mut failed = Vec::from_iter(join_all(puts).await.into_iter().flatten());
-        match failed.iter().position(|(_, error)| matches!(error, Error::Refused(_))) {
-            Some(at) => Err(failed.swap_remove(at).1),
-            None if 2 * failed.len() >= self.clouds().len() && !failed.is_empty() => Err(failed.swap_remove(0).1),
-            None => Ok(failed),
+        let refused = failed.iter().position(|(_, error)| matches!(error, Error::Refused(_)));
+        if may_veto && refused.is_some() || 2 * failed.len() >= self.clouds().len() && !failed.is_empty() {
+            return Err(failed.swap_remove(refused.unwrap_or(0)).1);
         }
+        Ok(failed)
     }
 }
 

@@ -18,8 +18,11 @@ use tercet_core::quote::shown;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Decision {
+    /// The name of the customer that the proposal is about.
     pub customer: String,
+    /// The proposal, as a quorum of clouds made it.
     pub proposal: PricingProposal,
+    /// The objects to write in one change. The last one records the verdict.
     pub updates: Vec<Update>,
 }
 
@@ -27,13 +30,16 @@ pub struct Decision {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Update {
+    /// The kind and name of the object to write.
     pub id: ObjectId,
     /// The version that this update replaces.
     pub before: Option<Object>,
+    /// The whole new spec, not only the fields that change.
     pub spec: Value,
 }
 
 impl Update {
+    /// An update from the stored version to `spec`. `before` is `None` if the object never existed.
     pub fn new(id: ObjectId, before: Option<Object>, spec: &impl Serialize) -> Self {
         Self { id, before, spec: json!(spec) }
     }

@@ -20,6 +20,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// A validated message with its id, ready to publish.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
+    /// The id by which the queue deduplicates the message. It is random if the message had none.
     pub id: String,
     json: Box<RawValue>,
     content: Hash,
@@ -40,11 +41,13 @@ pub struct Publishing {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Accepted {
+    /// The message's id, which [`Queue::message`] takes.
     pub id: String,
     /// False if the queue already had the message, possibly from an attempt whose answer was lost.
     pub new: bool,
     /// The clouds that the message passed through; the last one is the queue's home.
     pub path: Vec<CloudId>,
+    /// The clouds that are known to hold the message.
     pub held_by: Vec<CloudId>,
     /// The targets of a broadcast that do not hold the message yet.
     pub missing: Vec<CloudId>,

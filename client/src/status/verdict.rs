@@ -9,14 +9,19 @@ use tercet_api::dashboard::{CloudHealth, Dashboard, SystemHealth, SystemStatus};
 /// The health of one cloud.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloudState {
+    /// The cloud is ready, and so are all of its nodes.
     Healthy,
     /// The cloud works, but some of its nodes do not.
     Degraded,
+    /// The cloud is ready, but exchanges logs with none of the other ready clouds.
     CutOff,
+    /// Some node answers, but the cloud lacks a ready leader or enough nodes that can sign.
     NotReady,
     /// The cloud's nodes accept connections, but do not answer.
     Silent,
+    /// No node accepts connections.
     Down,
+    /// Evidence proves that the cloud signed contradictory statements. This outranks every other state.
     Convicted,
     /// The cloud's nodes refuse the status request.
     Unknown,
