@@ -17,7 +17,9 @@ pub const MAX_PAGE: usize = 1_024;
 /// cut's agreed root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
+    /// The number of the cut that adds these entries.
     pub cut: u64,
+    /// The audit log position of the page's first entry.
     pub first: u64,
     /// The entries from position `first` on. The list is empty only if the cut adds no entries.
     pub entries: Vec<Entry>,
@@ -29,7 +31,9 @@ pub struct Page {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unlisted {
+    /// The previous cut, whose entries are all stored here.
     pub before: Cut,
+    /// The cut that lacks entries.
     pub cut: Cut,
     /// The audit log position at which the cut's next page starts.
     pub next: u64,

@@ -11,6 +11,7 @@ use crate::base::transparency::{empty_root, leaf_hash};
 use crate::base::wire::{Reader, WireError, Writer, domain};
 use serde::{Deserialize, Serialize};
 
+/// The kind of the object whose versions are the cuts.
 pub const CUT: &str = "cut";
 /// The name of the only `cut` object in the register. Version n of that object is cut n.
 pub const CUT_NAME: &str = "log";
@@ -22,9 +23,13 @@ const MAX_HEADS: usize = CLOUDS * MAX_EPOCHS as usize;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Head {
+    /// The cloud that wrote the vote log.
     pub cloud: CloudId,
+    /// The epoch that names the log.
     pub epoch: EpochId,
+    /// The number of covered leaves.
     pub size: u64,
+    /// The Merkle root of the first `size` leaves.
     pub root: Hash,
 }
 
@@ -43,6 +48,7 @@ pub struct Cut {
     pub convicted: Vec<EpochId>,
     /// The size and root of the audit log after this cut's entries are appended.
     pub size: u64,
+    /// The audit log's Merkle root at `size` entries.
     pub root: Hash,
 }
 
@@ -87,6 +93,7 @@ impl Cut {
         if self.number == 0 { NONE } else { leaf_hash(&self.bytes()) }
     }
 
+    /// The covered prefix of this epoch's log, or `None` if the cut covers none of it.
     pub fn head(&self, epoch: &EpochId) -> Option<&Head> {
         self.heads.iter().find(|head| head.epoch == *epoch)
     }

@@ -34,6 +34,7 @@ fn confirmed(vote: &Vote) -> Option<Hash> {
     (vote.verdict == Verdict::Confirm).then_some(vote.content)
 }
 
+/// Computes the entries that a cut adds to the audit log, in short steps.
 pub struct Derivation {
     before: Cut,
     cut: Cut,

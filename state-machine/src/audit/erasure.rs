@@ -16,8 +16,11 @@ use crate::base::time::{DAY_MS, WallMillis};
 use crate::register::{self, objects::Object, values::ERASED_SINCE};
 use serde::{Deserialize, Serialize};
 
+/// The kind of the objects that each order the erasure of one event.
 pub const ERASURE: &str = "erasure";
+/// The kind of the objects whose spec is a `RetentionSpec`.
 pub const RETENTION: &str = "retention";
+/// The kind of the objects whose spec is an `ExpirySpec`.
 pub const EXPIRY: &str = "expiry";
 /// The name of a tenant's only `retention` object and of its only `expiry` object, after the tenant prefix.
 pub const EVENTS: &str = "events";
@@ -29,12 +32,14 @@ const MAX_KEEP_MS: u64 = 100 * 365 * DAY_MS;
 /// The markers of erased events, keyed by the event's tag.
 pub(crate) const MARKERS: Table<StoredMarker> = Table::new(Prefix::ErasureMarkers);
 
+/// The reason why an event is erased.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Cause {
     /// An `erasure` object names the event.
     Request,
+    /// The event is older than its tenant's retention.
     Retention,
     /// The event held a value of a secret that was deleted.
     DeletedSecret,
@@ -44,9 +49,11 @@ pub enum Cause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Order {
+    /// The kind of object that ordered the erasure.
     pub cause: Cause,
     /// The height and time of the register link that ordered the erasure.
     pub height: u64,
+    /// The time of the register link that ordered the erasure.
     pub time: WallMillis,
 }
 
@@ -56,6 +63,7 @@ pub struct Order {
 pub struct Marker {
     /// The erased event's tenant. If the event held a secret's value, this is the secret's tenant.
     pub tenant: TenantId,
+    /// Why and since when the event was to be erased.
     pub order: Order,
     /// The usage that meters read from the event before it was erased (`billing/erased.rs`). It is empty for other
     /// events.
@@ -97,6 +105,7 @@ pub fn marker(records: &dyn Records, tag: &Tag) -> Result<Option<Marker>, Broken
 #[non_exhaustive]
 pub struct ErasureSpec {}
 
+/// The object that orders this event's erasure, named `TENANT/TAG`.
 pub fn erasure_id(tenant: &TenantId, tag: &Tag) -> ObjectId {
     ObjectId::new(ERASURE, format!("{tenant}/{tag}"))
 }
@@ -123,6 +132,7 @@ impl Declared for ErasureSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RetentionSpec {
+    /// The retention period in milliseconds, from 1 second to 100 years.
     pub keep_ms: u64,
     /// Must be set to allow a retention below one day. Otherwise a typo such as `90` for 90 days, or `6m` for six
     /// months, would erase nearly everything.
@@ -130,6 +140,7 @@ pub struct RetentionSpec {
     pub allow_short: bool,
 }
 
+/// The tenant's only `retention` object, named `TENANT/events`.
 pub fn retention_id(tenant: &TenantId) -> ObjectId {
     ObjectId::new(RETENTION, format!("{tenant}/{EVENTS}"))
 }
@@ -161,11 +172,13 @@ impl Declared for RetentionSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ExpirySpec {
+    /// The first audit log position that has not expired. It can only grow.
     pub position: u64,
     /// The retention period from which the clouds computed `position`.
     pub keep_ms: u64,
 }
 
+/// The tenant's only `expiry` object, named `TENANT/events`.
 pub fn expiry_id(tenant: &TenantId) -> ObjectId {
     ObjectId::new(EXPIRY, format!("{tenant}/{EVENTS}"))
 }

@@ -113,6 +113,7 @@ pub fn content_hash(ledger: &Ledger, records: &dyn Records, entry: &Entry) -> Re
 /// The result of [`body_if`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
+    /// The event's body, with the content that the entry names.
     Body(Box<Body>),
     /// The event belongs to a tenant that the caller did not ask for.
     Unwanted,

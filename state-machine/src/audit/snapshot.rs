@@ -28,6 +28,7 @@ pub const NO_PREVIOUS: Hash = Hash([0; 32]);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Snapshot {
+    /// The federation whose audit log this is.
     pub federation: FedId,
     /// The snapshot's sequence number, starting at 1.
     pub number: u64,
@@ -37,10 +38,15 @@ pub struct Snapshot {
     pub cut: u64,
     /// The time of the register link that executed the snapshot's cut.
     pub time: WallMillis,
+    /// The Merkle root over the cuts numbered 1 to `cut`.
     pub cuts_root: Hash,
+    /// The number of entries in the audit log at `cut`.
     pub log_size: u64,
+    /// The Merkle root over the first `log_size` entries.
     pub log_root: Hash,
+    /// The Merkle root over the usage that was counted up to `cut`.
     pub usage_root: Hash,
+    /// The Merkle root over the invoices that were closed up to `cut`.
     pub ledger_root: Hash,
 }
 
@@ -120,6 +126,7 @@ impl Declared for Snapshot {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AuditSpec {
+    /// The interval in milliseconds. It is at least 10 minutes, and divides a day evenly.
     pub snapshot_every_ms: u64,
 }
 
@@ -140,6 +147,7 @@ impl Declared for AuditSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RequestSpec {
+    /// A number that differs from the previous request's, so that the object gets a new version.
     pub serial: u64,
 }
 

@@ -26,6 +26,7 @@ pub(super) const PROGRESS: Table<Progress> = Table::new(Prefix::AuditProgress);
 /// One confirmed event in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
+    /// The event's tag, which names it without revealing its key.
     pub tag: Tag,
     /// The salted hash of the event's content, as it appears in votes.
     pub content: Hash,
@@ -48,6 +49,7 @@ impl Entry {
         bytes
     }
 
+    /// The entry's hash as a leaf of the audit log's Merkle tree.
     pub fn leaf_hash(&self) -> Hash {
         leaf_hash(&self.bytes())
     }
@@ -57,14 +59,18 @@ impl Entry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredCut {
+    /// The cut, as the clouds agreed on it.
     pub cut: Cut,
+    /// The cut's hash, which the next cut names as `previous`.
     pub hash: Hash,
     /// The audit log position of the cut's first entry. The cut's entries are at `first..cut.size`.
     pub first: u64,
     /// The height, time and hash of the link that executed the cut. After a rollback, another link may execute the same
     /// cut.
     pub height: u64,
+    /// The time of the register link that executed the cut.
     pub time: WallMillis,
+    /// The hash of the register link that executed the cut.
     pub link: Hash,
     /// The hash of the motion that proposed the cut.
     pub change: Hash,
@@ -87,7 +93,9 @@ pub(super) fn parse(spec: Option<&[u8]>) -> Result<Cut, Broken> {
 /// The last cut whose entries are all stored here (0 for none), and the size of the audit log at that cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
+    /// The cut's number, or 0 if no cut is stored completely.
     pub cut: u64,
+    /// The number of entries up to and including that cut.
     pub size: u64,
 }
 

@@ -14,10 +14,12 @@ pub struct Range {
 }
 
 impl Range {
+    /// The range's lowest address.
     pub fn first(self) -> IpAddr {
         self.first
     }
 
+    /// The prefix length, such as 16 in `10.1.0.0/16`.
     pub fn bits(self) -> u8 {
         self.bits as u8
     }
@@ -62,6 +64,7 @@ impl From<Range> for String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Probe {
+    /// The port inside the container or at the endpoint. It is never 0.
     pub port: u16,
     /// The probe's URL path, which begins with a slash.
     pub path: String,

@@ -22,11 +22,15 @@ const MAX_NUMBER_BYTES: usize = 1024;
 /// A parsed JSON value. Strings borrow from the input where they had no escapes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Json<'a> {
+    /// The literal `null`.
     Null,
+    /// The literal `true` or `false`.
     Bool(bool),
     /// The canonical text of the number.
     Number(Cow<'a, str>),
+    /// A string, with its escapes resolved.
     String(Cow<'a, str>),
+    /// An array's items, in their original order.
     Array(Vec<Json<'a>>),
     /// A JSON object's members in canonical order (by UTF-16 code units), each name once.
     Object(Vec<(Cow<'a, str>, Json<'a>)>),
@@ -36,38 +40,52 @@ pub enum Json<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("JSON at byte {at}: {problem}")]
 pub struct JsonError {
+    /// The offset in bytes from the start of the text.
     pub at: usize,
+    /// The rule that the text breaks at that offset.
     pub problem: Problem,
 }
 
 /// The reason why a text is not acceptable JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
+    /// The text ends inside a value.
     #[error("the text ends too early")]
     Truncated,
+    /// The named token should have come next.
     #[error("{0} was expected here")]
     Expected(&'static str),
+    /// More data follows the value.
     #[error("there is more data after the value; send exactly one JSON value")]
     Trailing,
+    /// The bytes are not UTF-8.
     #[error("the text is not UTF-8")]
     NotUtf8,
+    /// A string has a control character that is not escaped.
     #[error("a control character must be written as an escape")]
     RawControl,
+    /// An escape is unknown, or is half of a surrogate pair.
     #[error("this is not a valid JSON escape, or is half of a surrogate pair")]
     BadEscape,
+    /// An object has this member name twice.
     #[error("the name {} occurs twice in one object; readers would disagree on its value", shown(.0))]
     Duplicate(String),
+    /// An integer is beyond 2^53, so other readers would change it.
     #[error("this integer is beyond 2^53 and would change in other readers; send it as a string")]
     IntegerTooLarge,
+    /// A number overflows a double.
     #[error("this number is not finite as a double; send it as a string")]
     NotFinite,
     /// A number that a double cannot represent. The field is the value that it would be rounded to.
     #[error("a double cannot represent this number, so readers would see {0}; send it as a string")]
     Inexact(String),
+    /// A number has too many characters.
     #[error("this number has more than {MAX_NUMBER_BYTES} characters")]
     NumberTooLong,
+    /// Arrays and objects are nested too deeply.
     #[error("arrays and objects are nested deeper than {MAX_DEPTH}")]
     TooDeep,
+    /// The text has too many values.
     #[error("more than {MAX_VALUES} values in one text")]
     TooManyValues,
 }

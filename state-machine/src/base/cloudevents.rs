@@ -30,39 +30,55 @@ pub const SUPERSEDES_SOURCE: &str = "supersedessource";
 /// The reason why a request is not a valid event. Each message says what to change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
+    /// The event's text is not acceptable JSON.
     #[error(transparent)]
     Json(#[from] JsonError),
+    /// The content type says JSON, but the payload is not.
     #[error("the payload is declared as JSON but is invalid: {0}")]
     Payload(JsonError),
+    /// The event's id or source is invalid.
     #[error(transparent)]
     Id(#[from] InvalidId),
+    /// The event exceeds a limit, or supersedes itself.
     #[error(transparent)]
     Content(#[from] ContentError),
+    /// A CloudEvents attribute has an invalid value.
     #[error(transparent)]
     Attribute(#[from] BadAttribute),
+    /// The event is a JSON value of this type, and not an object.
     #[error("an event must be a JSON object, not {0}")]
     NotAnObject(&'static str),
+    /// This required field is absent.
     #[error("{0:?} is missing")]
     Missing(&'static str),
+    /// A field has the wrong JSON type.
     #[error("{} must be {expected}, not {found}", shown(name))]
     WrongType { name: String, expected: &'static str, found: &'static str },
+    /// The plain JSON form has no field of this name.
     #[error("{} is not a field of an event; remove it, or send it inside the payload", shown(.0))]
     UnknownField(String),
+    /// The `specversion` is not 1.0.
     #[error("specversion {} is not supported; send CloudEvents \"1.0\"", shown(.0))]
     SpecVersion(String),
+    /// The event has both of two fields that exclude each other.
     #[error("{0:?} and {1:?} are mutually exclusive; send only one of them")]
     Both(&'static str, &'static str),
+    /// This field is not padded base64 in the standard alphabet.
     #[error("{0:?} is not base64 (standard alphabet, with padding)")]
     NotBase64(&'static str),
+    /// The payload is a JSON value other than a string, but the content type is not JSON.
     #[error(
         "the payload is {found} but the content type {} is not JSON; send a string, or base64",
         shown(content_type)
     )]
     NotText { content_type: String, found: &'static str },
+    /// The content type is malformed, or declares JSON in a charset other than UTF-8.
     #[error("content type {} is not \"type/subtype\", or declares a charset other than UTF-8 for JSON", shown(.0))]
     ContentType(String),
+    /// The `ce-` header of this attribute is malformed, repeated or not allowed.
     #[error("header ce-{0} is not valid: send printable ASCII with percent-encoded UTF-8, once")]
     Header(String),
+    /// The signature's JSON is not that of a tenant signature.
     #[error("the signature is not a tenant signature: {0}")]
     Signature(String),
 }

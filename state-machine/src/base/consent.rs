@@ -16,7 +16,9 @@ pub const MAX_BATCH: u64 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TenantSignature {
+    /// A signature of one content hash.
     Single { key: PublicKey, signature: Signature },
+    /// A signature of a Merkle root over `size` contents. `path` proves that this content is at `index`.
     Batch { key: PublicKey, signature: Signature, index: u64, size: u64, path: Vec<Hash> },
 }
 
@@ -31,6 +33,7 @@ pub fn batch_message(fed: &FedId, size: u64, root: &Hash) -> Vec<u8> {
 }
 
 impl TenantSignature {
+    /// Signs one content hash. The signature is valid only in this federation.
     pub fn sign(fed: &FedId, content: &Hash, key: &SigningKey) -> Self {
         Self::Single { key: key.public(), signature: key.sign(&single_message(fed, content)) }
     }
@@ -50,12 +53,14 @@ impl TenantSignature {
         })
     }
 
+    /// The key that signed.
     pub fn key(&self) -> &PublicKey {
         match self {
             Self::Single { key, .. } | Self::Batch { key, .. } => key,
         }
     }
 
+    /// The Ed25519 signature. All events of a batch share it.
     pub fn signature(&self) -> &Signature {
         match self {
             Self::Single { signature, .. } | Self::Batch { signature, .. } => signature,
@@ -82,6 +87,7 @@ impl TenantSignature {
         }
     }
 
+    /// Verifies the signature for this content hash. The caller must check that the key is the tenant's.
     pub fn verify(&self, fed: &FedId, content: &Hash) -> Result<(), SignatureError> {
         let message = self.message(fed, content).ok_or(SignatureError::BadSignature)?;
         self.key().verify(&message, self.signature())

@@ -27,13 +27,16 @@ pub const MAX_LOGICAL_CLOCK: u64 = 1 << 53;
 /// The part of an event that the client determines, in canonical form (see [`crate::base::canonical`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
+    /// The tenant that owns the event.
     pub tenant: TenantId,
+    /// The event's source and id, which are unique within the tenant.
     pub key: EventKey,
     /// The event's CloudEvents attributes other than id and source (type, subject, time, ...), sorted by name. The list
     /// is empty for an event in Tercet's plain JSON form.
     pub attributes: Vec<(String, String)>,
     /// Media type of the payload.
     pub content_type: String,
+    /// The event's data. A JSON payload is in canonical form.
     #[serde(with = "payload_bytes")]
     pub payload: Vec<u8>,
     /// The key of the earlier event that this event supersedes, if any.
@@ -43,31 +46,38 @@ pub struct Content {
 /// The metadata that the first cloud to accept an event (its origin cloud) adds to the event's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
+    /// The cloud that first accepted the event.
     pub origin_cloud: CloudId,
     /// The Lamport clock of the cloud that first accepted the event, at that moment.
     pub logical_clock: u64,
     /// The region of the cloud that first accepted the event, from that cloud's configuration.
     pub region: String,
+    /// The time of acceptance, by the origin cloud's wall clock. No tenant signs it.
     pub created_at: WallMillis,
 }
 
 /// The reason why an event's content is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ContentError {
+    /// The payload has this many bytes, which exceeds the limit.
     #[error(
         "the payload has {0} bytes, at most {MAX_PAYLOAD_BYTES} are allowed; store it elsewhere and submit its hash"
     )]
     PayloadTooLarge(usize),
+    /// The event has this many attributes, which exceeds the limit.
     #[error("the event has {0} attributes, at most {MAX_ATTRIBUTES} are allowed; move some into the payload")]
     TooManyAttributes(usize),
+    /// This attribute has an invalid name, is out of order, or has too long a value.
     #[error(
         "attribute {} is not valid: names are 1 to 64 characters of a-z and 0-9, unique and sorted, and values are \
          at most 1024 bytes",
         shown(.0)
     )]
     BadAttribute(String),
+    /// The content type exceeds `MAX_ATTRIBUTE_BYTES`.
     #[error("the content type is longer than {MAX_ATTRIBUTE_BYTES} bytes")]
     ContentTypeTooLong,
+    /// `supersedes` is the event's own key.
     #[error("an event cannot supersede itself; submit the new event under a new id")]
     SupersedesItself,
 }

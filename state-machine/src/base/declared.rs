@@ -16,7 +16,9 @@ pub const MAX_NAME_BYTES: usize = 129;
 /// Names an object: its kind, and its name, which begins with its tenant if it has one (`shop/primary`).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectId {
+    /// The object's kind, such as `role` or `service`.
     pub kind: String,
+    /// The object's name, which is unique within its kind.
     pub name: String,
 }
 
@@ -56,6 +58,7 @@ pub struct Needs {
     pub secrets: Vec<Hash>,
     /// The tenants, which must also be listed in `objects`, in which the clouds write events on behalf of this object.
     pub ledgers: Vec<TenantId>,
+    /// The principals that may change the object.
     pub writers: Writers,
     /// The minimum version of the register's rules that the object needs, if the spec uses a field that is newer than
     /// its kind.
@@ -73,6 +76,7 @@ pub enum Writers {
     /// Administrators may change the object, and so may the account that the given other object names in its `account`
     /// field.
     Delegate(ObjectId),
+    /// Administrators may change the object, and so may a quorum of clouds.
     AdministratorsOrClouds,
     /// Only a quorum of clouds may change the object, never an account, because the object records the clouds' own
     /// findings.
@@ -84,6 +88,7 @@ pub enum Writers {
 pub struct Declarer {
     /// The author's account, or `None` if root keys signed the change.
     pub account: Option<String>,
+    /// The time of the register link that executed the change.
     pub at: WallMillis,
     /// The reason for the change, or empty if none was given.
     pub why: String,

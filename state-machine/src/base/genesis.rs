@@ -13,8 +13,11 @@ pub const CLOUDS: usize = 3;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Voter {
+    /// The cloud's name.
     pub cloud: CloudId,
+    /// The weight of the cloud's vote. It is at least 1, and below the quorum.
     pub weight: u32,
+    /// The key that signs the cloud's epochs, signer sets and member lists.
     pub root_key: PublicKey,
 }
 
@@ -22,6 +25,7 @@ pub struct Voter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
+    /// The three clouds, sorted by name.
     pub voters: Vec<Voter>,
     /// The total weight of votes that an event's content needs to become FINAL.
     pub quorum: u32,
@@ -83,20 +87,27 @@ impl FromIterator<usize> for CloudSet {
 /// The reason why a genesis is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
+    /// The genesis lists this many clouds, and not three.
     #[error("a federation has exactly {CLOUDS} clouds, this one has {0}")]
     NotThree(usize),
+    /// The clouds are not sorted by name, or one occurs twice.
     #[error("the clouds are not in alphabetical order, or one is named twice")]
     Order,
+    /// Two clouds have the same root key.
     #[error("two clouds share a root key")]
     SharedRootKey,
+    /// This cloud has weight 0.
     #[error("cloud {0} has weight 0; give every cloud a weight of at least 1")]
     ZeroWeight(CloudId),
+    /// The quorum is at most half of the total weight, so two contents could both reach it.
     #[error(
         "ambiguous weights: the quorum {quorum} is not more than half of the total weight {total}; two contents could both reach it"
     )]
     NoMajority { quorum: u32, total: u64 },
+    /// The quorum exceeds the total weight.
     #[error("the quorum {quorum} is more than the total weight {total}; nothing could ever be FINAL")]
     Unreachable { quorum: u32, total: u64 },
+    /// One cloud's weight alone reaches the quorum.
     #[error("cloud {cloud} has weight {weight}, which alone reaches the quorum {quorum}; no cloud may decide alone")]
     Dictator { cloud: CloudId, weight: u32, quorum: u32 },
 }

@@ -10,8 +10,11 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {} is not valid: {rule}", shown(value))]
 pub struct InvalidId {
+    /// The kind of identifier, such as `tenant`.
     pub what: &'static str,
+    /// The rejected text, shortened if it is long.
     pub value: String,
+    /// Advice that describes the valid form.
     pub rule: &'static str,
 }
 

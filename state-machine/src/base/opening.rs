@@ -23,6 +23,7 @@ pub const MAX_EPOCHS: u32 = 60;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opening {
+    /// The cloud for which these nodes sign.
     pub cloud: CloudId,
     /// The epoch's number: 0 for a cloud's first epoch, then one more for each renewal.
     pub number: u32,
@@ -30,20 +31,26 @@ pub struct Opening {
     pub keys: Vec<(NodeId, PublicKey)>,
     /// The exact number of node signatures that a note must carry.
     pub threshold: u32,
+    /// The signature of the other fields by the cloud's root key.
     pub root_signature: Signature,
 }
 
 /// The reason why an epoch certificate or a signer set is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpeningError {
+    /// The genesis does not list this cloud.
     #[error("cloud {0} is not a voter of this federation")]
     UnknownCloud(CloudId),
+    /// There are no nodes or too many, they are not sorted, or two share a key.
     #[error("an epoch has 1 to {MAX_NODES_PER_CLOUD} nodes with distinct keys, sorted by id")]
     BadKeys,
+    /// The threshold is not a majority of the nodes, or exceeds their number.
     #[error("the threshold {threshold} is not a majority of {nodes} nodes, or more than all of them")]
     BadThreshold { threshold: u32, nodes: usize },
+    /// The epoch's number or the signer set's serial exceeds its limit.
     #[error("a cloud has at most {MAX_EPOCHS} epochs; this would be number {0}, counting from 0")]
     TooMany(u32),
+    /// This cloud's root key did not sign the record.
     #[error("the epoch is not signed by the root key of cloud {0}")]
     BadSignature(CloudId),
 }
@@ -100,8 +107,12 @@ impl Opening {
 /// promising cloud's note (PROTOCOL.md section 9).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closing {
+    /// The cloud whose log is closed.
     pub cloud: CloudId,
+    /// The epoch that names the closed log.
     pub epoch: EpochId,
+    /// The number of leaves that the promising cloud holds.
     pub size: u64,
+    /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
 }

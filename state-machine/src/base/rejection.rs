@@ -12,87 +12,119 @@ use serde::{Deserialize, Serialize};
 /// domain needs no variant of its own; it uses [`Rejection::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
+    /// This cloud does not know the tenant.
     #[error("tenant {0} is unknown here; create it on every cloud with `tercet tenant create {0}`")]
     UnknownTenant(TenantId),
+    /// This cloud has no body of the event.
     #[error("event {key} of tenant {tenant} is unknown here; submit it first, or wait until this cloud has caught up")]
     UnknownEvent { tenant: TenantId, key: EventKey },
+    /// The event key already names another content, whose hash is `first`.
     #[error(
         "id {key} was already used for different content, first seen with content hash {first}; submit the new \
          content under a new id"
     )]
     IdReuse { key: EventKey, first: Hash },
+    /// This cloud has already cast a different vote on the event.
     #[error("this cloud already voted on {0} and cannot vote again; submit a new event that supersedes it")]
     AlreadyVoted(EventKey),
+    /// This cloud holds no content with this hash for the event.
     #[error("this cloud has no content with hash {0} for that event; `tercet event contents ID` lists the contents")]
     UnknownContent(Hash),
+    /// The tenant confirms events automatically, so an operator cannot decide on them.
     #[error(
         "tenant {0} confirms events automatically; only a tenant with manual confirmation lets operators confirm or \
          reject them"
     )]
     NotManual(TenantId),
+    /// The tenant has as many PENDING events as it may have.
     #[error("tenant {tenant} has reached its limit of {pending} events waiting for FINAL; retry when some are FINAL")]
     QuotaExceeded { tenant: TenantId, pending: u64 },
+    /// An event or a queue request is malformed. The text says why.
     #[error("{0}")]
     InvalidContent(String),
+    /// The command would change the tenant's secret or its `unsigned` flag.
     #[error("a tenant's id, secret and unsigned flag cannot be changed; create another tenant")]
     TenantFixed(TenantId),
+    /// The federation has reached its limit of tenants.
     #[error("a federation has at most {} tenants", MAX_TENANTS)]
     TooManyTenants,
+    /// A tenant has too many keys, none although it signs, or some although it is unsigned.
     #[error("a tenant has 1 to {} keys, or none if it is unsigned", MAX_KEYS)]
     BadTenantKeys,
+    /// An epoch or a signer set is invalid or out of order. The text says why.
     #[error("the epoch was refused: {0}")]
     BadEpoch(String),
+    /// The evidence does not prove a fault. The text says why.
     #[error("the evidence was refused: {0}")]
     BadEvidence(String),
+    /// This cloud lost its state, and may not vote until its new epoch is open.
     #[error(
         "this cloud cannot vote now: it lost its state, and is waiting to be renewed or for the closing statements \
          of the other clouds (`tercet status` says which); try another cloud"
     )]
     EpochNotOpen,
+    /// The command exceeds the limit that the text names.
     #[error("the command exceeds a limit: {0}")]
     TooLarge(String),
+    /// This cloud does not know the role.
     #[error(
         "tenant {tenant} has no role {lease} here; create it on every cloud with `tercet role create {lease} --tenant {tenant}`"
     )]
     UnknownLease { tenant: TenantId, lease: LeaseId },
+    /// The command would change a role's scope or the duration of its lease.
     #[error("the scope and lease of role {lease} of tenant {tenant} cannot be changed; create another role")]
     LeaseFixed { tenant: TenantId, lease: LeaseId },
+    /// The tenant has reached its limit of roles.
     #[error("tenant {0} has reached the limit of {max} roles; delete a role first", max = MAX_LEASES)]
     TooManyLeases(TenantId),
+    /// A role's settings or a request about it are invalid. The text says why.
     #[error("{0}")]
     BadLease(String),
+    /// Another holder's lease has not expired at this cloud.
     #[error("{holder} holds role {lease} with token {token}; retry when its lease has expired")]
     LeaseHeld { lease: LeaseId, holder: HolderId, token: u64 },
+    /// The claim's fencing token is too low. A new tenure needs at least `least`.
     #[error("that fencing token of role {lease} is stale; a new tenure needs {least} or more")]
     StaleToken { lease: LeaseId, least: u64 },
+    /// The role is frozen, so no new tenure gets a vote.
     #[error("role {0} is frozen: it cannot get a new holder until an operator thaws it")]
     LeaseFrozen(LeaseId),
+    /// A grant fails verification. The text says why.
     #[error("the grant was refused: {0}")]
     BadGrant(String),
+    /// This cloud does not know the agent.
     #[error(
         "tenant {tenant} has no agent {agent} here; create it on every cloud with `tercet agent create {agent} --tenant {tenant}`"
     )]
     UnknownAgent { tenant: TenantId, agent: HolderId },
+    /// The tenant has reached its limit of agents.
     #[error("tenant {0} has reached the limit of {max} agents; delete an agent first", max = MAX_AGENTS)]
     TooManyAgents(TenantId),
+    /// An agent's settings or its report are invalid. The text says why.
     #[error("{0}")]
     BadAgent(String),
+    /// The report is not authenticated by this agent's key.
     #[error(
         "the report is not signed with the key of agent {0}; check whether its key file is outdated or belongs to \
          another agent"
     )]
     ForgedReport(HolderId),
+    /// The report is not newer than the latest accepted one, whose counters are given.
     #[error("agent {agent} already reported up to boot {boot}, sequence {sequence}; a report is accepted only once")]
     ReplayedReport { agent: HolderId, boot: u64, sequence: u64 },
+    /// This agent is a witness, which cannot hold a role.
     #[error("{0} is a witness: it only reports, and cannot hold a role")]
     Witness(HolderId),
+    /// This cloud may have forgotten a vote on the role, and waits `left_ms` more milliseconds.
     #[error("this cloud may have forgotten a vote on role {lease}; retry in {left_ms} ms")]
     LeaseWaits { lease: LeaseId, left_ms: u64 },
+    /// This cloud does not vote on roles until another cloud has reported how much of its log it holds.
     #[error(
         "this cloud does not vote on roles yet: since this node started, no other cloud has reported how much of \
          this cloud's log it holds; check the network links to the other clouds"
     )]
     NothingShown,
+    /// Any other refusal, with its error code and its text.
     #[error("{detail}")]
     Refused { code: Code, detail: String },
 }

@@ -28,8 +28,10 @@ pub struct PublicKey([u8; 32]);
 /// The reason why a key or a signature is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
+    /// The bytes are not a point of Ed25519, or are a point of small order.
     #[error("the public key is not 32 bytes that encode a point of Ed25519")]
     BadKey,
+    /// The key did not sign this message.
     #[error("the signature does not verify")]
     BadSignature,
 }

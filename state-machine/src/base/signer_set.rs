@@ -21,6 +21,7 @@ const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SignerSet {
+    /// The cloud for which these nodes sign.
     pub cloud: CloudId,
     /// The number of the epoch in which this signer set signs.
     pub epoch: u32,
@@ -30,6 +31,7 @@ pub struct SignerSet {
     pub keys: Vec<(NodeId, PublicKey)>,
     /// The exact number of node signatures on a note or a role vote.
     pub threshold: u32,
+    /// The signature of the other fields by the cloud's root key.
     pub root_signature: Signature,
 }
 

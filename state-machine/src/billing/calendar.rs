@@ -28,18 +28,22 @@ impl Day {
         (1..=month.days()).contains(&day).then(|| Self(month.first_day().0 + day - 1))
     }
 
+    /// The UTC day that contains this time.
     pub fn of(time: WallMillis) -> Self {
         Self((time.0 / DAY_MS).min(Self::LAST.0.into()) as u32)
     }
 
+    /// The day's first millisecond, at midnight UTC.
     pub fn start(self) -> WallMillis {
         WallMillis(u64::from(self.0) * DAY_MS)
     }
 
+    /// The following day.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
+    /// The month that contains this day.
     pub fn month(self) -> Month {
         let (year, month, _) = time::date(i64::from(self.0) + time::days_before(1970, 1, 1));
         Month(((year - 1970) * 12 + month - 1) as u32)
@@ -47,6 +51,7 @@ impl Day {
 }
 
 impl Month {
+    /// The UTC month that contains this time.
     pub fn of(time: WallMillis) -> Self {
         Day::of(time).month()
     }
@@ -56,16 +61,19 @@ impl Month {
         Self::of(WallMillis(time.0.saturating_sub(GRACE_MS)))
     }
 
+    /// The day with which the month begins.
     pub fn first_day(self) -> Day {
         let (year, month) = self.parts();
         Day((time::days_before(year, month, 1) - time::days_before(1970, 1, 1)) as u32)
     }
 
+    /// The month's length in days, from 28 to 31.
     pub fn days(self) -> u32 {
         let (year, month) = self.parts();
         time::days_of(year, month) as u32
     }
 
+    /// The month's first millisecond, at midnight UTC.
     pub fn start(self) -> WallMillis {
         self.first_day().start()
     }
@@ -80,6 +88,7 @@ impl Month {
         WallMillis(self.end().0 + GRACE_MS)
     }
 
+    /// The following month.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

@@ -8,7 +8,9 @@ use crate::base::ids::HolderId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The kind of the objects whose spec is a `BillSpec`.
 pub const BILL: &str = "bill";
+/// The maximum number of imported bills in a cluster.
 pub const MAX_BILLS: usize = 10_000;
 const MAX_SERVICES: usize = 512;
 /// The longest name of a provider, an account or a service, in bytes.
@@ -19,10 +21,14 @@ pub const MAX_BILL_TEXT_BYTES: usize = 256;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BillSpec {
+    /// The provider that issued the bill.
     pub provider: String,
+    /// The billing account at the provider, if the bill names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
+    /// The month that the bill covers.
     pub month: Month,
+    /// The currency of all amounts, as an ISO 4217 code.
     pub currency: String,
     /// The number of rows of the imported bill that were summed into `services`.
     #[serde(default)]

@@ -35,15 +35,20 @@ const MALFORMED: Table<Malformed> = Table::new(Prefix::MalformedUsage);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Counter {
+    /// The customer's name: the event's `subject` in lower case.
     pub customer: String,
+    /// The name of the meter that counted the usage.
     pub meter: String,
+    /// The values of the meter's `by` fields, by lower-case name.
     pub dimensions: Dimensions,
+    /// The UTC day on which the usage happened.
     pub day: Day,
     /// The month whose invoice charges this usage: the month of `day`, or the earliest open month if that one was
     /// already closed.
     pub invoice_month: Month,
     /// The number of events.
     pub count: u64,
+    /// The sum of the events' quantities.
     pub sum: Quantity,
     /// The Merkle root over each event's position in the audit log and its quantity.
     pub root: Hash,
@@ -79,7 +84,9 @@ impl Stored {
 /// One meter's usage by one customer in one month.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Total {
+    /// The number of events that were counted.
     pub count: u64,
+    /// The sum of the events' quantities.
     pub sum: Quantity,
     counters: u32,
 }
@@ -90,27 +97,37 @@ pub struct Total {
 pub struct Malformed {
     /// The event's position in the audit log.
     pub position: u64,
+    /// The meter that could not count the event.
     pub meter: String,
+    /// The event's tenant.
     pub tenant: TenantId,
+    /// The event's key, or a placeholder once the event is erased.
     pub key: EventKey,
+    /// The customer, if the event's subject is a valid name.
     pub customer: Option<String>,
     /// The month of the event's `time` attribute or, if it has no valid one, of the cut at which it was read.
     pub month: Month,
+    /// The reason, in words.
     pub why: String,
 }
 
 /// Selects whether usage is grouped by the month in which it happened, or by the month whose invoice charges it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
+    /// Groups by the month of the event's `time`.
     EventMonth,
+    /// Groups by the month of the invoice, which is later for usage that arrived after its month closed.
     InvoiceMonth,
 }
 
 /// The cut whose events are being counted, with the height and time of its register link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct At {
+    /// The cut's number.
     pub cut: u64,
+    /// The height of the register link that executed the cut.
     pub height: u64,
+    /// The time of the register link that executed the cut.
     pub time: WallMillis,
     /// The earliest month that is not closed.
     pub open: Month,
@@ -121,6 +138,7 @@ pub struct At {
 pub struct Closed {
     /// The earliest month that is not closed.
     pub open: Month,
+    /// The Merkle root over all closed invoices.
     pub ledger: Hash,
 }
 

@@ -17,12 +17,17 @@ use crate::register;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The kind of the objects whose spec is a `PriceSpec`.
 pub const PRICE: &str = "price";
+/// The kind of the objects whose spec is a `CustomerSpec`.
 pub const CUSTOMER: &str = "customer";
+/// The kind of the object whose spec is a `BillingSpec`.
 pub const BILLING: &str = "billing";
 /// The name of the only `billing` object.
 pub const SETTINGS: &str = "cluster";
+/// The maximum number of prices in a cluster.
 pub const MAX_PRICES: usize = 20_000;
+/// The maximum number of customers in a cluster.
 pub const MAX_CUSTOMERS: usize = 100_000;
 const MAX_TIERS: usize = 256;
 const MAX_CHARGES: usize = 100;
@@ -34,22 +39,27 @@ const MAX_PREFIX_BYTES: usize = 16;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PriceSpec {
+    /// The name of the meter whose usage is priced.
     pub meter: String,
     /// The dimension values that usage must have for this price to apply.
     #[serde(rename = "match", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub matches: Dimensions,
+    /// The provider that serves this usage. Scenarios select costs by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
+    /// The region in which the usage is served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The quantity of usage that `cost` and `price` refer to, such as 1,000 tokens.
     #[serde(default = "one")]
     pub per: Quantity,
+    /// The amount that the provider charges for `per` units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<Money>,
     /// The selling price, before the tier's multiplier is applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price: Option<Money>,
+    /// The first day on which the price applies.
     pub from: Day,
 }
 
@@ -64,6 +74,7 @@ impl PriceSpec {
         Self { meter, matches, provider: None, region: None, per: one(), cost: None, price: None, from }
     }
 
+    /// Whether the price has started by this day and matches these dimensions. It does not check the meter.
     pub fn applies(&self, dimensions: &Dimensions, day: Day) -> bool {
         self.from <= day && self.matches.iter().all(|(name, value)| dimensions.get(name) == Some(value))
     }
@@ -182,6 +193,7 @@ impl Declared for PriceSpec {
     }
 }
 
+/// A customer's terms. The object's name is the `subject` of the customer's usage events, in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -191,6 +203,7 @@ pub struct CustomerSpec {
     /// The tenant whose services are billed to this customer, and whose viewers may read the invoices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
+    /// The customer's region. Scenarios select latencies by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The customer's market segment, such as `self-serve` or `enterprise`.
@@ -218,12 +231,16 @@ pub struct CustomerSpec {
     /// This day is ignored for changes that are made after its month has closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terms_from: Option<Day>,
+    /// A fixed amount on each month's invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monthly_fee: Option<Money>,
+    /// Manual lines, each for the invoice of one month.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub charges: Vec<Charge>,
+    /// The customer's company and address, as the invoice prints them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buyer: Option<Party>,
+    /// The tax rate in millionths: 190,000 is 19 %.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tax_ppm: Option<u32>,
     /// A note about tax that is printed on the invoice, such as "Reverse charge".
@@ -231,10 +248,13 @@ pub struct CustomerSpec {
     pub tax_note: Option<String>,
 }
 
+/// The price of usage beyond a customer's included quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Overage {
+    /// The price for `per` units.
     pub price: Money,
+    /// The quantity that `price` refers to. It is more than 0.
     #[serde(default = "one")]
     pub per: Quantity,
 }
@@ -364,8 +384,10 @@ pub struct BillingSpec {
     /// The company that issues the invoices. If it is set, invoices get a running number and a due date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seller: Option<Party>,
+    /// The start of each running invoice number, at most 16 bytes. It needs a `seller`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number_prefix: Option<String>,
+    /// The days from closing until an invoice is due, 30 by default. It needs a `seller`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_days: Option<u32>,
     /// A text that is printed below each invoice's total, such as the bank account.

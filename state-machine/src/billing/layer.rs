@@ -59,10 +59,12 @@ impl Fact {
 pub enum Work {
     /// There is nothing to do: the usage in all cuts stored here has been counted.
     Idle,
+    /// There is usage to count, or there are counters to delete.
     Due,
     /// Counting is blocked: this cloud lacks the body of the event at this audit log position, and cannot tell whether
     /// it is usage.
     Paused {
+        /// The event's index in the audit log.
         position: u64,
     },
 }

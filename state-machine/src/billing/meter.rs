@@ -13,9 +13,11 @@ use crate::base::time::WallMillis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The kind of the objects whose spec is a `MeterSpec`.
 pub const METER: &str = "meter";
 /// The built-in meter of the hours that a customer's services were placed. Prices may name it.
 pub const SERVICE_HOURS: &str = "service-hours";
+/// The maximum number of meters in a cluster.
 pub const MAX_METERS: usize = 256;
 /// The maximum number of dimensions by which a meter groups usage.
 pub const MAX_DIMENSIONS: usize = 8;
@@ -28,6 +30,7 @@ const MAX_QUANTITY: Quantity = Quantity::whole(10_i64.pow(18));
 /// The values by which usage is grouped and priced, keyed by the dimension's name in lower case.
 pub type Dimensions = BTreeMap<String, String>;
 
+/// A rule that reads usage from one type of event. A meter never changes; another one replaces it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -35,11 +38,13 @@ pub struct MeterSpec {
     /// The tenant whose events this meter reads.
     #[serde(default = "default_tenant")]
     pub tenant: TenantId,
+    /// The CloudEvents `type` of the events that this meter counts.
     #[serde(rename = "type")]
     pub event_type: String,
     /// The field of an event's data that this meter sums. Without one, each event counts as 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<String>,
+    /// The data fields or attributes by whose values usage is counted separately, at most `MAX_DIMENSIONS`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub by: Vec<String>,
     /// If true, an event that lacks the quantity field is skipped. If false, such an event is malformed.
@@ -61,9 +66,13 @@ fn default_tenant() -> TenantId {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
+    /// The customer's name: the event's `subject` in lower case.
     pub customer: String,
+    /// The UTC day on which the usage happened.
     pub day: Day,
+    /// The values of the meter's `by` fields, by lower-case name.
     pub dimensions: Dimensions,
+    /// The value of the meter's quantity field, or 1 if it has none. A negative value corrects earlier usage.
     pub quantity: Quantity,
 }
 

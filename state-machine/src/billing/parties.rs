@@ -14,9 +14,12 @@ const MAX_AMOUNT: Money = Money::whole(10_i64.pow(15));
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Party {
+    /// The company's name.
     pub company: String,
+    /// The postal address, as at most eight lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub address: Vec<String>,
+    /// The tax identification number, such as a VAT id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tax_id: Option<String>,
 }
@@ -35,8 +38,11 @@ impl Party {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Charge {
+    /// The month on whose invoice the line appears. A new charge cannot be for a closed month.
     pub month: Month,
+    /// The description that the invoice prints.
     pub text: String,
+    /// The amount without tax.
     pub amount: Money,
 }
 

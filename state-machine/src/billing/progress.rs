@@ -16,6 +16,7 @@ pub(super) const PROGRESS: Table<Progress> = Table::new(Prefix::MeteringProgress
 /// so that a forward scan finds the latest cut first.
 pub(super) const ROOTS: Table<Roots> = Table::new(Prefix::BillingRoots);
 
+/// How far this cloud has counted the usage in the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progress {
@@ -24,7 +25,9 @@ pub struct Progress {
     /// The time and height of the register link that executed the last counted cut, and the audit log's size at that
     /// cut.
     pub time: WallMillis,
+    /// The height of the register link that executed the cut.
     pub height: u64,
+    /// The number of entries in the audit log at the last counted cut.
     pub size: u64,
     /// The time of the last counted cut that left no backlog of votes for later cuts.
     pub complete_at: WallMillis,
@@ -42,20 +45,26 @@ pub struct Progress {
     pub(super) usage: Frontier,
 }
 
+/// How far one meter has read the audit log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MeterProgress {
     /// The next audit log position that this meter reads.
     pub position: u64,
+    /// The number of events that this meter has counted.
     pub events: u64,
+    /// The number of events that this meter could not count.
     pub malformed: u64,
     /// The earliest open month at the time when this meter last found a malformed event.
     pub malformed_in: Option<Month>,
 }
 
+/// The Merkle roots of billing at one cut, which a snapshot states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roots {
+    /// The Merkle root over all changes of counters and all malformed events.
     pub usage: Hash,
+    /// The Merkle root over all closed invoices.
     pub ledger: Hash,
 }
 

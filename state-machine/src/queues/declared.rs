@@ -20,9 +20,12 @@ pub const HOME: &str = "home";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
+    /// The queue's home delivers each message until a consumer acknowledges it.
     #[default]
     AtLeastOnce,
+    /// Each target cloud delivers every message.
     Broadcast,
+    /// A message is delivered only after a quorum of clouds has confirmed it as an event.
     GlobalQuorum,
 }
 
@@ -30,17 +33,24 @@ pub enum Guarantee {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueueSpec {
+    /// The delivery guarantee. It cannot be changed.
     #[serde(default)]
     pub guarantee: Guarantee,
+    /// The cloud that accepts the queue's messages, unless a `home` object names another.
     pub home: CloudId,
+    /// The visibility timeout of a delivery in milliseconds, unless the consumer asks for another.
     #[serde(default = "usually::<30_000>")]
     pub lease_ms: u64,
+    /// The maximum total size of the queue's messages, including dead letters.
     #[serde(default = "usually::<{ 1 << 30 }>")]
     pub max_bytes: u64,
+    /// A message becomes a dead letter after this many deliveries without an acknowledgement.
     #[serde(default = "usually::<20>")]
     pub max_deliveries: u64,
+    /// The maximum number of messages that are delivered and not yet settled.
     #[serde(default = "usually::<100_000>")]
     pub max_in_flight: u64,
+    /// The maximum number of messages in the queue, including dead letters.
     #[serde(default = "usually::<1_000_000>")]
     pub max_messages: u64,
     /// The time for which a message waits for a missing cause (a message in its `after`) before it becomes a dead
@@ -66,13 +76,16 @@ fn usually<const N: u64>() -> u64 {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HomeSpec {
+    /// The cloud that serves the queue after a failover.
     pub cloud: CloudId,
 }
 
 /// A queue's spec and its current home, as read from the register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declaration {
+    /// The queue's declared settings.
     pub spec: QueueSpec,
+    /// The cloud of the `home` object if there is one, or else the declared home.
     pub home: CloudId,
     /// The queue's fencing token: the height of the register link that last changed its `queue` or `home` object. It
     /// increases with each new home.
@@ -80,6 +93,7 @@ pub struct Declaration {
 }
 
 impl Guarantee {
+    /// The guarantee's name in a spec, such as `at-least-once`.
     pub fn as_str(self) -> &'static str {
         ["at-least-once", "broadcast", "global-quorum"][self as usize]
     }
@@ -100,6 +114,7 @@ impl QueueSpec {
         self.guarantee == Guarantee::Broadcast || !self.targets.is_empty()
     }
 
+    /// Whether this cloud delivers every message. It is false if only the home delivers.
     pub fn is_target(&self, cloud: &CloudId) -> bool {
         self.fans_out() && (self.targets.is_empty() || self.targets.contains(cloud))
     }

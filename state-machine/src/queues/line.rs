@@ -23,16 +23,24 @@ pub enum Stage {
     Voting,
     /// The message waits for its causes, the messages named in its `after`.
     Waiting,
+    /// The message waits for its delay to end.
     Delayed,
+    /// The message waits for a consumer.
     Ready,
+    /// A consumer holds the message until its lease ends.
     InFlight,
+    /// The message is a dead letter: it is kept, but not delivered unless it is redriven.
     Dead,
     /// This cloud has no delivery left to make, but other targets of the message still do.
     Elsewhere,
     // The remaining stages are terminal: the message has ended.
+    /// A consumer has processed the message.
     Acknowledged,
+    /// The message's TTL ended before it was acknowledged.
     Expired,
+    /// A purge deleted the message.
     Purged,
+    /// The message's event did not reach its quorum in time.
     TimeoutExceeded,
 }
 
@@ -46,6 +54,7 @@ impl Stage {
         self >= Self::Dead
     }
 
+    /// The stage's name, as the API writes it.
     pub fn as_str(self) -> &'static str {
         let held = ["voting", "waiting", "delayed", "ready", "in-flight", "dead", "elsewhere"];
         let ended = ["acknowledged", "expired", "purged", "timeout-exceeded"];
@@ -87,9 +96,13 @@ pub(super) struct Held {
 /// The numbers of ended messages since the queue was created, by outcome, as far as this cloud knows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
+    /// The messages that consumers processed.
     pub acknowledged: u64,
+    /// The messages whose TTL ended.
     pub expired: u64,
+    /// The messages that a purge deleted.
     pub purged: u64,
+    /// The messages that did not reach their quorum in time.
     pub timed_out: u64,
 }
 

@@ -15,9 +15,13 @@ use std::str::FromStr;
 /// The names of a message's attributes: its causes' ids, separated by spaces; its group; its delay and TTL in
 /// milliseconds; and the original source of a CloudEvent.
 pub const AFTER: &str = "after";
+/// The attribute that names a message's FIFO group.
 pub const GROUP: &str = "group";
+/// The attribute that delays a message's first delivery, in milliseconds.
 pub const DELAY: &str = "delayms";
+/// The attribute that limits a message's lifetime, in milliseconds.
 pub const TTL: &str = "ttlms";
+/// The attribute that keeps a CloudEvent's own source, because the queue replaces the source with its own.
 pub const ORIGIN: &str = "originsource";
 /// The CloudEvents `type` of a message that was published in the plain form.
 pub const PLAIN: &str = "tercet.message";
@@ -33,7 +37,9 @@ name_id!(
 /// A queue's full name, written `TENANT/QUEUE`, such as `shop/jobs`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QueueName {
+    /// The tenant that owns the queue.
     pub tenant: TenantId,
+    /// The queue's name within its tenant.
     pub queue: QueueId,
 }
 
@@ -44,13 +50,18 @@ pub struct Key(pub(super) u128);
 /// A message's delivery options, parsed from its attributes.
 #[derive(Debug, Default)]
 pub struct Terms<'a> {
+    /// The ids of the messages that must be done before this one is delivered, at most `MAX_AFTER`.
     pub after: Vec<&'a str>,
+    /// The FIFO group, whose messages are delivered in order.
     pub group: Option<&'a str>,
+    /// The time from publishing until the first delivery, in milliseconds.
     pub delay_ms: u64,
+    /// The time from publishing until the message expires, in milliseconds. It overrides the queue's TTL.
     pub ttl_ms: Option<u64>,
 }
 
 impl Key {
+    /// The key of a message id or a group name: the first 16 bytes of its SHA-256.
     pub fn of(text: &str) -> Self {
         Self(u128::from_be_bytes(*sha256(text.as_bytes()).0.first_chunk().expect("a hash is longer")))
     }

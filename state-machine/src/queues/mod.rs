@@ -47,6 +47,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most messages or receipts of one request, and the most bytes of its messages.
 pub const MAX_BATCH: usize = 1_024;
+/// The size in bytes at which a batch of messages is full.
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 /// The maximum lease (visibility timeout) of one delivery, including all its extensions.
 pub const MAX_LEASE_MS: u64 = DAY_MS / 2;
@@ -56,6 +57,7 @@ pub const MAX_TIME_MS: u64 = 365 * DAY_MS;
 /// The maximum number of queues that ever had a message, and of messages held in all queues together. Each held message
 /// takes about 400 bytes of memory.
 pub const MAX_QUEUES: usize = 10_000;
+/// The maximum number of messages that all queues together may hold.
 pub const MAX_HELD: u64 = 4_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +67,7 @@ pub struct Command {
     pub step: Step,
 }
 
+/// The work that one queue command does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// A batch of client requests. Each one succeeds or fails independently.

@@ -20,22 +20,29 @@ use std::collections::BTreeMap;
 /// A message and its delivery state, as queries return it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {
+    /// The message's stage in this cloud.
     pub stage: Stage,
     /// The message's sequence number in this cloud, and its content. It is `None` once the message has ended.
     pub message: Option<(u64, Content)>,
+    /// The number of the message's latest delivery, or 0 if it has had none.
     pub deliveries: u64,
+    /// The ids in the message's `after` that are not done yet.
     pub waits_for: Vec<String>,
     /// `reached` has the targets that delivered the message, or the clouds that had voted when its quorum timed out.
     /// `missing` has the others.
     pub reached: CloudSet,
+    /// The targets that have not delivered the message, or the clouds that had not voted in time.
     pub missing: CloudSet,
 }
 
+/// One queue's depth and totals, as this cloud knows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
     /// The number of messages in each stage, in the order of [`Stage::HELD`].
     pub held: [u64; Stage::HELD.len()],
+    /// The total size of the held messages, which counts towards `max_bytes`.
     pub bytes: u64,
+    /// The numbers of ended messages, by outcome.
     pub totals: Totals,
     /// The time for which the next deliverable message has been ready.
     pub oldest_ms: Option<u64>,
@@ -46,10 +53,12 @@ pub struct Stats {
 }
 
 impl Queues {
+    /// Every declared queue, with its current home.
     pub fn declared(&self) -> &BTreeMap<QueueName, Declaration> {
         &self.declared
     }
 
+    /// Whether no queue is declared and none has ever held a message.
     pub fn is_unused(&self) -> bool {
         self.declared.is_empty() && self.lines.is_empty()
     }
@@ -80,6 +89,7 @@ impl Queues {
         })
     }
 
+    /// The queue's spec and home, or the rejection `unknown_queue`.
     pub fn declaration(&self, name: &QueueName) -> Result<&Declaration, Rejection> {
         let unknown = || format!("queue {name} does not exist; `tercet queue list` shows the declared queues");
         self.declared.get(name).ok_or_else(|| refusal(Code::UnknownQueue, unknown()))
@@ -168,6 +178,7 @@ impl Queues {
         fitting.map(|held| show(records, name, held)).collect()
     }
 
+    /// The queue's figures at this logged time. An unknown queue gives zeros.
     pub fn stats(&self, name: &QueueName, now: Millis) -> Stats {
         let empty = Line::default();
         let line = self.lines.get(name).unwrap_or(&empty);

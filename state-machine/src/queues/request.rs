@@ -10,29 +10,41 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
+/// A client's request to one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Publishes messages. `signature` is the tenant's batch signature over them, which the proposing leader has
     /// verified.
     Publish {
+        /// The messages, at most `MAX_BATCH`. Each succeeds or fails on its own.
         messages: Vec<Content>,
+        /// The tenant's key, and its signature of the batch.
         signature: Option<(PublicKey, Signature)>,
+        /// How long to wait for a quorum, in milliseconds. `None` uses the queue's timeout.
         timeout_ms: Option<u64>,
     },
+    /// Delivers ready messages, and hides them from other consumers for the lease.
     Receive {
+        /// The maximum number of messages to deliver.
         max: usize,
+        /// The visibility timeout in milliseconds. `None` uses the queue's `lease_ms`.
         lease_ms: Option<u64>,
     },
+    /// Acknowledges, returns or extends deliveries.
     Settle {
+        /// The deliveries, at most `MAX_BATCH`. Each succeeds or fails on its own.
         receipts: Vec<Receipt>,
+        /// The response that applies to all of the receipts.
         settlement: Settlement,
     },
     /// Returns dead letters to the queue: those with these keys, or else the oldest batch.
     Redrive {
+        /// The dead letters to return, or `None` for the oldest batch.
         keys: Option<Vec<Key>>,
     },
     /// Deletes one batch of dead letters if `dead`, and otherwise one batch of the other messages.
     Purge {
+        /// Whether to delete dead letters instead of the other messages.
         dead: bool,
     },
 }
@@ -40,25 +52,34 @@ pub enum Request {
 /// A consumer's response to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settlement {
+    /// Marks the message as processed, so that this cloud does not deliver it again.
     Acknowledge,
+    /// Returns the message for another delivery. After `max_deliveries` it becomes a dead letter.
     GiveBack {
+        /// The time until the next delivery, in milliseconds.
         delay_ms: u64,
     },
     /// Extends the delivery's lease, counted from now.
     Extend {
+        /// The visibility timeout in milliseconds. `None` uses the queue's `lease_ms`.
         lease_ms: Option<u64>,
     },
 }
 
+/// The result of a `Request` that was not refused as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Done {
     /// For each message: `true` if it is new, `false` if it is a duplicate, or its rejection.
     Published(Vec<Result<bool, Rejection>>),
+    /// One receipt for each delivered message.
     Received(Vec<Receipt>),
+    /// The result for each receipt, in the order of the request.
     Settled(Vec<Result<(), Rejection>>),
     /// The number of messages that were redriven or purged, and the number that remain.
     Moved {
+        /// The number of messages that this request redrove or purged.
         count: u64,
+        /// The number of messages that remain for a further request.
         left: u64,
     },
 }
@@ -66,13 +87,17 @@ pub enum Done {
 /// Names one delivery of one message, by one cloud under one fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
+    /// The key of the delivered message's id.
     pub key: Key,
+    /// The delivery's number, from 1.
     pub delivery: u64,
+    /// The queue's fencing token at the time of the delivery.
     pub fencing: u64,
     /// The delivering cloud's position in the genesis.
     pub cloud: u8,
 }
 
+/// Returns a lease in milliseconds unchanged if its length is allowed, and refuses it otherwise.
 pub fn lease_within_limits(ms: u64) -> Result<u64, Rejection> {
     match ms {
         MIN_LEASE_MS..=MAX_LEASE_MS => Ok(ms),

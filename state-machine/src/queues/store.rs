@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of queues whose timers one `Tick` command processes.
 const MAX_TICKED: usize = 16;
 
+/// The in-memory index of all queues in one cloud. Payloads are stored on disk only.
 #[derive(Debug, Clone, Default)]
 pub struct Queues {
     pub(super) declared: BTreeMap<QueueName, Declaration>,

@@ -72,6 +72,7 @@ pub struct Token {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Account {
+    /// The keys that may sign the account's changes. A key belongs to only one account.
     pub keys: BTreeSet<PublicKey>,
     /// The account's rights, by tenant name or [`ALL_TENANTS`].
     pub rights: BTreeMap<String, Right>,
@@ -86,6 +87,7 @@ pub struct Account {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Named {
+    /// The administrators' accounts: at least one, and at most `MAX_ADMINISTRATORS`.
     pub accounts: BTreeSet<AccountId>,
 }
 

@@ -222,8 +222,9 @@ impl Register {
                 (LINKS, MOTIONS) => {
                     let Ok(id) = key.id().parse() else { continue };
                     motion::hear(tx, id, content_hash)?;
-                    // The motion may be FINAL already, and a link may be waiting for it: the votes and the link can
-                    // arrive before the motion's body.
+                    // A motion (a change that the clouds propose) can become FINAL before its body arrives here,
+                    // because votes travel separately. Its level will not change again to announce it, so it is queued
+                    // for the next block now. The register is woken too, since a block may have waited for this body.
                     self.take_motion(tx, id)?;
                     self.index.has_work = true;
                 }

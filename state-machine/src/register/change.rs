@@ -24,6 +24,7 @@ pub struct Change {
     pub key: PublicKey,
     /// A random value that gives two otherwise identical changes different ids.
     pub nonce: RequestId,
+    /// The puts and deletes: 1 to 1,024, each of a different object.
     pub operations: Vec<Operation>,
     /// Signatures by root keys. Those of a quorum of clouds give the change an administrator's rights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -37,11 +38,14 @@ pub struct Change {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Operation {
+    /// The object's kind, such as `role` or `service`.
     pub kind: String,
+    /// The object's name, which begins with its tenant if it has one (`shop/primary`).
     pub name: String,
     /// The hash of the version that this operation replaces. It is absent if the object has never existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Hash>,
+    /// The object's new spec as JSON, or `None` to delete the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<RawValue>>,
 }
@@ -50,7 +54,9 @@ pub struct Operation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RootSignature {
+    /// The cloud whose root key signed.
     pub cloud: CloudId,
+    /// The Ed25519 signature. For a change, it covers `Change::root_message`.
     pub signature: Signature,
 }
 

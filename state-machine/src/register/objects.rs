@@ -81,7 +81,9 @@ pub struct Written {
     pub since: Millis,
 }
 
-/// The data needed to roll back one executed link.
+/// The undo log of one executed link (a block of the register): the earlier head, the overwritten rows and the ids of
+/// the executed changes. If the link loses a fork, they restore the state before it. The log is deleted once every cloud
+/// has seen the link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Undo {
     pub before: Head,

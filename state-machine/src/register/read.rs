@@ -78,7 +78,9 @@ pub fn written(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<
     Ok(event.and_then(|event| event.bodies.first().and_then(|body| Change::read(&body.content).ok())))
 }
 
-/// The reason given in a change or a motion. Returns `None` if this cloud holds no change or motion with this id.
+/// Looks up the author's free-text reason (`why`) for the change with this id, as an object's history shows it. The id
+/// may name an account's signed change or a motion, which is a change that the clouds propose. Returns `None` if this
+/// cloud holds neither.
 pub fn why(ledger: &Ledger, records: &dyn Records, change: &Hash) -> Result<Option<String>, Broken> {
     if let Some(change) = written(ledger, records, change)? {
         return Ok(Some(change.why));

@@ -19,11 +19,15 @@ pub const MAX_OPEN: usize = 16;
 /// This cloud's anchoring attempts, keyed by method and then by descending snapshot number.
 const ATTEMPTS: Table<Attempt> = Table::new(Prefix::AnchorAttempts);
 
+/// One cloud's progress in anchoring one snapshot with one method.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Attempt {
+    /// The outside service that attests the digest.
     pub method: Method,
+    /// The number of the anchored snapshot.
     pub snapshot: u64,
+    /// The snapshot's digest, which is the value that is anchored.
     pub digest: Hash,
     /// The start time of this attempt, or of the earliest attempt that it replaced.
     pub since: WallMillis,
@@ -31,7 +35,9 @@ pub struct Attempt {
     pub requests: u32,
     /// The signed transaction, the RFC 3161 token or the OpenTimestamps calendars' pending proof. It is set only once.
     pub committed: Option<Vec<u8>>,
+    /// How far the outside service has got with the anchor.
     pub stage: Stage,
+    /// The blockchain block that includes the anchor, if one is known.
     pub block: Option<Block>,
     /// The number of times that a blockchain reorganisation removed the block with this anchor.
     pub reorganisations: u32,
@@ -43,6 +49,7 @@ pub struct Attempt {
 
 impl Record for Attempt {}
 
+/// How far an anchor has got at the outside service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
@@ -56,9 +63,12 @@ pub enum Stage {
     Confirmed,
 }
 
+/// A block of the blockchain that holds an anchor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
+    /// The block's number in its chain.
     pub height: u64,
+    /// The block's hash, which changes if a reorganisation replaces the block.
     pub hash: Hash,
 }
 
@@ -73,9 +83,13 @@ pub enum Observation {
     Accepted,
     /// The anchor is in a block that does not have enough confirmations yet.
     Included(Block),
+    /// The anchor has a complete proof.
     Confirmed {
+        /// The block that includes the anchor, if the method has blocks.
         block: Option<Block>,
+        /// The proof, in the method's own format.
         proof: Vec<u8>,
+        /// The time that the proof attests.
         time: WallMillis,
     },
 }
@@ -88,16 +102,19 @@ pub struct Command {
     pub step: Step,
 }
 
+/// One change of an attempt, which the leader proposes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Starts an attempt, unless a receipt already covers the snapshot. If the attempt exists, requests a retry.
     Begin(WallMillis),
     /// Stores the attempt's transaction, token or pending proof, unless one is stored already.
     Commit(Vec<u8>),
+    /// Records the anchor's state at the outside service.
     Observe(Observation),
 }
 
 impl Attempt {
+    /// Starts an attempt for which nothing has been sent yet.
     pub fn new(method: Method, snapshot: u64, digest: Hash, since: WallMillis) -> Self {
         let (stage, (requests, committed, block, reorganisations, proof, problem)) =
             (Stage::Pending, Default::default());
@@ -126,6 +143,7 @@ impl Attempt {
         Some(Receipt::new(self.method, self.snapshot, self.digest, time, proof))
     }
 
+    /// The command that applies this step to the attempt.
     pub fn command(&self, step: Step) -> Command {
         Command { method: self.method, snapshot: self.snapshot, digest: self.digest, step }
     }

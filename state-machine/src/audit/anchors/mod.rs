@@ -23,15 +23,21 @@ pub const MAX_PROOF_BYTES: usize = 32 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Method {
+    /// A signed token from a timestamp authority.
     Rfc3161,
+    /// A proof from OpenTimestamps calendars, which ends in a Bitcoin block.
     OpenTimestamps,
+    /// A Bitcoin transaction that holds the digest.
     Bitcoin,
+    /// An Ethereum transaction that holds the digest.
     Ethereum,
 }
 
 impl Method {
+    /// Every anchoring method.
     pub const ALL: [Self; 4] = [Self::Rfc3161, Self::OpenTimestamps, Self::Bitcoin, Self::Ethereum];
 
+    /// The method's name, as receipts' names contain it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Rfc3161 => "rfc3161",

@@ -11,26 +11,34 @@ use crate::base::time::WallMillis;
 use crate::register;
 use serde::{Deserialize, Serialize};
 
+/// The kind of the objects whose spec is a `Receipt`.
 pub const RECEIPT: &str = "receipt";
 
+/// The agreed proof that a snapshot's digest existed at some time. It never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Receipt {
+    /// The outside service that attests the digest.
     pub method: Method,
+    /// The number of the anchored snapshot.
     pub snapshot: u64,
+    /// The snapshot's digest, which is the value that is anchored.
     pub digest: Hash,
     /// The time that the timestamp authority or the block attests.
     pub time: WallMillis,
+    /// The proof, in the method's own format.
     #[serde(with = "base64_text")]
     pub proof: Vec<u8>,
 }
 
 impl Receipt {
+    /// Builds a receipt without verifying its proof.
     pub fn new(method: Method, snapshot: u64, digest: Hash, time: WallMillis, proof: Vec<u8>) -> Self {
         Self { method, snapshot, digest, time, proof }
     }
 
+    /// The receipt's object. Its name is the method, a dot, and the snapshot's number in ten digits.
     pub fn id(&self) -> ObjectId {
         id(self.method, self.snapshot)
     }

@@ -9,18 +9,23 @@ use crate::base::time::DAY_MS;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Schedule {
+    /// Anchors every snapshot.
     Snapshot,
+    /// Anchors once per day.
     Day,
     /// Anchors once per week. Weeks start on Monday.
     Week,
+    /// Anchors once per calendar month.
     Month,
     /// Anchors only when an administrator requests it.
     Request,
 }
 
 impl Schedule {
+    /// Every schedule, the most frequent first.
     pub const ALL: [Self; 5] = [Self::Snapshot, Self::Day, Self::Week, Self::Month, Self::Request];
 
+    /// The schedule's name in the configuration.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Snapshot => "snapshot",

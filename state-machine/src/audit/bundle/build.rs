@@ -12,12 +12,16 @@ use crate::finality::certificate::Certificate;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unproven {
+    /// No snapshot covers the event yet.
     #[error("no snapshot covers it yet")]
     TooNew,
+    /// This cloud has not stored the snapshot's entries yet.
     #[error("this cloud has not listed the snapshot's entries yet")]
     Behind,
+    /// The certificate needs a vote of this cloud, which was convicted before a cut contained the vote.
     #[error("its certificate needs a vote of {0}, which was convicted of lying before a cut contained that vote")]
     Convicted(CloudId),
+    /// The event is omitted, but its votes are too many cuts apart for one proof.
     #[error("it is missing from the log, but its votes are more than {MAX_CUTS} cuts apart, too many for one proof")]
     TooManyCuts,
 }

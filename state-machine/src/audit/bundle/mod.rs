@@ -26,9 +26,11 @@ pub const MAX_RECEIPTS: usize = 16;
 /// An offline proof that a snapshot contains an event or an invoice, or wrongly omits an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
+    /// The federation whose trust bundle verifies this bundle.
     pub federation: FedId,
     /// The certificate of the motion that created the bundle's snapshot. The certified payload contains the snapshot.
     pub certificate: Vec<u8>,
+    /// The statement that is proven, with its proof.
     pub subject: Subject,
     /// The chain of snapshots after the bundle's own, up to the last one that `receipts` anchors.
     pub later: Vec<Snapshot>,
@@ -43,19 +45,27 @@ pub enum Subject {
     /// An event is in the audit log. The proof is its certificate, and the Merkle path from its entry to the log's
     /// root.
     Event {
+        /// The event's encoded certificate.
         certificate: Vec<u8>,
+        /// The index of the event's entry in the audit log, from 0.
         position: u64,
+        /// The Merkle path from the entry to the snapshot's `log_root`.
         path: Vec<Hash>,
     },
+    /// An invoice is in the ledger of closed invoices.
     LedgerRow(LedgerRow),
+    /// A confirmed event is missing from the audit log.
     Omission(Omission),
 }
 
 /// A row of the ledger of closed invoices, with its Merkle path to the root that a snapshot states.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerRow {
+    /// The invoice's JSON, exactly as it was hashed.
     pub row: Vec<u8>,
+    /// The salt that is hashed with the row, so that nobody can guess a row from its hash.
     pub salt: Hash,
+    /// The sibling hashes from the row to the snapshot's `ledger_root`.
     pub path: Vec<Step>,
 }
 
@@ -63,15 +73,20 @@ pub struct LedgerRow {
 /// each step says on which side the sibling is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
+    /// The sibling is the left child.
     Left(Hash),
+    /// The sibling is the right child.
     Right(Hash),
 }
 
 /// An anchor's proof that a snapshot's digest existed. `tercet-anchor` verifies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
+    /// The number of the anchored snapshot.
     pub snapshot: u64,
+    /// The name of the anchoring method, such as `rfc3161`.
     pub kind: String,
+    /// The proof, in the method's own format.
     pub bytes: Vec<u8>,
 }
 
@@ -79,7 +94,9 @@ pub struct Receipt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
+    /// The statement that the bundle proves about `snapshot`.
     pub subject: Proven,
+    /// The snapshot that the bundle's certificate certifies.
     pub snapshot: Snapshot,
     /// The clouds whose votes certify the snapshot.
     pub voters: Vec<CloudId>,
@@ -91,14 +108,20 @@ pub struct Verified {
 /// The subject of a verified bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proven {
+    /// The audit log contains the event.
     Event {
+        /// The event, from its verified certificate.
         event: Box<certificate::Verified>,
+        /// The index of the event's entry in the audit log, from 0.
         position: u64,
     },
+    /// The ledger contains this row, which is an invoice's JSON.
     LedgerRow(Vec<u8>),
     /// The event is missing from all cuts numbered `cuts[0]` to `cuts[1]`, although one of them had to list it.
     Omission {
+        /// The event, from its verified certificate.
         event: Box<certificate::Verified>,
+        /// The numbers of the first and the last cut that could have listed the event.
         cuts: [u64; 2],
     },
 }
@@ -107,14 +130,18 @@ pub enum Proven {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BundleError {
+    /// The file does not begin like a bundle.
     #[error("this is not a bundle; pass what `tercet audit export` wrote")]
     Unknown,
+    /// The checksum does not match, so the file was changed or cut short.
     #[error("the bundle is damaged: it was changed in transit or cut short; copy it again, as a binary file")]
     Damaged,
+    /// The bundle is of another federation than the trust bundle.
     #[error(
         "the bundle is of federation {found}, but the trust bundle is of {expected}; use that cluster's trust.json"
     )]
     Foreign { found: FedId, expected: FedId },
+    /// The bundle is malformed or a proof fails. The text says which.
     #[error("{0}")]
     Invalid(String),
 }

@@ -27,26 +27,32 @@ pub struct Omission {
 /// A cut with its Merkle inclusion proof against the snapshot's `cuts_root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvenCut {
+    /// The cut, whose hash is a leaf of the tree of cuts.
     pub cut: Cut,
+    /// The sibling hashes from the cut to `cuts_root`.
     pub path: Vec<Hash>,
 }
 
 /// The place among a cut's sorted entries where the omitted event would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
+    /// One of the cuts that could have listed the event.
     pub cut: ProvenCut,
     /// The audit log position of the cut's first entry that sorts after the event, or the cut's `size` if there is
     /// none.
     pub position: u64,
     /// The entries at `position - 1` and at `position`, if they belong to this cut.
     pub lower: Option<Neighbour>,
+    /// The entry at `position`, if it belongs to this cut.
     pub upper: Option<Neighbour>,
 }
 
 /// An audit log entry with its Merkle inclusion proof against the snapshot's `log_root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Neighbour {
+    /// The entry beside the place of the omitted event.
     pub entry: Entry,
+    /// The sibling hashes from the entry to `log_root`.
     pub path: Vec<Hash>,
 }
 

@@ -8,12 +8,16 @@ use serde::{Deserialize, Serialize};
 /// cloud holds an event without having voted on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaf {
+    /// The first leaf of an epoch's log.
     Open(Open),
+    /// The cloud's vote on one event.
     Vote(Vote),
     /// The cloud accepted a content of the event with this tag, and awaits manual confirmation. This is not a vote, but
     /// it tells the other clouds to fetch the event's body.
     Held {
+        /// The number of the configuration of voting clouds. It is always 0.
         config: u32,
+        /// The event's tag, which names it without revealing its key.
         tag: Tag,
     },
 }
@@ -37,16 +41,22 @@ pub struct Open {
 /// void.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
+    /// The epoch that names the closed log.
     pub epoch: EpochId,
+    /// The number of leaves that stay valid.
     pub size: u64,
+    /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
 }
 
 /// A cloud's vote on an event. A cloud votes once per event, across all its epochs (PROTOCOL.md section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
+    /// The number of the configuration of voting clouds. It is always 0.
     pub config: u32,
+    /// The event's tag, which names it without revealing its key.
     pub tag: Tag,
+    /// Whether the cloud confirms or rejects the content.
     pub verdict: Verdict,
     /// The salted hash of the content that the vote is about.
     pub content: Hash,
@@ -58,6 +68,7 @@ pub struct Vote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
+    /// The cloud accepts the content. Only such votes count towards FINAL.
     Confirm,
     /// An operator of the voting cloud rejected the event's content.
     RejectOperator,

@@ -23,8 +23,11 @@ const SIGNATURE_PREFIX: &str = "\u{2014} ";
 /// The name of a log, `fed_id/cloud/epoch`, which is the first line of the log's notes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
+    /// The federation that the log belongs to.
     pub fed: FedId,
+    /// The cloud that writes the log.
     pub cloud: CloudId,
+    /// The cloud's epoch. Each epoch has its own log.
     pub epoch: EpochId,
 }
 
@@ -37,9 +40,13 @@ impl fmt::Display for Origin {
 /// A cloud's statement that it recomputed this root of another cloud's log from the leaves, and found no double vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
+    /// The cloud whose log was audited.
     pub cloud: CloudId,
+    /// The epoch that names the audited log.
     pub epoch: EpochId,
+    /// The number of audited leaves.
     pub size: u64,
+    /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
 }
 
@@ -47,45 +54,61 @@ pub struct Audit {
 /// order in which it promised them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteBody {
+    /// The log that this checkpoint is about.
     pub origin: Origin,
+    /// The number of leaves in the cloud's own log.
     pub size: u64,
+    /// The Merkle root of the log's first `size` leaves.
     pub root: Hash,
+    /// How far the cloud has audited each log of the other clouds.
     pub audits: Vec<Audit>,
+    /// The cloud's promises about closed logs of the other clouds.
     pub closings: Vec<Closing>,
 }
 
 /// One node's signature on a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSignature {
+    /// The node that signed.
     pub node: NodeId,
     /// The C2SP key id, by which standard signed-note tools select the key. Verification fails if the id does not match
     /// the node's key.
     pub key_id: [u8; 4],
+    /// The Ed25519 signature of the note body's text.
     pub signature: Signature,
 }
 
 /// A note and its signatures, sorted by node id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedNote {
+    /// The statement that the nodes signed.
     pub body: NoteBody,
+    /// Exactly as many signatures as the signer set's threshold, if the note is valid.
     pub signatures: Vec<NodeSignature>,
 }
 
 /// The reason why a signed checkpoint is malformed or fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
+    /// The text is not a checkpoint in canonical form.
     #[error("not a checkpoint: {0}")]
     Malformed(String),
+    /// The checkpoint is about another log than the expected one.
     #[error("the checkpoint is from {found}, not from {expected}")]
     OtherOrigin { found: String, expected: String },
+    /// The number of signatures differs from the threshold.
     #[error("the checkpoint carries {found} signatures, exactly {threshold} are needed")]
     WrongCount { found: usize, threshold: u32 },
+    /// This node is not in the signer set, or signs twice.
     #[error("node {0} is not a signer of this epoch, or signs twice")]
     UnknownNode(NodeId),
+    /// This node's signature or key id is wrong.
     #[error("the signature of node {0} does not verify")]
     BadSignature(NodeId),
+    /// The trust bundle lacks this epoch.
     #[error("the epoch {0} is unknown; get a newer trust bundle")]
     UnknownEpoch(String),
+    /// The epoch certificate or the signer set is invalid.
     #[error(transparent)]
     Opening(#[from] OpeningError),
 }

@@ -13,22 +13,29 @@ pub const TAIL_RATIO: u32 = 2;
 pub struct Latency {
     /// The p95 latency before the scenario's change.
     pub p95_ms: u32,
+    /// Where `p95_ms` comes from.
     pub source: Source,
+    /// The scenario's relative change of the latency.
     pub change: Change,
+    /// The p95 latency that the customer's tier promises, in milliseconds.
     pub target_ms: u32,
 }
 
+/// The origin of a latency figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Source {
+    /// The latency was measured.
     Measured,
+    /// The scenario's `p95` states the latency.
     Stated,
     /// The latency is unknown, so it is assumed to equal the target: the worst case that still meets the SLA.
     Assumed,
 }
 
 impl Source {
+    /// The source's name in lower case.
     pub fn as_str(self) -> &'static str {
         ["measured", "stated", "assumed"][self as usize]
     }

@@ -20,7 +20,9 @@ const MILLION: i128 = 1_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
+    /// The customer's name.
     pub name: String,
+    /// The customer's region, by which a scenario selects a latency change.
     pub region: Option<String>,
     /// The lines of the customer's invoice, without SLA credits.
     pub items: Vec<Item>,
@@ -40,7 +42,9 @@ pub struct Totals {
 pub struct Item {
     /// The name of the `price` object that rated this line.
     pub price: String,
+    /// The provider of the line's price, by which a scenario selects a cost change.
     pub provider: Option<String>,
+    /// The region of the line's price, by which a scenario selects a latency change.
     pub region: Option<String>,
     /// The provider cost of this line, not rounded.
     pub cost: Money,
@@ -48,15 +52,20 @@ pub struct Item {
     pub revenue: Money,
 }
 
+/// The money of one month, with or without a scenario.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {
+    /// The amount that is paid to providers.
     pub cost: Money,
+    /// The amount that is billed to customers.
     pub revenue: Money,
+    /// The amount that is paid back to customers.
     pub penalty: Money,
 }
 
 impl Totals {
+    /// A customer without any invoice lines.
     pub fn new(name: impl Into<String>) -> Self {
         let (name, items, credit) = (name.into(), Vec::new(), Money::ZERO);
         Self { name, region: None, items, credit, target_ms: None, p95_ms: None, decimals: 2 }
@@ -87,6 +96,7 @@ impl Totals {
 }
 
 impl Item {
+    /// A line without a provider or a region.
     pub fn new(cost: Money, revenue: Money) -> Self {
         Self { cost, revenue, ..Self::default() }
     }
@@ -105,10 +115,12 @@ impl Item {
 }
 
 impl Outcome {
+    /// Builds an outcome from its three amounts.
     pub fn new(cost: Money, revenue: Money, penalty: Money) -> Self {
         Self { cost, revenue, penalty }
     }
 
+    /// Adds each amount. Returns `None` on overflow.
     pub fn checked_add(self, other: Self) -> Option<Self> {
         let (cost, revenue) = (self.cost.checked_add(other.cost)?, self.revenue.checked_add(other.revenue)?);
         Some(Self::new(cost, revenue, self.penalty.checked_add(other.penalty)?))

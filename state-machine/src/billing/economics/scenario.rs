@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+/// The kind of the objects whose spec is a `ScenarioSpec`.
 pub const SCENARIO: &str = "scenario";
+/// The maximum number of scenarios in a cluster.
 pub const MAX_SCENARIOS: usize = 64;
 /// The maximum number of providers, regions or customers in one field of a scenario.
 pub const MAX_SELECTORS: usize = 256;
@@ -29,6 +31,7 @@ const MAX_CHANGE_PPM: i64 = 100 * MILLION;
 pub struct Change(i64);
 
 impl Change {
+    /// A relative change in millionths, or `None` if it is not between -100 % and +10,000 %.
     pub fn from_ppm(ppm: i64) -> Option<Self> {
         (-MILLION..=MAX_CHANGE_PPM).contains(&ppm).then_some(Self(ppm))
     }
@@ -80,6 +83,7 @@ impl fmt::Display for Change {
 
 string_conversions!(Change, str::parse, String);
 
+/// A what-if scenario: changes in provider cost and latency, and a penalty, that apply together.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
@@ -99,14 +103,17 @@ pub struct ScenarioSpec {
 }
 
 impl ScenarioSpec {
+    /// The change for this provider, or else the one for `all`.
     pub fn cost_change(&self, provider: Option<&str>) -> Option<Change> {
         most_specific(&self.provider_cost, provider, str::eq_ignore_ascii_case)
     }
 
+    /// The change of the most specific entry that contains this region, or else the one for `all`.
     pub fn latency_change(&self, region: Option<&str>) -> Option<Change> {
         most_specific(&self.latency, region, is_in_region)
     }
 
+    /// The stated latency in milliseconds: the customer's own, or else that of its region or of `all`.
     pub fn stated_p95_ms(&self, customer: &str, region: Option<&str>) -> Option<u32> {
         let own = self.p95.iter().find(|(name, _)| name.eq_ignore_ascii_case(customer));
         own.map(|(_, ms)| *ms).or_else(|| most_specific(&self.p95, region, is_in_region))

@@ -45,12 +45,16 @@ impl Record for Account {}
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Invoice {
+    /// The name of the `customer` object.
     pub customer: String,
+    /// The month that is invoiced. Lines may also charge late usage of earlier months.
     pub month: Month,
     /// The customer's tenant at the end of the month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantId>,
+    /// The currency of all amounts, as an ISO 4217 code.
     pub currency: String,
+    /// The corrections, usage, credits, fee and manual charges.
     pub lines: Vec<Line>,
     /// Usage that this invoice does not charge. It is carried over to the first invoice on which it can be priced.
     pub unpriced: Vec<Unpriced>,
@@ -59,25 +63,32 @@ pub struct Invoice {
     /// The cut that closed the month, and its time. A draft has neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<u64>,
+    /// The time of the cut that closed the month, or `None` for a draft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_at: Option<WallMillis>,
     /// The invoice number and the due date, which a closed invoice has if a seller is declared. The date of issue is
     /// the day on which the month closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_number: Option<String>,
+    /// The day on which payment is due, if the invoice is closed and has a seller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due: Option<Day>,
+    /// The issuing company, from the billing settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seller: Option<Party>,
+    /// The customer's company and address, as the invoice prints them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub buyer: Option<Party>,
+    /// The taxes, one for each rate and corrected invoice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taxes: Vec<Tax>,
     /// The total including taxes, or `None` if the invoice has no taxes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gross: Option<Money>,
+    /// The customer's note about tax, such as "Reverse charge".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tax_note: Option<String>,
+    /// The text below the total, from the billing settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }

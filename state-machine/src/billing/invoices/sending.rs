@@ -16,9 +16,13 @@ const DUE_DAYS: u32 = 30;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Tax {
+    /// The tax rate in millionths: 190,000 is 19 %.
     pub rate_ppm: u32,
+    /// The sum of the group's lines, without tax.
     pub net: Money,
+    /// The tax, rounded to the currency's minor unit.
     pub amount: Money,
+    /// The number of the earlier invoice that these lines correct, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub corrects: Option<String>,
 }

@@ -9,10 +9,13 @@ use crate::billing::Day;
 use crate::register;
 use serde::{Deserialize, Serialize};
 
+/// The kind of the objects that hold customers' price factors.
 pub const ADJUSTMENT: &str = "adjustment";
 /// The factor that leaves prices as they are. Factors are in parts per million.
 pub const ONE: u32 = 1_000_000;
+/// The lowest price factor, 0.01, in millionths.
 pub const MIN_FACTOR: u32 = ONE / 100;
+/// The highest price factor, 100, in millionths.
 pub const MAX_FACTOR: u32 = ONE * 100;
 /// The number of days before an adjustment's latest step for which the object keeps earlier steps.
 pub const WINDOW_DAYS: i64 = 30;
@@ -33,7 +36,9 @@ pub struct AdjustmentSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Step {
+    /// The first day on which the factor applies.
     pub from: Day,
+    /// The new price factor, in millionths.
     pub factor_ppm: u32,
     /// Whether the clouds made this step automatically. Otherwise an administrator made it.
     #[serde(default)]
@@ -41,6 +46,7 @@ pub struct Step {
 }
 
 impl Step {
+    /// Builds a step without checking its bounds.
     pub fn new(from: Day, factor_ppm: u32, automatic: bool) -> Self {
         Self { from, factor_ppm, automatic }
     }
@@ -115,6 +121,7 @@ impl Factors {
         self.0[..self.0.partition_point(|step| step.from <= day)].last().map_or(ONE, |step| step.factor_ppm)
     }
 
+    /// Every change of the factor, the oldest first.
     pub fn steps(&self) -> &[Step] {
         &self.0
     }

@@ -34,21 +34,27 @@ pub struct Basis {
     months: Vec<Month>,
 }
 
+/// The reason why prices cannot be assessed yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unavailable {
+    /// The audit log has no snapshot.
     #[error("there is no snapshot yet; take one with `tercet audit snapshot`")]
     NoSnapshot,
+    /// This cloud has not counted the usage up to the latest snapshot.
     #[error("this cloud has not yet counted the usage of the latest snapshot; see `tercet usage status`")]
     NotCounted,
 }
 
+/// One customer's figures, and the changes of terms that the optimizer proposes.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Assessment {
+    /// The customer's usage, rated at the terms that apply next.
     pub figures: Figures,
     /// The first and the last day of the assessed usage, or `None` if the customer has no usage.
     pub days: Option<(Day, Day)>,
+    /// The changes that an administrator may approve or reject.
     pub proposals: Vec<Proposal>,
     /// The customer's next `adjustment`, if this cloud would propose an automatic price step.
     pub automatic: Option<AdjustmentSpec>,
@@ -74,6 +80,7 @@ impl Basis {
         }))
     }
 
+    /// The number of the audit snapshot whose usage is assessed.
     pub fn snapshot(&self) -> u64 {
         self.snapshot.number
     }

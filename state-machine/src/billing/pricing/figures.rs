@@ -20,21 +20,26 @@ const MAX_VOLATILITY_PPM: i128 = 500_000;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Figures {
+    /// The customer's declared terms.
     pub customer: CustomerSpec,
+    /// The customer's price factor, in millionths.
     pub factor_ppm: u32,
     /// The smallest price factor at which every price covers its unit cost.
     pub floor_ppm: u32,
     /// The rated lines for the customer's usage, service hours and SLA credits.
     pub lines: Vec<Line>,
+    /// Whether some usage could not be priced, so that `lines` is incomplete.
     pub has_unpriced_usage: bool,
     /// The p95 latency that the customer's tier promises.
     pub target_ms: Option<u32>,
     /// The number of jobs, which is the event count of the meter with the most events.
     pub jobs: u64,
+    /// The highest number of jobs on one day.
     pub jobs_of_busiest_day: u64,
     /// The volatility of providers' prices for this usage: the range of its cost over time, in millionths of the
     /// current cost.
     pub volatility_ppm: u32,
+    /// The price multiplier of the customer's tier, in thousandths.
     pub multiplier_milli: u32,
     /// The built-in tiers with a higher multiplier, the lowest first.
     pub higher_tiers: Vec<(String, u32)>,
@@ -103,6 +108,7 @@ impl Figures {
         self.simulate(&ScenarioSpec::default(), None)
     }
 
+    /// The provider cost divided by the number of jobs, or `None` if there are no jobs.
     pub fn cost_per_job(&self) -> Option<Money> {
         self.outcome()?.cost.scale(1, self.jobs.into())
     }

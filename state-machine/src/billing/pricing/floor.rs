@@ -29,6 +29,7 @@ impl Floor {
         Self { ratio_ppm: highest, ..floor }
     }
 
+    /// The smallest price factor, in millionths, at which this customer's prices cover their unit costs.
     pub fn factor_ppm(&self, customer: &CustomerSpec, multiplier_milli: u32) -> u32 {
         let overage = customer.overage.iter().flat_map(|(meter, overage)| {
             let current = self.costs(meter).filter(|it| self.wins(it, &it.matches, it.from, |it| it.cost));

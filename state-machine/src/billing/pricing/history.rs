@@ -13,16 +13,20 @@ use std::cmp::Reverse;
 /// The maximum number of entries in one customer's pricing history.
 pub const MAX_HISTORY: usize = 100;
 
+/// One decision or change of the price factor in a customer's history.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Entry {
     /// The version of the decision or adjustment object that this change wrote.
     pub object: Object,
+    /// The term that is concerned: one of the constants in `topic`.
     pub topic: &'static str,
     /// The administrator's verdict, or `None` for a change of the price factor without a decision, such as an automatic
     /// one.
     pub verdict: Option<Verdict>,
+    /// A description of the change.
     pub change: String,
+    /// The optimizer's reason, or empty for a change without a decision.
     pub reason: String,
     /// If this change set a new price factor: the day on which it starts, and the previous factor.
     pub step: Option<(Day, u32)>,

@@ -7,6 +7,7 @@ use crate::base::records::{Broken, Records};
 use crate::billing::{NOW, spec_at};
 use serde::{Deserialize, Serialize};
 
+/// The kind of the object whose spec is a `PolicySpec`.
 pub const PRICING: &str = "pricing";
 /// The name of the one `pricing` object.
 pub const POLICY_NAME: &str = "cluster";
@@ -20,17 +21,22 @@ const MIN_DAYS_APART: u32 = 7;
 const MIN_BAND_PPM: u32 = 100_000;
 const MAX_ELASTICITY_MILLI: u32 = 10_000;
 
+/// The cluster's policy for price proposals, and the bounds of automatic steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct PolicySpec {
+    /// Whether the clouds may change price factors without an administrator. It is off by default.
     pub auto_pricing: bool,
     /// The largest automatic step, in millionths of the current price factor.
     pub max_step_ppm: u32,
     /// The largest total automatic change within 30 days, in millionths of the price factor.
     pub max_change_ppm: u32,
+    /// The minimum number of days between an automatic step and the step before it, from 7 to 30.
     pub days_apart: u32,
+    /// The lower end of the target band for a customer's margin, in millionths.
     pub low_margin_ppm: u32,
+    /// The upper end of the target band for a customer's margin, in millionths.
     pub high_margin_ppm: u32,
     /// The assumed price elasticity in thousandths: 1,000 means that usage falls by 1 % for each 1 % of price increase.
     /// It affects only simulated effects.
@@ -52,6 +58,7 @@ impl Default for PolicySpec {
 }
 
 impl PolicySpec {
+    /// The id of the only `pricing` object.
     pub fn id() -> ObjectId {
         ObjectId::new(PRICING, POLICY_NAME)
     }

@@ -7,15 +7,21 @@ use crate::billing::{CustomerSpec, Money, Overage, Quantity};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// A change of one customer's terms that the optimizer suggests, with its simulated effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Proposal {
+    /// The term that is concerned: one of the constants in `topic`.
     pub topic: &'static str,
+    /// The change that approving makes.
     pub action: Action,
+    /// The optimizer's reason, in words.
     pub reason: String,
     /// The assumption under which `before` and `after` were simulated, in words.
     pub assuming: String,
+    /// The simulated month without the change.
     pub before: Outcome,
+    /// The simulated month with the change.
     pub after: Outcome,
 }
 
@@ -24,10 +30,15 @@ pub struct Proposal {
 #[serde(tag = "set", rename_all = "kebab-case", rename_all_fields = "camelCase")]
 #[non_exhaustive]
 pub enum Action {
+    /// Sets the price factor, in millionths.
     Factor { previous_ppm: u32, factor_ppm: u32 },
+    /// Moves the customer to another tier.
     Tier { previous: String, tier: String },
+    /// Sets the price for each `per` units of a meter beyond the included quantity.
     Overage { meter: String, price: Money, per: Quantity },
+    /// Limits the monthly usage of a meter.
     Cap { meter: String, quantity: Quantity },
+    /// Limits the number of jobs that run at once.
     Concurrency { limit: u32 },
 }
 

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 /// The key under which price entries are indexed: their meter, and the first dimension name and value that they match.
 type Index = (String, Option<(String, String)>);
 
+/// The prices, tiers and billing settings at one height of the register.
 #[derive(Debug, Clone)]
 pub struct PriceBook {
     height: u64,
@@ -69,10 +70,12 @@ impl PriceBook {
         Ok(book)
     }
 
+    /// The height of the register at which the book was read.
     pub fn height(&self) -> u64 {
         self.height
     }
 
+    /// The billing settings at that height, or the defaults if none are declared.
     pub fn settings(&self) -> &BillingSpec {
         &self.settings
     }

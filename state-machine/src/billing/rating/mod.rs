@@ -22,14 +22,20 @@ pub(super) const MILLION: u32 = 1_000_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Used {
+    /// The name of the meter that counted the usage.
     pub meter: String,
+    /// The values of the meter's `by` fields, by lower-case name.
     pub dimensions: Dimensions,
+    /// The UTC day on which the usage happened.
     pub day: Day,
+    /// The amount of usage, in the meter's unit.
     pub quantity: Quantity,
+    /// The number of events that were counted.
     pub events: u64,
 }
 
 impl Used {
+    /// Builds one day's usage from its summed quantity and its number of events.
     pub fn new(meter: impl Into<String>, dimensions: Dimensions, day: Day, quantity: Quantity, events: u64) -> Self {
         Self { meter: meter.into(), dimensions, day, quantity, events }
     }
@@ -41,12 +47,15 @@ impl From<Counter> for Used {
     }
 }
 
+/// The source of an invoice line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum LineKind {
+    /// Usage that a declared meter counted.
     #[default]
     Usage,
+    /// The hours for which a service was placed, from the built-in meter.
     ServiceHours,
     /// An SLA credit. The line's quantity is the credited percentage, and its unit price is the negated amount charged
     /// for the service's hours.
@@ -63,13 +72,19 @@ pub enum LineKind {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Line {
+    /// Whether the line is usage, a credit, a fee or a manual charge.
     pub kind: LineKind,
+    /// The name of the meter that counted the usage.
     pub meter: String,
+    /// The values of the meter's `by` fields, by lower-case name.
     pub dimensions: Dimensions,
     /// The first and the last day with usage.
     pub from: Day,
+    /// The last day with usage, inclusive.
     pub to: Day,
+    /// The amount of usage in the meter's unit, including the free part.
     pub quantity: Quantity,
+    /// The number of events that were counted.
     pub events: u64,
     /// The free part of the quantity.
     pub included: Quantity,
@@ -77,9 +92,13 @@ pub struct Line {
     /// credit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_name: Option<String>,
+    /// The price for `per` units, before the multiplier and the factor.
     pub unit_price: Money,
+    /// The quantity that `unit_price` refers to.
     pub per: Quantity,
+    /// The name of the tier whose multiplier applies.
     pub tier: String,
+    /// The tier's price multiplier, in millionths.
     pub multiplier_ppm: u64,
     /// The customer's price factor from its `adjustment` object, in millionths.
     pub factor_ppm: u32,
@@ -94,11 +113,13 @@ pub struct Line {
     /// then the difference between rating that month again and the amounts already invoiced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub corrects: Option<String>,
+    /// The tax rate in millionths, or `None` if the line is not taxed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tax_ppm: Option<u32>,
     /// The provider that served the usage. This field and the following ones are hidden from customers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
+    /// The region in which the usage is served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The unrounded provider cost of this line's usage, or `None` if no cost is known for any of its days.
@@ -141,12 +162,19 @@ impl Line {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Unpriced {
+    /// The name of the meter that counted the usage.
     pub meter: String,
+    /// The values of the meter's `by` fields, by lower-case name.
     pub dimensions: Dimensions,
+    /// The first day with usage.
     pub from: Day,
+    /// The last day with usage, inclusive.
     pub to: Day,
+    /// The amount of usage, in the meter's unit.
     pub quantity: Quantity,
+    /// The number of events that were counted.
     pub events: u64,
+    /// Why the usage is not charged.
     pub reason: Reason,
 }
 
@@ -158,13 +186,18 @@ impl Unpriced {
     }
 }
 
+/// The reason why counted usage cannot be charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Reason {
+    /// No price matches the usage on these days.
     NoPrice,
+    /// The customer is not declared.
     NoCustomer,
+    /// The amount is too large to compute.
     Overflow,
+    /// The invoice has reached its limit of lines.
     TooManyLines,
     /// Negative corrections exceed the month's usage at that price.
     ExcessCredit,
@@ -186,7 +219,9 @@ impl fmt::Display for Reason {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rated {
+    /// The priced usage and the credits.
     pub lines: Vec<Line>,
+    /// The usage that could not be charged, with the reasons.
     pub unpriced: Vec<Unpriced>,
     /// The number of events in the lines. An event that two meters read is counted twice.
     pub events: u64,
@@ -194,6 +229,7 @@ pub struct Rated {
     pub revenue: Money,
     /// SLA credits, as a positive amount.
     pub credits: Money,
+    /// The sum of the lines' known provider costs.
     pub cost: Money,
     /// The unpriced usage by day, in the form that is carried over to the next invoice.
     pub(super) left: Vec<Used>,

@@ -18,8 +18,11 @@ const MARKS: Table<SignedMark> = Table::new(Prefix::ReportCounters);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SignedMark {
+    /// The key that signed the report. The counters apply only to reports with this key.
     pub key: PublicKey,
+    /// The report's count of the agent's starts.
     pub boot: u64,
+    /// The report's number since the agent started.
     pub sequence: u64,
 }
 

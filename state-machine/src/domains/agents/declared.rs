@@ -6,7 +6,9 @@ use crate::base::ids::{Hash, HolderId};
 use crate::base::signature::PublicKey;
 use serde::{Deserialize, Serialize};
 
+/// The kind of the objects whose spec is an `AgentDefinition`.
 pub const AGENT: &str = "agent";
+/// The kind of the objects whose spec is a `SigningSpec`.
 pub const SIGNING: &str = "signing";
 
 /// The spec of an agent without a signing key, as rules before version 9 define it. [`AgentDefinition`] reads the specs
@@ -34,10 +36,13 @@ pub struct AgentSpec {
 pub struct AgentDefinition {
     /// The id of the event that holds the agent's HMAC secret.
     pub secret: Hash,
+    /// After this many milliseconds without a report, the agent is no longer a candidate. It cannot be 0.
     #[serde(default = "default_stale_ms")]
     pub stale_ms: u64,
+    /// Of two candidates with the same epoch, the one with the higher weight ranks first.
     #[serde(default)]
     pub weight: u32,
+    /// A witness sends reports, but never holds a role.
     #[serde(default)]
     pub witness: bool,
     /// The public key that verifies the agent's signatures. Without one, any cloud can impersonate the agent, because
@@ -52,10 +57,12 @@ pub struct AgentDefinition {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SigningSpec {
+    /// The key that signed the report.
     pub key: PublicKey,
 }
 
 impl SigningSpec {
+    /// The record for an agent that signs with this key.
     pub fn new(key: PublicKey) -> Self {
         Self { key }
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 const DEPLOYMENTS: Table<Deployment> = Table::new(Prefix::Deployments);
 const SIGNATURES: Table<DeploymentSignature> = Table::new(Prefix::DeploymentSignatures);
 
+/// An image that a role's leader has deployed, for the role's other agents to follow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Deployment {
@@ -19,6 +20,7 @@ pub struct Deployment {
     pub token: u64,
     /// Orders the deployments of one tenure.
     pub sequence: u64,
+    /// The container image that was deployed.
     pub image: String,
     /// The image in the leader's configuration, which this deployment replaces. An agent that is configured with
     /// another image ignores the deployment.
@@ -29,7 +31,9 @@ pub struct Deployment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeploymentSignature {
+    /// The agent whose key verifies the signature.
     pub agent: HolderId,
+    /// The result of `Deployment::sign`.
     pub signature: Signature,
 }
 
@@ -41,6 +45,7 @@ impl DeploymentSignature {
     /// unknown fields.
     pub const HEADER: &str = "tercet-deployment-signature";
 
+    /// Pairs a signature with its agent, without verifying it.
     pub fn new(agent: HolderId, signature: Signature) -> Self {
         Self { agent, signature }
     }
@@ -54,8 +59,10 @@ impl DeploymentSignature {
 impl Deployment {
     /// The version of the register's rules from which nodes can store a deployment.
     pub const SINCE: u32 = crate::base::rules::ROLLOUTS_SINCE;
+    /// The maximum length of an image's name, in bytes.
     pub const MAX_IMAGE_BYTES: usize = 255;
 
+    /// Builds a deployment without checking its fields.
     pub fn new(token: u64, sequence: u64, image: String, replaces: String) -> Self {
         Self { token, sequence, image, replaces }
     }
@@ -65,6 +72,7 @@ impl Deployment {
         DEPLOYMENTS.get(records, &named(tenant, lease.as_str()))
     }
 
+    /// Compares by fencing token and then by sequence. Every deployment is later than `None`.
     pub fn is_later_than(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| (other.token, other.sequence) < (self.token, self.sequence))
     }
@@ -74,14 +82,17 @@ impl Deployment {
         hmac_sha256(&secret.0, &self.message(fed, tenant, lease))
     }
 
+    /// Whether `mac` is this deployment's HMAC for the role under the agent's secret.
     pub fn verifies(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, secret: &AgentSecret, mac: &Hash) -> bool {
         hmac_sha256_verifies(&secret.0, &self.message(fed, tenant, lease), mac)
     }
 
+    /// Signs the deployment for one role of one federation.
     pub fn sign(&self, fed: &FedId, tenant: &TenantId, lease: &LeaseId, key: &SigningKey) -> Signature {
         key.sign(&self.message(fed, tenant, lease))
     }
 
+    /// Whether this key signed the deployment for this role and federation.
     pub fn is_signed_by(
         &self,
         fed: &FedId,

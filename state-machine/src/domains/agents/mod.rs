@@ -39,8 +39,11 @@ debug_redacted!(AgentSecret);
 /// An agent's settings on one cloud.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
+    /// The tenant that owns the agent.
     pub tenant: TenantId,
+    /// The agent's name within its tenant, under which it also holds roles.
     pub agent: HolderId,
+    /// The key of the agent's HMACs. The agent and all clouds know it.
     pub secret: AgentSecret,
     /// Breaks ties in an election: of two candidates with the same epoch, the one with the higher weight ranks first.
     pub weight: u32,
@@ -53,7 +56,9 @@ pub struct Agent {
 /// An agent and its latest report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentRecord {
+    /// The agent's settings.
     pub agent: Agent,
+    /// The latest accepted report, or `None` if there has been none under the current secret.
     pub heard: Option<Heard>,
 }
 
@@ -61,12 +66,15 @@ pub struct AgentRecord {
 /// a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
+    /// The report's count of the agent's starts.
     pub boot: u64,
+    /// The report's number since the agent started.
     pub sequence: u64,
     /// The time of sending, by the agent's wall clock.
     pub sent_at: WallMillis,
     /// The logged time at which this cloud applied the report.
     pub at: Millis,
+    /// The candidacies in the report, sorted by role.
     pub standing: Vec<Standing>,
 }
 
@@ -76,6 +84,7 @@ pub struct Heard {
 pub enum Status {
     /// The agent reported within its `stale_ms`.
     Alive,
+    /// The agent's latest report is older than its `stale_ms`.
     Stale,
     /// The agent has never reported.
     Silent,

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Standing {
+    /// The role's name within the agent's tenant.
     pub lease: LeaseId,
     /// The progress of the agent's service, in the service's own unit (such as a replication term). A candidate with a
     /// higher epoch ranks first.
@@ -27,6 +28,7 @@ pub struct Standing {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Owned {
+    /// The tenure's fencing token.
     pub token: u64,
     /// The engine's id of the container; absent if only hooks run.
     pub container: Option<String>,
@@ -40,15 +42,19 @@ const NO_TENURE: u64 = 0;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Report {
+    /// The tenant that owns the agent.
     pub tenant: TenantId,
+    /// The agent's name within its tenant, under which it also holds roles.
     pub agent: HolderId,
     /// A counter that increases with each start of the agent.
     pub boot: u64,
     /// A counter that increases with each report since the agent started.
     pub sequence: u64,
+    /// The time of sending, by the agent's wall clock.
     pub sent_at: WallMillis,
     /// The agent's candidacies, sorted by lease, with each lease at most once.
     pub standing: Vec<Standing>,
+    /// The HMAC of the other fields under the agent's secret. `Report::sign` sets it.
     pub mac: Hash,
 }
 
@@ -100,6 +106,7 @@ impl Report {
         self
     }
 
+    /// Whether `mac` is the report's HMAC under this secret.
     pub fn verifies(&self, fed: &FedId, secret: &AgentSecret) -> bool {
         hmac_sha256_verifies(&secret.0, &self.message(fed), &self.mac)
     }

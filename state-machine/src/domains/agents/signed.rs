@@ -13,10 +13,13 @@ use std::str::FromStr;
 /// A POST request of an agent or a device to one cloud.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
+    /// The federation in which the signature is valid.
     pub fed: &'a FedId,
+    /// The receiving cloud. It is signed, so that this cloud cannot replay the request at another.
     pub cloud: &'a CloudId,
     /// The URL path, such as `/v1/devices/nyc-1/secrets`.
     pub path: &'a str,
+    /// The request's body, exactly as it is sent.
     pub body: &'a [u8],
 }
 
@@ -24,11 +27,14 @@ pub struct Request<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestSignature {
+    /// The time of sending, by the agent's wall clock. The signature covers it.
     pub sent_at: WallMillis,
+    /// The Ed25519 signature by the agent's key.
     pub signature: Signature,
 }
 
 impl Request<'_> {
+    /// Signs the request together with its time of sending.
     pub fn sign(&self, key: &SigningKey, sent_at: WallMillis) -> RequestSignature {
         RequestSignature { sent_at, signature: key.sign(&self.message(sent_at)) }
     }
@@ -46,6 +52,7 @@ impl Request<'_> {
 }
 
 impl RequestSignature {
+    /// The name of the HTTP header that carries the signature.
     pub const HEADER: &str = "tercet-agent-signature";
 }
 

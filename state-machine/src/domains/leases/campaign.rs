@@ -18,6 +18,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Look {
+    /// The cloud that answered.
     pub cloud: CloudId,
     /// The lowest fencing token that this cloud accepts for a new tenure.
     pub least_token: u64,
@@ -40,8 +41,10 @@ pub enum Plan {
 /// Why a vote does not count for this candidate's attempt to hold the lease.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
+    /// This cloud's vote is for a different claim.
     #[error("the vote of {0} is for a different claim")]
     OtherClaim(CloudId),
+    /// The vote fails verification.
     #[error(transparent)]
     NotVoted(#[from] NotVoted),
 }

@@ -14,6 +14,7 @@ pub struct RoleSpec {
     /// The tenant in which each change of the role's holder becomes an event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ledger: Option<TenantId>,
+    /// The clouds whose votes a holder needs.
     pub scope: Scope,
 }
 

@@ -16,15 +16,19 @@ use std::collections::BTreeSet;
 /// the cloud's epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedVote {
+    /// The statement that the nodes signed.
     pub vote: Vote,
+    /// Each signing node, with its signature of `Vote::message`.
     pub signatures: Vec<(NodeId, Signature)>,
 }
 
 /// The reason why a vote fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotVoted {
+    /// The trust bundle has no valid certificate of the vote's epoch.
     #[error("epoch {epoch} of {cloud} is not in the trust bundle; get a newer bundle")]
     UnknownEpoch { cloud: CloudId, epoch: String },
+    /// The vote does not have exactly `threshold` valid signatures, sorted by node.
     #[error(
         "the vote of {cloud} is not signed by exactly {threshold} of its nodes; if it has new keys, get a newer trust bundle"
     )]
@@ -34,7 +38,9 @@ pub enum NotVoted {
 /// The clouds' votes for one claim, enough to meet the lease's scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
+    /// The claim that every vote is for.
     pub claim: Claim,
+    /// The clouds whose votes a holder needs.
     pub scope: Scope,
     /// The votes, sorted by cloud.
     pub votes: Vec<SignedVote>,
@@ -43,12 +49,16 @@ pub struct Grant {
 /// The reason why a grant fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotGranted {
+    /// One of the votes fails verification.
     #[error(transparent)]
     Vote(#[from] NotVoted),
+    /// The votes are not sorted by cloud, a cloud votes twice, or a vote is for another claim or scope.
     #[error("its votes are not sorted by cloud, are not all for its claim and scope, or a cloud votes twice")]
     Form,
+    /// The votes do not meet the role's scope.
     #[error("the votes of {voters} are not enough to grant a role with scope {scope}")]
     TooFew { voters: String, scope: Scope },
+    /// The text cannot be decoded as a grant.
     #[error("it is not a grant: {0}")]
     Malformed(String),
 }
@@ -57,13 +67,21 @@ pub enum NotGranted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Granted {
+    /// The tenant that owns the role.
     pub tenant: TenantId,
+    /// The role's name within its tenant.
     pub lease: LeaseId,
+    /// The name under which the process holds the role.
     pub holder: HolderId,
+    /// The public key of the holder's process. A restarted process has a new one.
     pub session: PublicKey,
+    /// The role's scope as text: `global`, `strict` or `cloud:NAME`.
     pub scope: String,
+    /// A number that increases with each tenure. A resource must refuse a lower one than it has seen.
     pub fencing_token: u64,
+    /// The claim's number within its tenure: 0 for the first claim, and one more for each renewal.
     pub renewal: u64,
+    /// The clouds that voted, sorted by name.
     pub clouds: Vec<CloudId>,
     /// The earliest wall-clock time among the grant's votes.
     pub acquired_at: WallMillis,

@@ -73,9 +73,13 @@ pub enum Scope {
 /// A lease's settings on one cloud. Scope and duration never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
+    /// The tenant that owns the role.
     pub tenant: TenantId,
+    /// The role's name within its tenant.
     pub lease: LeaseId,
+    /// The clouds whose votes a holder needs.
     pub scope: Scope,
+    /// How long a holder may act without renewing, in milliseconds.
     pub duration_ms: u32,
     /// The preferred holder. Other candidates delay their claims so that it can go first.
     pub preferred: Option<HolderId>,
@@ -87,23 +91,29 @@ pub struct Spec {
 /// renewal number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
+    /// The tenant that owns the role.
     pub tenant: TenantId,
+    /// The role's name within its tenant.
     pub lease: LeaseId,
     /// The fencing token: a new one for each tenure.
     pub token: u64,
     /// The claim's number within its tenure: 0 for the first claim, and one more for each renewal.
     pub renewal: u64,
+    /// The name under which the candidate would hold the role.
     pub holder: HolderId,
     /// The public key of the claiming process. A process that restarts under the same name has a new key, so it is a
     /// new holder and cannot count the votes that its predecessor requested.
     pub session: PublicKey,
+    /// How long a holder may act without renewing, in milliseconds.
     pub duration_ms: u32,
 }
 
 /// A lease claim, signed with the session key of the claiming process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedClaim {
+    /// The request for a vote.
     pub claim: Claim,
+    /// The signature of `Claim::message` by the claim's session key.
     pub signature: Signature,
 }
 
@@ -111,21 +121,30 @@ pub struct SignedClaim {
 /// holder without waiting for the lease to expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
+    /// The tenant that owns the role.
     pub tenant: TenantId,
+    /// The role's name within its tenant.
     pub lease: LeaseId,
+    /// The fencing token of the tenure that ends.
     pub token: u64,
+    /// The public key of the holder's process. A restarted process has a new one.
     pub session: PublicKey,
     /// The successor in a planned handover. All other candidates must still wait for the lease to expire.
     pub to: Option<HolderId>,
+    /// The signature of `Release::message` by the session key.
     pub signature: Signature,
 }
 
 /// A cloud's vote for a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
+    /// The cloud that votes.
     pub cloud: CloudId,
+    /// The cloud's epoch, whose node keys sign the vote.
     pub epoch: EpochId,
+    /// The claim that gets the vote.
     pub claim: Claim,
+    /// The clouds whose votes a holder needs.
     pub scope: Scope,
     /// The time of the vote by the cloud's wall clock, for display only.
     pub voted_at: WallMillis,
@@ -135,13 +154,16 @@ pub struct Vote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ballot {
+    /// The tenure's fencing token.
     pub token: u64,
+    /// The claim's number within its tenure: 0 for the first claim, and one more for each renewal.
     pub renewal: u64,
 }
 
 /// A lease as one cloud knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
+    /// The role's settings on this cloud.
     pub spec: Spec,
     /// This cloud's latest vote for a claim on this lease.
     pub vote: Option<Vote>,
@@ -162,10 +184,15 @@ pub struct Lease {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tenure {
+    /// The name under which the process holds the role.
     pub holder: HolderId,
+    /// The public key of the holder's process. A restarted process has a new one.
     pub session: PublicKey,
+    /// The tenure's fencing token.
     pub token: u64,
+    /// The earliest wall-clock time among the votes of the grant.
     pub acquired_at: WallMillis,
+    /// Whether the holder gave the role up, instead of letting its lease expire.
     pub released: bool,
     /// The time, by the Raft log's clock, after which the holder may no longer act. Each vote for a renewal extends it.
     pub ends: Millis,
@@ -180,6 +207,7 @@ pub struct Tenure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
+    /// The row's position in the role's history, from 0.
     pub number: u64,
     /// The time of the history row by the clock of the cloud's Raft log, in milliseconds.
     pub at: Millis,
@@ -190,6 +218,7 @@ pub struct Change {
     pub by: Option<String>,
     /// The reason that the history row's author gave.
     pub why: Option<String>,
+    /// The event that the row records.
     pub what: What,
 }
 
@@ -197,30 +226,45 @@ pub struct Change {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum What {
+    /// The role was created, or declared again after its deletion.
     Created,
     /// The preferred holder or the frozen flag changed.
     Changed {
+        /// The preferred holder after the change.
         preferred: Option<HolderId>,
+        /// Whether the role is frozen after the change.
         frozen: bool,
     },
+    /// A holder showed the grant of a new tenure.
     Acquired {
+        /// The holder of the tenure with this fencing token.
         holder: HolderId,
+        /// The tenure's fencing token.
         token: u64,
+        /// The earliest wall-clock time among the votes of the grant.
         acquired_at: WallMillis,
+        /// How the previous tenure ended.
         because: Because,
         /// The time for which the lease had no holder, in milliseconds of the Raft log's clock. It is absent for the
         /// first holder.
         vacant_ms: Option<u64>,
     },
+    /// The holder gave the role up.
     Released {
+        /// The holder of the tenure with this fencing token.
         holder: HolderId,
+        /// The tenure's fencing token.
         token: u64,
+        /// The successor, in a planned handover.
         to: Option<HolderId>,
     },
     /// Two holders showed a grant with the same fencing token: a cloud voted twice.
     SplitBrain {
+        /// The tenure's fencing token.
         token: u64,
+        /// The holder of the tenure with this fencing token.
         holder: HolderId,
+        /// The holder of the conflicting grant.
         other: HolderId,
     },
 }
@@ -229,8 +273,11 @@ pub enum What {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Because {
+    /// This cloud knows no earlier tenure.
     First,
+    /// The previous holder did not release the role.
     Expired,
+    /// The previous holder released the role.
     Released,
 }
 
@@ -238,8 +285,11 @@ pub enum Because {
 /// the API has already authorized the request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
+    /// The author's name, of at most `Asked::MAX_BYTES`.
     pub by: Option<String>,
+    /// The author's reason, of at most `Asked::MAX_BYTES`.
     pub why: Option<String>,
+    /// The time of the request, by the receiving node's wall clock.
     pub at: WallMillis,
 }
 
@@ -247,9 +297,13 @@ pub struct Asked {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Candidate {
+    /// The agent's name within the role's tenant.
     pub agent: HolderId,
+    /// The progress that the agent reported for its service. A higher epoch ranks first.
     pub epoch: u64,
+    /// The agent's declared weight, which breaks ties between equal epochs.
     pub weight: u32,
+    /// Whether the agent reported that it could take over now.
     pub ready: bool,
     /// The age of the agent's latest report, in milliseconds of the Raft log's clock.
     pub heard_ms_ago: u64,
@@ -258,6 +312,7 @@ pub struct Candidate {
 /// The candidates for a lease, highest-ranked first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Election {
+    /// The candidates in order of rank. The first is the leader.
     pub candidates: Vec<Candidate>,
 }
 

@@ -19,6 +19,7 @@ use std::fmt;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Resources {
+    /// The amount of memory, in bytes.
     pub memory_bytes: Option<u64>,
     /// In thousandths of a core.
     pub cpu_milli: Option<u64>,
@@ -34,12 +35,17 @@ impl Resources {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Exclusion {
+    /// Another service publishes this port of the device.
     PortTaken(u16, Protocol),
+    /// The device has too little unreserved memory.
     Memory,
+    /// The device has too little unreserved CPU.
     Cpu,
     /// Its agent already runs as many containers as it can report.
     Containers,
+    /// The device's agent cannot run containers.
     NoEngine,
+    /// The service keeps failing on this device.
     Failing,
 }
 

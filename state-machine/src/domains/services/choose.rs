@@ -19,6 +19,7 @@ const FIND_BUDGET_FACTOR: u64 = 50;
 /// The input of a placement search for one service.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
+    /// The requirements that the placement must meet.
     pub rule: &'a Rule,
     /// The devices on which the service runs now. It stays there unless another placement is more diverse or cheaper.
     pub running: &'a BTreeSet<DeviceId>,
@@ -28,6 +29,7 @@ pub struct Request<'a> {
     pub steps: u64,
 }
 
+/// The result of a placement search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     /// The chosen devices, sorted by name.

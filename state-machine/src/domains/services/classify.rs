@@ -18,9 +18,11 @@ const DOUBTED: u16 = 500;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reason {
+    /// The kind of fact.
     pub field: Field,
     /// The fact's value, confidence and evidence. Absent if the fact is unknown.
     pub known: Option<Known<String>>,
+    /// The origin of the fact, or the reason why it is unknown, in words.
     pub why: String,
 }
 

@@ -33,17 +33,24 @@ const CREDITS: [(u64, u8); 3] = [(500, 100), (100, 25), (10, 10)];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Promise {
+    /// At most 5 % of the timed requests are slower than the tier's `p95_ms`.
     Latency,
+    /// The service is up for at least the tier's `uptime_ppm`.
     Uptime,
+    /// At most the tier's `errors_ppm` of the requests fail.
     Errors,
 }
 
+/// A burn-rate alert. It fires when the error budget is consumed too fast in both a long and a short window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Burn {
+    /// The long window, which shows that the loss is significant.
     pub long_minutes: u64,
+    /// The short window, which shows that the loss continues.
     pub short_minutes: u64,
     /// The burn rate, in tenths: 10 consumes the error budget exactly as fast as the objective allows.
     pub rate_tenths: u64,
+    /// The severity of the resulting alert.
     pub severity: Severity,
 }
 
@@ -51,12 +58,15 @@ pub struct Burn {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreditSpec {
+    /// The credited percentage, by the service's name within the tenant.
     pub percent: BTreeMap<String, u8>,
 }
 
 impl Promise {
+    /// Every objective.
     pub const ALL: [Self; 3] = [Self::Latency, Self::Uptime, Self::Errors];
 
+    /// The objective's name in lower case.
     pub fn as_str(self) -> &'static str {
         ["latency", "uptime", "errors"][self as usize]
     }
@@ -81,18 +91,22 @@ impl Budget {
 }
 
 impl Sum {
+    /// The 95th percentile of the successful probes' latency, or `None` if there were none.
     pub fn p95_ms(&self) -> Option<u16> {
         p95_ms(&self.counts.latency_ms, self.counts.good)
     }
 
+    /// The share of time slots in which the service was up, in millionths. `None` if there are no slots.
     pub fn uptime_ppm(&self) -> Option<u64> {
         (self.up * MILLION).checked_div(self.slots)
     }
 
+    /// The share of failed probes, in millionths. `None` if there were no probes.
     pub fn errors_ppm(&self) -> Option<u64> {
         Some(MILLION - (self.counts.good * MILLION).checked_div(self.counts.total)?)
     }
 
+    /// The tier's objectives whose error budget is exceeded.
     pub fn broken(&self, tier: &Tier) -> Vec<Promise> {
         Promise::ALL.into_iter().filter(|promise| self.budget(*promise, tier).is_beyond(10)).collect()
     }
@@ -140,6 +154,7 @@ impl Requests {
         (self.total > 0).then(|| scaled.div_ceil(self.total.into()) as u64)
     }
 
+    /// The tier's objectives whose error budget is exceeded.
     pub fn broken(&self, tier: &Tier) -> Vec<Promise> {
         Promise::ALL.into_iter().filter(|promise| self.budget(*promise, tier).is_beyond(10)).collect()
     }
@@ -206,7 +221,9 @@ fn slower(latency_ms: &BTreeMap<u16, u64>, tier: &Tier) -> u64 {
 pub struct Month {
     /// The year and month, such as `2026-11`.
     pub name: String,
+    /// The month's first millisecond.
     pub begin: WallMillis,
+    /// The first millisecond of the next month.
     pub end: WallMillis,
 }
 

@@ -7,9 +7,12 @@ use std::fmt;
 
 const MAX_PATH_BYTES: usize = 255;
 
+/// The transport protocol of a published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
+    /// TCP, which is the default.
     Tcp,
+    /// UDP, written with the suffix `/udp`.
     Udp,
 }
 
@@ -17,8 +20,11 @@ pub enum Protocol {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Port {
+    /// The port on the device, to which clients connect.
     pub device: u16,
+    /// The port inside the container.
     pub container: u16,
+    /// The transport protocol of both ports.
     pub protocol: Protocol,
 }
 
@@ -26,8 +32,11 @@ pub struct Port {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Volume {
+    /// The volume's name: lowercase letters, digits and `-`.
     pub name: String,
+    /// The absolute path at which the container sees the volume.
     pub path: String,
+    /// Whether the container may only read the volume.
     pub is_read_only: bool,
 }
 
@@ -36,8 +45,11 @@ pub struct Volume {
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub enum HealthCheck {
+    /// Requests the path over HTTP.
     Http(Probe),
+    /// Requests the path over HTTPS.
     Https(Probe),
+    /// Opens a TCP connection to this port.
     Tcp(u16),
 }
 

@@ -12,6 +12,7 @@ string_conversions!(Country, Self::new, InvalidId);
 pub struct Country(pub(super) [u8; 2]);
 
 impl Country {
+    /// Parses a two-letter or three-letter ISO 3166-1 code or an English name, ignoring case.
     pub fn new(text: impl AsRef<str>) -> Result<Self, InvalidId> {
         let (text, wanted) = (text.as_ref(), fold(text.as_ref()));
         let is_code = |code: &&str| code.eq_ignore_ascii_case(&wanted);
@@ -29,6 +30,7 @@ impl Country {
         }
     }
 
+    /// The two-letter code in upper case.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("only letters are let in")
     }

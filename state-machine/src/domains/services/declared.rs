@@ -32,15 +32,18 @@ pub(super) const SINCE: u32 = crate::base::rules::SERVICES_SINCE;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DeviceDefinition {
+    /// The device's IP address or host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The agent that runs its containers and sends its heartbeats, as `TENANT/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
+    /// The cloud that the device belongs to.
     pub cloud: CloudId,
     /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
+    /// The operator's statements about the device. A survey overrides them.
     #[serde(default)]
     pub declared: DeclaredFacts,
     /// Whether the device is drained: no service is placed on it any more.
@@ -61,16 +64,19 @@ pub struct DeviceDefinition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeviceSpec {
+    /// The device's IP address or host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The agent that runs the device's containers and sends its heartbeats, as `TENANT/NAME`. Without an agent, the
     /// device's liveness is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
+    /// The cloud that the device belongs to.
     pub cloud: CloudId,
     /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
+    /// The operator's statements about the device. A survey overrides them.
     #[serde(default)]
     pub declared: DeclaredFacts,
     /// Whether the device is drained: no service is placed on it any more.
@@ -85,10 +91,13 @@ pub struct DeclaredFacts {
     /// The autonomous system number of the device's network. It may also be written like `AS14671`.
     #[serde(default, deserialize_with = "asn", skip_serializing_if = "Option::is_none")]
     pub asn: Option<u32>,
+    /// The compliance labels that the device declares, which services may require.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub compliance: BTreeSet<Label>,
+    /// The country, as an ISO 3166-1 code or an English name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub country: Option<String>,
+    /// The state or province, which selects the power region. It needs `country`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// The device's trusted hardware, written as its vendor or its product name (`amd-sev-snp`).
@@ -152,6 +161,7 @@ impl DeviceDefinition {
         DeviceSpec { address, agent, cloud, cost_milli, declared, drained }
     }
 
+    /// The memory and CPU that services may reserve.
     pub fn capacity(&self) -> Resources {
         Resources::new(self.memory_bytes, self.cpu_milli)
     }
@@ -238,6 +248,7 @@ impl Declared for TierDefinition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PlacementSpec {
+    /// One device for each replica, at most `MAX_DEVICES`.
     pub devices: BTreeSet<DeviceId>,
 }
 

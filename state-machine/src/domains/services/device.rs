@@ -27,20 +27,26 @@ pub enum Evidence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Known<T> {
+    /// The fact itself.
     pub value: T,
+    /// The confidence in the value, from 0 to 1,000.
     pub confidence: u16,
+    /// Whether the value was only declared, or verified.
     pub evidence: Evidence,
 }
 
 impl<T> Known<T> {
+    /// A fact that an operator stated, with full confidence.
     pub fn declared(value: T) -> Self {
         Self { value, confidence: 1000, evidence: Evidence::Declared }
     }
 
+    /// A fact that the clouds verified, with full confidence.
     pub fn verified(value: T) -> Self {
         Self { value, confidence: 1000, evidence: Evidence::Verified }
     }
 
+    /// Replaces the confidence, which is in permille.
     pub fn with_confidence(self, confidence: u16) -> Self {
         Self { confidence, ..self }
     }
@@ -54,14 +60,19 @@ impl<T> Known<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Vendor {
+    /// AMD, with SEV-SNP.
     Amd,
+    /// Arm, with CCA.
     Arm,
+    /// Intel, with TDX or SGX.
     Intel,
 }
 
 impl Vendor {
+    /// Every vendor, sorted by name.
     pub const ALL: [Self; 3] = [Self::Amd, Self::Arm, Self::Intel];
 
+    /// The vendor's name in lower case.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Amd => "amd",
@@ -107,6 +118,7 @@ impl Label {
     /// The longest label, in bytes.
     pub const MAX_BYTES: usize = 32;
 
+    /// Validates 1 to 32 letters, digits, `-`, `.` and `_`, and converts them to upper case.
     pub fn new(text: impl AsRef<str>) -> Result<Self, InvalidId> {
         let text = text.as_ref();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
@@ -116,6 +128,7 @@ impl Label {
         Err(InvalidId::new("compliance label", text, "use 1 to 32 of A-Z, 0-9, '-', '.' and '_'"))
     }
 
+    /// The label in upper case.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -127,7 +140,9 @@ format_as_str!(Display for Label, pad);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
+    /// The name of the `device` object.
     pub id: DeviceId,
+    /// The cloud that the device belongs to.
     pub cloud: CloudId,
     /// The autonomous system number (ASN) of the device's network.
     #[serde(default)]
@@ -135,8 +150,10 @@ pub struct Device {
     /// The vendor of the device's trusted hardware.
     #[serde(default)]
     pub vendor: Option<Known<Vendor>>,
+    /// The device's power region, or the two regions of which it is in one.
     #[serde(default)]
     pub power_region: Option<Known<Regions>>,
+    /// The country in which the device is located.
     #[serde(default)]
     pub country: Option<Known<Country>>,
     /// The synchronous grid that contains the device's power region. A blackout can affect all of it.
@@ -148,6 +165,7 @@ pub struct Device {
     /// The device's cost, in thousandths of a unit that the operator chooses.
     #[serde(default)]
     pub cost_milli: u64,
+    /// The compliance labels that the device declares, which services may require.
     #[serde(default)]
     pub compliance: BTreeSet<Label>,
 }

@@ -15,22 +15,28 @@ use crate::base::address::Range;
 use crate::base::declared::{ObjectId, read_spec, set};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The devices, services, tiers and placements of a cluster, as the register declares them.
 #[derive(Debug, Default)]
 pub struct Fleet {
     /// Each device with its effective facts: the declared ones, overridden by its survey.
     pub devices: BTreeMap<DeviceId, Device>,
+    /// Each device's spec, without the facts of its survey.
     pub declared: BTreeMap<DeviceId, DeviceSpec>,
+    /// The verified facts of each device that has a survey.
     pub surveys: BTreeMap<DeviceId, SurveySpec>,
     /// The agent of each device, as `TENANT/NAME`.
     pub agents: BTreeMap<DeviceId, String>,
+    /// The devices on which no service is placed any more.
     pub drained: BTreeSet<DeviceId>,
     /// The drained devices whose volumes are given up.
     pub abandoned: BTreeSet<DeviceId>,
     /// The same services as in `definitions`, with only the fields that exist up to register rules 5.
     pub services: BTreeMap<String, ServiceSpec>,
+    /// Each service's spec, by `TENANT/NAME`.
     pub definitions: BTreeMap<String, ServiceDefinition>,
     /// The devices of each service, by service name. `moves` holds the devices to which a service is moving.
     pub placements: BTreeMap<String, BTreeSet<DeviceId>>,
+    /// The devices to which each moving service is moving, by service name.
     pub moves: BTreeMap<String, BTreeSet<DeviceId>>,
     capacities: BTreeMap<DeviceId, Resources>,
     tiers: BTreeMap<String, (Tier, Constraints)>,
@@ -81,6 +87,7 @@ impl Fleet {
         Ok(())
     }
 
+    /// The service's built-in or custom tier. It fails if there is no such tier.
     pub fn tier(&self, service: &ServiceSpec) -> Result<Tier, String> {
         let known = self
             .tiers
@@ -98,6 +105,7 @@ impl Fleet {
         Ok(self.tier(service)?.rule(service.compliance_requirements.clone()))
     }
 
+    /// The requirements that follow from the service's tier and compliance labels.
     pub fn requirements(&self, service: &ServiceSpec) -> Result<Requirements, String> {
         let constraints = self.tiers.get(&service.tier).map(|(_, constraints)| *constraints);
         Ok(Requirements::new(self.rule(service)?, constraints.unwrap_or_default()))
@@ -140,18 +148,22 @@ impl Fleet {
         Ok(changed)
     }
 
+    /// The memory and CPU that services may reserve on this device.
     pub fn capacity(&self, device: &DeviceId) -> Resources {
         self.capacities.get(device).copied().unwrap_or_default()
     }
 
+    /// The known devices among these names.
     pub fn named<'a>(&self, devices: impl IntoIterator<Item = &'a DeviceId>) -> Vec<&Device> {
         devices.into_iter().filter_map(|device| self.devices.get(device)).collect()
     }
 
+    /// Evaluates a placement on these devices against the rule.
     pub fn judge(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> Judgement {
         rule.judge(&self.named(devices))
     }
 
+    /// Whether a placement on these devices meets the rule.
     pub fn keeps(&self, rule: &Rule, devices: &BTreeSet<DeviceId>) -> bool {
         rule.missing(&Constraints::default(), &self.named(devices)).is_empty()
     }

@@ -9,9 +9,13 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Attribute {
+    /// The autonomous system of the device's network.
     Network,
+    /// The vendor of the device's trusted hardware.
     Vendor,
+    /// The region of the power grid that supplies the device.
     PowerRegion,
+    /// The country in which the device is located.
     Country,
     /// A synchronous grid. It is displayed, but no level requires it, because few continents have two.
     Interconnection,
@@ -20,6 +24,7 @@ pub enum Attribute {
 impl Attribute {
     /// The attributes that levels require and that the diversity score counts.
     pub const JUDGED: [Self; 4] = [Self::Network, Self::Vendor, Self::PowerRegion, Self::Country];
+    /// Every attribute, including those that no level requires.
     pub const ALL: [Self; 5] = [Self::Network, Self::Vendor, Self::PowerRegion, Self::Country, Self::Interconnection];
 
     /// The attribute's weight in the diversity score, in permille.

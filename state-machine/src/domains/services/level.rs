@@ -13,6 +13,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
+    /// No diversity is required.
     None,
     /// Two locations: two countries, or two power regions of one country.
     Basic,
@@ -25,6 +26,7 @@ pub enum Level {
 }
 
 impl Level {
+    /// Every level, the weakest first.
     pub const ALL: [Self; 5] = [Self::None, Self::Basic, Self::Enhanced, Self::Gold, Self::GoldStrict];
 
     /// The evidence that this level requires for facts, unless a tier overrides it.
@@ -68,7 +70,9 @@ pub enum Demand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Miss {
+    /// The requirement that is not met.
     pub demand: Demand,
+    /// The placement's actual figure, in the same unit as `needs`.
     pub has: u32,
     /// The required minimum; for [`Demand::Together`], the allowed maximum.
     pub needs: u32,
@@ -98,8 +102,11 @@ impl fmt::Display for Miss {
 /// The requirements that a placement must meet. They follow from the tier and the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
+    /// The diversity that the service's devices must reach.
     pub level: Level,
+    /// The number of devices on which the service runs.
     pub replicas: u8,
+    /// The minimum evidence for the facts about the devices.
     pub evidence: Evidence,
     /// The compliance labels that every device must declare.
     pub compliance: BTreeSet<Label>,
@@ -333,9 +340,11 @@ pub struct Judgement {
     pub missing: Vec<Miss>,
     /// The weakest evidence among the facts that the rule requires, if it requires any.
     pub rests_on: Option<Evidence>,
+    /// The placement's diversity in each attribute.
     pub score: Score,
     /// For each attribute, the devices that remain when its largest group fails.
     pub losses: Vec<Loss>,
+    /// The severity of the worst unmet requirement, or `None` if all are met.
     pub severity: Option<Severity>,
 }
 
@@ -343,9 +352,13 @@ pub struct Judgement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Score {
+    /// Distinct networks per device, in permille.
     pub network: u32,
+    /// Distinct hardware vendors per device, in permille.
     pub vendor: u32,
+    /// Distinct power regions per device, in permille.
     pub power_region: u32,
+    /// Distinct countries per device, in permille.
     pub country: u32,
     /// The weighted sum: networks and vendors 0.3 each, power regions 0.25, countries 0.15.
     pub total: u32,
@@ -374,6 +387,7 @@ pub(super) fn points(different: impl Fn(Attribute) -> usize) -> u32 {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Loss {
+    /// The kind of failure domain that is lost.
     pub attribute: Attribute,
     /// The group with the most devices: `AS14671`, `amd`, `NPCC`, `US`. Absent if it is unknown for every device.
     pub group: Option<String>,

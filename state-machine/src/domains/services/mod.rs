@@ -40,18 +40,31 @@ mod volumes;
 
 /// The kinds of objects that this domain brings.
 pub mod kind {
+    /// A device's signed hardware report: `AttestationSpec`.
     pub const ATTESTATION: &str = "attestation";
+    /// A tenant's SLA credit for one month: `CreditSpec`.
     pub const CREDIT: &str = "credit";
+    /// A machine that can run services: `DeviceDefinition`.
     pub const DEVICE: &str = "device";
+    /// An account's permission to register one device: `EnrolmentSpec`.
     pub const ENROLMENT: &str = "enrolment";
+    /// The cluster's own table of power regions: `GridSpec`.
     pub const GRID: &str = "grid";
+    /// A further root of trust for attestations: `HardwareRootSpec`.
     pub const HARDWARE_ROOT: &str = "hardware-root";
+    /// The devices to which a service is moving: `MoveSpec`.
     pub const MOVE: &str = "move";
+    /// An operator's facts about an address range: `NetworkSpec`.
     pub const NETWORK: &str = "network";
+    /// The devices on which a service runs: `PlacementSpec`.
     pub const PLACEMENT: &str = "placement";
+    /// The progress of a service's update. The clouds write it.
     pub const ROLLOUT: &str = "rollout";
+    /// A container that runs on several devices: `ServiceDefinition`.
     pub const SERVICE: &str = "service";
+    /// The verified facts about a device: `SurveySpec`.
     pub const SURVEY: &str = "survey";
+    /// A custom tier: `TierDefinition`.
     pub const TIER: &str = "tier";
 }
 

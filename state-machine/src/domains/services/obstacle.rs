@@ -36,12 +36,16 @@ pub struct Obstacle {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Addition {
+    /// The number of devices to add.
     pub count: usize,
     /// The trusted hardware vendors that they need, if any: all acceptable vendors for a single device, or one vendor
     /// each for several.
     pub vendors: Vec<Vendor>,
+    /// The networks to avoid, as autonomous system numbers.
     pub not_in_networks: Vec<u32>,
+    /// The power regions to avoid.
     pub not_in_power_regions: Vec<Region>,
+    /// The countries to avoid.
     pub not_in_countries: Vec<Country>,
 }
 
@@ -50,6 +54,7 @@ pub struct Addition {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct NoPlace {
+    /// The reason why no placement meets the rule.
     #[serde(flatten)]
     pub obstacle: Obstacle,
     /// The constraints on clouds that the nearest placement does not meet.

@@ -36,6 +36,7 @@ pub struct Availability {
 }
 
 impl Availability {
+    /// Takes the devices that must not be chosen, and those whose agents cannot run containers.
     pub fn new(unusable: Devices, without_engine: Devices) -> Self {
         Self { unusable, without_engine }
     }
@@ -71,6 +72,7 @@ struct Failure {
     explained: Option<NoPlace>,
 }
 
+/// Finds placements in one fleet, and tracks the resources that its services reserve.
 #[derive(Debug)]
 pub struct Planner<'a> {
     pub(super) fleet: &'a Fleet,
@@ -113,6 +115,7 @@ impl<'a> Planner<'a> {
         Self { failed, ..self }
     }
 
+    /// Returns the searches that found nothing, so that the next planner need not repeat them.
     pub fn into_failed_searches(self) -> FailedSearches {
         self.failed
     }

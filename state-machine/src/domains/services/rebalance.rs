@@ -25,11 +25,16 @@ pub struct Sight<'a> {
     pub is_by_hand: bool,
 }
 
+/// The next action of the placement controller for one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
+    /// Changes nothing.
     Stay,
+    /// Sets the service's placement to these devices.
     Place(Devices),
+    /// Starts a move to these devices.
     Move(Devices),
+    /// Deletes the service's `move` object.
     EndMove,
     /// The service has to move, but no placement fits. Its running containers stay.
     Stuck(Box<Obstacle>),

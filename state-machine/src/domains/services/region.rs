@@ -22,6 +22,7 @@ impl Region {
     /// The longest name, in bytes.
     pub const MAX_BYTES: usize = 8;
 
+    /// Validates 1 to 8 letters, digits and `-`. It converts them to upper case, and resolves aliases such as ERCOT.
     pub fn new(name: impl AsRef<str>) -> Result<Self, InvalidId> {
         let name = name.as_ref();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
@@ -41,6 +42,7 @@ impl Region {
         Ok(Self(bytes))
     }
 
+    /// The region's name in upper case, such as `NPCC`.
     pub fn as_str(&self) -> &str {
         let end = self.0.iter().position(|byte| *byte == 0).unwrap_or(self.0.len());
         std::str::from_utf8(&self.0[..end]).expect("only ASCII is let in")
@@ -73,6 +75,7 @@ pub struct Regions {
 }
 
 impl Regions {
+    /// Parses one region, or two that a slash separates.
     pub fn new(text: impl AsRef<str>) -> Result<Self, InvalidId> {
         match text.as_ref().split_once('/') {
             Some((one, other)) => Ok(Self::either(Region::new(one)?, Region::new(other)?)),
@@ -85,6 +88,7 @@ impl Regions {
         if one == other { one.into() } else { Self { one: one.min(other), other: one.max(other).0 } }
     }
 
+    /// The one or two regions, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = Region> {
         std::iter::once(self.one).chain((self.other != [0; 8]).then_some(Region(self.other)))
     }
@@ -116,10 +120,13 @@ impl fmt::Display for Regions {
 
 debug_as_display!(Regions);
 
+/// The reason why a country and a state cannot be located.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownPlace {
+    /// The country is not known.
     #[error(transparent)]
     Country(#[from] InvalidId),
+    /// The country has no such state. `example` is the code of one that it has.
     #[error(
         "{} is not a known state of {country}; use its name or its ISO 3166-2 code, such as {example}",
         shown(state)
@@ -130,6 +137,7 @@ pub enum UnknownPlace {
 /// The power grid facts that are derived from a country and a state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
+    /// The country, resolved to its code.
     pub country: Country,
     /// The power region. Unknown if the country has more than two and no state was named.
     pub power: Option<Regions>,
@@ -152,6 +160,7 @@ impl RegionTable {
         Ok(())
     }
 
+    /// Finds a place's power region. This table's entries override the built-in ones.
     pub fn locate(&self, country: &str, state: Option<&str>) -> Result<Place, UnknownPlace> {
         let country = Country::new(country)?;
         let State { key, known, .. } = state_of(country, state)?;

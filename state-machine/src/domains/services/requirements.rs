@@ -28,10 +28,15 @@ pub struct Spread {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Constraints {
+    /// The bounds on the spread over networks.
     pub network: Spread,
+    /// The bounds on the spread over hardware vendors.
     pub vendor: Spread,
+    /// The bounds on the spread over power regions.
     pub power_region: Spread,
+    /// The bounds on the spread over countries.
     pub country: Spread,
+    /// The bounds on the spread over clouds.
     pub cloud: Spread,
     /// The minimum confidence of every fact that the tier relies on.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,11 +91,14 @@ impl fmt::Display for Constraints {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Requirements {
+    /// The level, replicas, evidence and compliance labels.
     pub rule: Rule,
+    /// The further bounds of a custom tier. A built-in tier has none.
     pub constraints: Constraints,
 }
 
 impl Requirements {
+    /// Combines a rule with a custom tier's constraints.
     pub fn new(rule: Rule, constraints: Constraints) -> Self {
         Self { rule, constraints }
     }
@@ -109,6 +117,7 @@ impl Requirements {
         misses.iter().map(Miss::to_string).chain(clouds.iter().map(CloudMiss::to_string)).collect()
     }
 
+    /// Whether these devices meet both the rule and the constraints.
     pub fn are_met_by(&self, devices: &[&Device]) -> bool {
         self.unmet(devices).is_empty()
     }
@@ -146,6 +155,7 @@ impl fmt::Display for CloudMiss {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct CloudLoss {
+    /// The cloud that is lost.
     pub cloud: CloudId,
     /// How many devices are in the other clouds.
     pub remaining: usize,

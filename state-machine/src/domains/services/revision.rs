@@ -20,6 +20,7 @@ const CERTIFICATE_EXPIRES: &str = "its TLS certificate expires at ";
 pub struct Revision {
     /// The version of the service object.
     pub version: u64,
+    /// The service's spec at `version`.
     pub definition: ServiceDefinition,
     /// The version of each secret object, by its name within the tenant.
     pub secrets: BTreeMap<String, u64>,
@@ -70,6 +71,7 @@ impl TryFrom<SplitRevision> for Revision {
 pub struct RevisionId(pub u64);
 
 impl Revision {
+    /// Builds a revision without `value_ids`.
     pub fn new(version: u64, definition: ServiceDefinition, secrets: BTreeMap<String, u64>) -> Self {
         Self { version, definition, secrets, value_ids: BTreeMap::new() }
     }
@@ -105,7 +107,9 @@ impl ServiceDefinition {
 /// replicas share never restarts them together, even while the clouds are unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartTurn {
+    /// The replica's position, from 0.
     pub index: u64,
+    /// The number of replicas that take turns.
     pub of: u64,
 }
 
@@ -123,6 +127,7 @@ impl RestartTurn {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Assignment {
+    /// The revision that the device should run.
     pub run: Revision,
     /// The device fetches this revision's image and secrets, but does not start it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -133,10 +138,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Builds an assignment without a restart turn.
     pub fn new(run: Revision, prepare: Option<Revision>) -> Self {
         Self { run, prepare, turn: None }
     }
 
+    /// The revision to run and, if there is one, the revision to prepare.
     pub fn revisions_mut(&mut self) -> impl Iterator<Item = &mut Revision> {
         std::iter::once(&mut self.run).chain(&mut self.prepare)
     }
@@ -152,6 +159,7 @@ pub enum Phase {
     Pulling,
     /// The container runs, has not passed its probe yet, and is within its grace period.
     Starting,
+    /// The container runs, and passes its probe if it has one.
     Healthy,
     /// The container fails its probe, or has exited.
     Unhealthy,
@@ -168,11 +176,13 @@ pub struct ReplicaStatus {
     pub revision: Option<RevisionId>,
     /// The version of the service object in that revision.
     pub version: u64,
+    /// The state of the replica's container.
     pub phase: Phase,
     /// Restarts of this revision after a crash or failed probes.
     pub restarts: u32,
     /// The exit code of the container's latest exit.
     pub exit_code: Option<i64>,
+    /// Whether the container's latest exit was for lack of memory.
     pub oom_killed: bool,
     /// Why the replica is not healthy, why it was last restarted, or that its certificate is about to expire.
     pub error: Option<String>,
@@ -199,7 +209,9 @@ impl ReplicaStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Prepared {
+    /// The revision that was fetched.
     pub revision: RevisionId,
+    /// The reason why fetching failed, or `None` if it succeeded.
     pub error: Option<String>,
 }
 

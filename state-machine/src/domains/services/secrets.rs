@@ -15,8 +15,10 @@ const DEFAULT_FILE_MODE: u32 = 0o444;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileAccess {
+    /// The Unix permission bits.
     pub mode: u32,
     pub user: Option<u32>,
+    /// The numeric group id, if the service sets one.
     pub group: Option<u32>,
 }
 

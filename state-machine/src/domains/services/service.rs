@@ -52,6 +52,7 @@ pub struct ServiceDefinition {
     /// A role of the service's tenant, which one of the replicas holds.
     #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
+    /// The name of a built-in tier or of a `tier` object. It sets the SLA and the placement's diversity.
     #[serde(deserialize_with = "small")]
     pub tier: String,
     /// Container ports that are published on each device.
@@ -144,6 +145,7 @@ pub struct ServiceSpec {
     /// A role of the service's tenant, which one of the replicas holds.
     #[serde(default, deserialize_with = "role", skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
+    /// The name of a built-in tier or of a `tier` object. It sets the SLA and the placement's diversity.
     #[serde(deserialize_with = "small")]
     pub tier: String,
 }

@@ -41,12 +41,14 @@ pub struct StatusReport {
     pub boot: u64,
     /// Increases with each change of the status.
     pub sequence: u64,
+    /// The state of the device's engine and replicas.
     pub status: DeviceStatus,
 }
 
 impl Record for StatusReport {}
 
 impl DeviceStatus {
+    /// Takes the container engine's error, if any, and the status of each service's replica.
     pub fn new(engine_error: Option<String>, replicas: BTreeMap<String, ReplicaStatus>) -> Self {
         Self { engine_error, replicas }
     }
@@ -69,6 +71,7 @@ impl DeviceStatus {
 }
 
 impl StatusReport {
+    /// Numbers a status, so that a cloud can discard an older one.
     pub fn new(boot: u64, sequence: u64, status: DeviceStatus) -> Self {
         Self { boot, sequence, status }
     }

@@ -30,8 +30,10 @@ pub struct SurveySpec {
     /// The address that was looked up. `found` is ignored once the device has another address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// The facts that the lookup of `address` gave.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub found: BTreeMap<Field, Finding>,
+    /// The device's trusted hardware, if its attestation was verified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hardware: Option<Hardware>,
     /// The reason why the device's attestation was refused.
@@ -43,17 +45,27 @@ pub struct SurveySpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Field {
+    /// The autonomous system of the device's network.
     Network,
+    /// The vendor of the device's trusted hardware.
     Vendor,
+    /// The country in which the device is located.
     Country,
+    /// The state or province in which the device is located.
     State,
+    /// The region of the power grid that supplies the device.
     PowerRegion,
+    /// The synchronous grid that contains the device's power region.
     Interconnection,
+    /// The company that operates the device's network.
     Provider,
+    /// The provider's site at which the device is located.
     Site,
+    /// Whether the network is `data-centre`, `edge` or `home`.
     NetworkKind,
 }
 
+/// One fact that the lookup of a device's address gave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Finding {
@@ -61,6 +73,7 @@ pub struct Finding {
     pub confidence: u16,
     /// The address database or the declared network that gave the value.
     pub source: String,
+    /// The fact as text, such as an AS number or a country.
     pub value: String,
 }
 
@@ -68,13 +81,17 @@ pub struct Finding {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hardware {
+    /// The time after which the attestation no longer counts.
     pub expires: WallMillis,
     /// The hash of the chip's identifier. Absent if the chip does not report one.
     pub id: Option<Hash>,
+    /// The verifier's notes on the attestation, in words.
     pub remarks: Vec<String>,
+    /// The root of trust that the attestation's certificates lead to.
     pub root: String,
     /// Whether `root` is a test root, which proves nothing about real hardware.
     pub test: bool,
+    /// The vendor whose hardware signed the attestation.
     pub vendor: Vendor,
 }
 
@@ -82,6 +99,7 @@ pub struct Hardware {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AttestationSpec {
+    /// The signed report and its certificates.
     pub files: Files,
 }
 
@@ -89,10 +107,12 @@ pub struct AttestationSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HardwareRootSpec {
+    /// The root's certificates.
     pub files: Files,
     /// For AMD: the minimum versions of boot loader, TEE, SNP firmware and microcode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub least_tcb: Option<[u8; 4]>,
+    /// Whether this is a test root, which proves nothing about real hardware.
     #[serde(default)]
     pub test: bool,
 }
@@ -107,20 +127,27 @@ pub struct Files(pub Vec<Vec<u8>>);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetworkSpec {
+    /// The autonomous system number of the range.
     #[serde(default, deserialize_with = "asn", skip_serializing_if = "Option::is_none")]
     pub asn: Option<u32>,
+    /// The country, as an ISO 3166-1 code or an English name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub country: Option<String>,
     /// `data-centre`, `edge` or `home`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
+    /// The range's power region. It needs `country`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_region: Option<Regions>,
+    /// The company that operates the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
+    /// The addresses that these facts apply to, in CIDR notation.
     pub range: Range,
+    /// The provider's site at which the range is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
+    /// The state or province, which selects the power region. It needs `country`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
 }
@@ -129,6 +156,7 @@ pub struct NetworkSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GridSpec {
+    /// The power regions by place, where a place is a country or `COUNTRY-STATE`.
     pub regions: RegionTable,
 }
 
@@ -136,6 +164,7 @@ pub struct GridSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EnrolmentSpec {
+    /// The name of the account, which must exist.
     pub account: String,
 }
 

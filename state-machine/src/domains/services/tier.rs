@@ -21,12 +21,16 @@ const MILLION: u32 = 1_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Standard {
+    /// One replica, 97 % uptime and a p95 latency of 2,500 ms, at the base price.
     Bronze,
+    /// Two replicas, 99 % uptime and a p95 latency of 1,200 ms, at 2.5 times the base price.
     Silver,
+    /// Three replicas, 99.9 % uptime and a p95 latency of 400 ms, at 5 times the base price.
     Gold,
 }
 
 impl Standard {
+    /// The built-in tier called `bronze`, `silver` or `gold`, or `None` for any other name.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "bronze" => Some(Self::Bronze),
@@ -36,6 +40,7 @@ impl Standard {
         }
     }
 
+    /// The tier's targets, replicas and price multiplier.
     pub fn tier(self) -> Tier {
         let tier = |p95_ms, uptime_ppm, errors_ppm, replicas, level: Level, price_milli| {
             let evidence = level.evidence();
@@ -57,8 +62,11 @@ pub struct Tier {
     pub p95_ms: u32,
     /// The uptime target in parts per million, which can express 99.99 % and more.
     pub uptime_ppm: u32,
+    /// The allowed share of failed requests, in parts per million.
     pub errors_ppm: u32,
+    /// The number of devices on which the service runs.
     pub replicas: u8,
+    /// The diversity that the service's devices must reach.
     pub level: Level,
     /// The minimum evidence for the facts about a service's devices.
     pub evidence: Evidence,
@@ -95,18 +103,25 @@ impl Tier {
 pub struct TierSpec {
     /// The built-in tier that provides the defaults.
     pub like: Standard,
+    /// Overrides the target for the 95th percentile of latency, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p95_ms: Option<u32>,
+    /// Overrides the uptime target, in parts per million.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uptime_ppm: Option<u32>,
+    /// Overrides the allowed share of failed requests, in parts per million.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errors_ppm: Option<u32>,
+    /// Overrides the number of replicas, up to `MAX_REPLICAS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
+    /// Overrides the required diversity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
+    /// The minimum evidence for facts about devices. The default follows from the level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
+    /// Overrides the price multiplier, in thousandths of the base price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_milli: Option<u32>,
 }
@@ -118,40 +133,58 @@ pub struct TierSpec {
 pub struct TierDefinition {
     /// The built-in tier that provides the defaults.
     pub like: Standard,
+    /// Overrides the target for the 95th percentile of latency, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p95_ms: Option<u32>,
+    /// Overrides the uptime target, in parts per million.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uptime_ppm: Option<u32>,
+    /// Overrides the allowed share of failed requests, in parts per million.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errors_ppm: Option<u32>,
+    /// Overrides the number of replicas, up to `MAX_REPLICAS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
+    /// Overrides the required diversity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
+    /// The minimum evidence for facts about devices. The default follows from the level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
+    /// Overrides the price multiplier, in thousandths of the base price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_milli: Option<u32>,
+    /// The minimum number of distinct networks among a service's devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_networks: Option<u8>,
+    /// The minimum number of distinct hardware vendors among a service's devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_vendors: Option<u8>,
+    /// The minimum number of distinct power regions among a service's devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_power_regions: Option<u8>,
+    /// The minimum number of distinct countries among a service's devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_countries: Option<u8>,
+    /// The minimum number of distinct clouds among a service's devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_clouds: Option<u8>,
+    /// The maximum number of a service's devices in one network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_network: Option<u8>,
+    /// The maximum number of a service's devices from one hardware vendor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_vendor: Option<u8>,
+    /// The maximum number of a service's devices in one power region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_power_region: Option<u8>,
+    /// The maximum number of a service's devices in one country.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_country: Option<u8>,
+    /// The maximum number of a service's devices in one cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per_cloud: Option<u8>,
+    /// The minimum confidence of every fact that the tier relies on, from 0 to 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_confidence_permille: Option<u16>,
 }

@@ -11,11 +11,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TenantSpec {
+    /// Whether the clouds vote on an event at once, or wait for an operator.
     pub confirm: Confirm,
+    /// The keys that may sign the tenant's events. The list is empty exactly if `unsigned` is set.
     pub keys: Vec<PublicKey>,
+    /// The maximum number of the tenant's events that may wait for FINAL in one cloud.
     pub max_pending: u64,
     /// The id of the event that tells it.
     pub secret: Hash,
+    /// Whether events need no signature, so that any one cloud can take or block an id. It never changes.
     pub unsigned: bool,
 }
 

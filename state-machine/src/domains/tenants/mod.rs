@@ -32,8 +32,11 @@ pub enum Confirm {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tenant {
+    /// The tenant's name.
     pub id: TenantId,
+    /// The key from which the salts of the tenant's tags and hashes are derived.
     pub secret: TenantSecret,
+    /// Whether the clouds vote on an event at once, or wait for an operator.
     pub confirm: Confirm,
     /// Keys whose signature on a content lets clouds vote on it. Empty only if `unsigned`.
     pub keys: Vec<PublicKey>,

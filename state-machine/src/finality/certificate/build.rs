@@ -13,10 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// in the clouds' votes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disclosed {
+    /// The part of the event that the client determines.
     pub content: Content,
+    /// The metadata that the event's origin cloud added.
     pub envelope: Envelope,
+    /// The salt from which a verifier recomputes the event's tag.
     pub key_salt: Hash,
+    /// The salt from which a verifier recomputes the content hash in the votes.
     pub content_salt: Hash,
+    /// The salt from which a verifier recomputes the envelope hash in a vote.
     pub envelope_salt: Hash,
 }
 

@@ -22,9 +22,13 @@ pub const MEDIA_TYPE: &str = "application/vnd.tercet.certificate";
 /// A cloud's vote to confirm an event, with the proofs that its leaf is in that cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvenVote {
+    /// The cloud that voted.
     pub cloud: CloudId,
+    /// The epoch whose log contains the vote.
     pub epoch: EpochId,
+    /// The leaf's index in the log, from 0.
     pub index: u64,
+    /// The vote, as the leaf holds it.
     pub vote: Vote,
     /// Inclusion proofs of the vote's leaf, one for each log size that the certificate's notes name.
     pub proofs: Vec<InclusionProof>,
@@ -33,7 +37,9 @@ pub struct ProvenVote {
 /// A Merkle proof that a vote's leaf is among the first `size` leaves of its cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InclusionProof {
+    /// The number of leaves under the root that the path leads to.
     pub size: u64,
+    /// The sibling hashes from the leaf up to the root.
     pub path: Vec<Hash>,
 }
 
@@ -41,29 +47,43 @@ pub struct InclusionProof {
 /// proofs by size. Any superfluous part makes the certificate invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
+    /// The level that the certificate claims: FINAL or SEALED.
     pub level: Level,
+    /// The part of the event that the client determines.
     pub content: Content,
+    /// The metadata that the event's origin cloud added.
     pub envelope: Envelope,
+    /// The salt from which a verifier recomputes the event's tag.
     pub key_salt: Hash,
+    /// The salt from which a verifier recomputes the content hash in the votes.
     pub content_salt: Hash,
+    /// The salt from which a verifier recomputes the envelope hash in a vote.
     pub envelope_salt: Hash,
     /// At most one note per cloud. Each note is a signed checkpoint of that cloud's log and of its audits of the other
     /// logs.
     pub notes: Vec<SignedNote>,
+    /// The confirming votes of a quorum, with none to spare.
     pub votes: Vec<ProvenVote>,
 }
 
 /// The result of verifying a certificate: the event, its proven level, and the clouds that vouch for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verified {
+    /// The proven level: FINAL or SEALED.
     pub level: Level,
+    /// The part of the event that the client determines.
     pub content: Content,
+    /// The metadata that the event's origin cloud added.
     pub envelope: Envelope,
+    /// The unsalted hash of the content, which the tenant signs.
     pub content_hash: Hash,
+    /// The event's hash, which covers its content and its envelope.
     pub hash: Hash,
     /// The clouds whose votes the certificate contains. `auditors` lists the clouds that audited those votes.
     pub voters: Vec<CloudId>,
+    /// The clouds whose checkpoints cover the votes. For SEALED, these are all clouds.
     pub auditors: Vec<CloudId>,
+    /// The format version of the trust bundle that verified the certificate.
     pub trust_version: u32,
 }
 

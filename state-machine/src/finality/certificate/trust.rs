@@ -19,7 +19,9 @@ pub const MAX_OPENINGS: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
 pub struct TrustBundle {
+    /// The format version: 1, or 2 if the bundle has later signer sets.
     pub version: u32,
+    /// The clouds, their weights and their root keys.
     pub genesis: Genesis,
     /// The openings (certified node keys) of the clouds' epochs, followed by the later signer sets, which use the same
     /// type; see [`Opening::is_epoch`].

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 /// section 7).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
+    /// The certificate of the new epoch.
     pub opening: Opening,
     /// The closings of this cloud's earlier logs, by closing cloud and epoch. Each states how much of that log the
     /// closing cloud holds.

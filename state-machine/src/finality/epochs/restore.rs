@@ -21,11 +21,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Continuation {
+    /// The cloud whose log continues.
     pub cloud: CloudId,
+    /// The number of the epoch that continues.
     pub epoch: u32,
     /// The number of the earlier epoch, whose first `size` leaves stay valid. Its later leaves are void, and so are all
     /// epochs between it and `epoch`.
     pub previous: u32,
+    /// The number of leaves of epoch `previous` that stay valid.
     pub size: u64,
 }
 

@@ -12,9 +12,13 @@ use smallvec::SmallVec;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Level {
+    /// The event is undecided: some content may still reach a quorum.
     Pending,
+    /// No content of the event can reach a quorum any more.
     Quarantined,
+    /// A quorum confirmed the event, and its members audited each other's votes. This never reverts.
     Final,
+    /// The event is FINAL, and every cloud has audited the votes.
     Sealed,
 }
 
@@ -38,8 +42,11 @@ pub struct Marks {
 pub struct VoteFact {
     /// The index of the voting cloud in the genesis.
     pub cloud: usize,
+    /// Whether the cloud confirmed or rejected the content.
     pub verdict: Verdict,
+    /// The salted hash of the content that the vote is about.
     pub content: Hash,
+    /// The clouds that audited the voter's log up to and including this vote.
     pub audited_by: CloudSet,
 }
 
@@ -49,7 +56,9 @@ pub(crate) type PerVote<T> = SmallVec<[T; CLOUDS]>;
 /// An event's level, marks and winning content, as computed from its votes and audits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Judgement {
+    /// How far the clouds have agreed on the event, as far as this cloud knows.
     pub level: Level,
+    /// The flags beside the level, such as a conflict.
     pub marks: Marks,
     /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,

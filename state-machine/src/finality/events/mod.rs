@@ -33,19 +33,25 @@ pub enum Command {
     Decide { tenant: TenantId, key: EventKey, content: Hash, verdict: Verdict },
 }
 
+/// One event that a client submits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
+    /// The part of the event that the client determines.
     pub content: Content,
+    /// The tenant's signature of the content. An unsigned tenant's events need none.
     pub signature: Option<TenantSignature>,
 }
 
 /// The reply to the submission of one event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
+    /// The event's tag, which names it in the logs without revealing its key.
     pub tag: Tag,
+    /// The unsalted hash of the content, which the tenant signs.
     pub content_hash: Hash,
     /// False if this cloud already had the same content, in which case the submission changed nothing.
     pub new: bool,
+    /// The cloud that first accepted this content, according to its envelope.
     pub origin_cloud: CloudId,
     /// The event's hash, which covers its content and its envelope.
     pub hash: Hash,
@@ -57,10 +63,15 @@ pub struct Receipt {
 /// The number of events that this cloud stores, in total and at each level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
+    /// The number of events at all levels.
     pub events: u64,
+    /// The number of PENDING events.
     pub pending: u64,
+    /// The number of QUARANTINED events.
     pub quarantined: u64,
+    /// The number of events that are FINAL and not yet SEALED.
     pub r#final: u64,
+    /// The number of SEALED events.
     pub sealed: u64,
 }
 

@@ -12,10 +12,13 @@ use std::collections::BTreeSet;
 /// A cloud's vote on an event, with its position in that cloud's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedVote {
+    /// The cloud that voted.
     pub cloud: CloudId,
+    /// The epoch whose log contains the vote.
     pub epoch: EpochId,
     /// The index of the vote's leaf in that epoch's log.
     pub index: u64,
+    /// The vote, as the leaf holds it.
     pub vote: Vote,
     /// The branch of a forked log that contains this vote. The field is set only if the vote is known from evidence or
     /// from another cloud, and not from this cloud's mirror.
@@ -25,7 +28,9 @@ pub struct RecordedVote {
 /// The size and root of one branch of a forked log, other than the branch that this cloud mirrors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Branch {
+    /// The number of leaves in the branch.
     pub size: u64,
+    /// The Merkle root of the branch at `size` leaves.
     pub root: Hash,
     /// The clouds that audited exactly this size and root of the forked log. They stay listed when they audit more of
     /// the log.
@@ -38,6 +43,7 @@ impl RecordedVote {
         self.vote.verdict == other.vote.verdict && self.vote.content == other.vote.content
     }
 
+    /// Whether the cloud confirmed or rejected the content.
     pub fn verdict(&self) -> Verdict {
         self.vote.verdict
     }
@@ -58,7 +64,9 @@ const MAX_BRANCHED: usize = 2;
 /// `key` is `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventRecord {
+    /// The event's tag, which names it in the logs without revealing its key.
     pub tag: Tag,
+    /// The event's tenant and key. It is `None` before the first body arrives, and after an erasure.
     pub key: Option<(TenantId, EventKey)>,
     /// The event's position in this cloud's list of events, assigned when the first body arrives.
     pub seq: Option<u64>,
@@ -69,7 +77,9 @@ pub struct EventRecord {
     /// A cache of the salted hashes of `contents`, which is the form that votes contain. The cache is filled on demand
     /// and not stored.
     pub salted: Vec<Hash>,
+    /// How far the clouds have agreed on the event, as far as this cloud knows.
     pub level: Level,
+    /// The flags beside the level, such as a conflict.
     pub marks: Marks,
     /// The salted hash of the content that became FINAL or SEALED, if any did.
     pub settled: Option<Hash>,
@@ -131,7 +141,9 @@ pub struct Body {
     /// The event's envelope. It is encoded first, so that the origin cloud can be read without decoding the rest of the
     /// body.
     pub envelope: Envelope,
+    /// The part of the event that the client determines.
     pub content: Content,
+    /// The tenant's signature of the content. An unsigned tenant's events need none.
     pub signature: Option<TenantSignature>,
 }
 
@@ -141,6 +153,7 @@ pub struct Body {
 pub struct PackedBody(Vec<u8>);
 
 impl PackedBody {
+    /// Encodes a body in the form in which it is stored and sent between clouds.
     pub fn of(body: &Body) -> Self {
         Self(crate::base::codec::encode(body))
     }
@@ -158,6 +171,7 @@ impl PackedBody {
         self.0.len()
     }
 
+    /// Decodes the body. It checks neither limits nor the signature.
     pub fn unpack(&self) -> Result<Body, CodecError> {
         crate::base::codec::decode(&self.0)
     }

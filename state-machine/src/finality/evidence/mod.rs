@@ -36,9 +36,13 @@ pub const MEDIA_TYPE: &str = "application/vnd.tercet.evidence";
 /// inclusion proof against the note's root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
+    /// The checkpoint in which the cloud signed the log's size and root.
     pub note: SignedNote,
+    /// The leaf's index in the log, from 0.
     pub index: u64,
+    /// The leaf that is proven to be at `index`.
     pub leaf: Leaf,
+    /// The sibling hashes from the leaf up to the root.
     pub proof: Vec<Hash>,
 }
 
@@ -62,7 +66,9 @@ pub enum Lie {
 /// An offline proof that a cloud signed two contradictory statements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
+    /// The accused cloud, which signed both statements.
     pub cloud: CloudId,
+    /// The two statements, and the way in which they contradict each other.
     pub lie: Lie,
 }
 
