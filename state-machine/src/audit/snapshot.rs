@@ -2,7 +2,7 @@
 //! Each includes the previous snapshot's digest (PROTOCOL.md section 21).
 
 use super::SINCE;
-use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, look, singleton};
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, other_spec, singleton};
 use crate::base::ids::{FedId, Hash};
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -108,7 +108,7 @@ impl Declared for Snapshot {
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let before = look(others, &id_of(self.number - 1))?;
+        let before = other_spec(others, &id_of(self.number - 1))?;
         let is_chained = match before {
             Some(before) => self.succeeds(&before),
             None => self.number == 1 && self.previous == NO_PREVIOUS,

@@ -227,7 +227,7 @@ pub(crate) fn parse_spec<T: DeserializeOwned>(spec: &[u8]) -> Result<T, String> 
 }
 
 /// The spec of another object, or `None` if the object does not exist or its spec is not a `T`.
-pub(crate) fn look<T: DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Result<Option<T>, Broken> {
+pub(crate) fn other_spec<T: DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Result<Option<T>, Broken> {
     Ok(others.get(id)?.and_then(|spec| serde_json::from_slice(&spec).ok()))
 }
 

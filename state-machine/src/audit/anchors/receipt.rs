@@ -3,7 +3,7 @@
 
 use super::{MAX_PROOF_BYTES, Method};
 use crate::audit::snapshot::{SNAPSHOT, Snapshot};
-use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, look};
+use crate::base::declared::{Declared, Needs, ObjectId, Others, Writers, other_spec};
 use crate::base::ids::Hash;
 use crate::base::records::{Broken, Records};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -68,7 +68,7 @@ impl Declared for Receipt {
     }
 
     fn follows(&self, id: &ObjectId, others: Others<'_>) -> Answer {
-        let snapshot = look::<Snapshot>(others, &ObjectId::new(SNAPSHOT, self.snapshot.to_string()))?;
+        let snapshot = other_spec::<Snapshot>(others, &ObjectId::new(SNAPSHOT, self.snapshot.to_string()))?;
         if snapshot.is_some_and(|snapshot| snapshot.digest() == self.digest) {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 //! All of them are public. This module only checks their form; `tercet-sealing` splits, seals and opens.
 
 use super::SecretSpec;
-use crate::base::declared::{Declared, Needs, ObjectId, Objects, look};
+use crate::base::declared::{Declared, Needs, ObjectId, Objects, other_spec};
 use crate::base::genesis::{CLOUDS, Genesis};
 use crate::base::ids::{CloudId, FedId, Hash};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -168,9 +168,9 @@ pub(super) fn check_current(id: &ObjectId, spec: &SecretSpec, objects: &dyn Obje
     if spec.shares.is_empty() {
         return Ok(());
     }
-    let reshare: Option<ReshareSpec> = look(objects, &ObjectId::new(RESHARE, &id.name))?;
+    let reshare: Option<ReshareSpec> = other_spec(objects, &ObjectId::new(RESHARE, &id.name))?;
     for (cloud, share) in spec.shares_in_use(reshare.as_ref()) {
-        let key: Option<SealingKey> = look(objects, &ObjectId::new(SEALING_KEY, cloud.as_str()))?;
+        let key: Option<SealingKey> = other_spec(objects, &ObjectId::new(SEALING_KEY, cloud.as_str()))?;
         if key.is_some_and(|key| share.serial < key.serial()) {
             let detail = format!(
                 "{id}: that value is sealed to a former key of {cloud}; set it again with `tercet secret set {} --file -`",

@@ -8,7 +8,7 @@ use super::declared::{DeviceDefinition, PlacementSpec};
 use super::device::DeviceId;
 use super::kind::{DEVICE, MOVE, PLACEMENT, SERVICE};
 use super::service::ServiceDefinition;
-use crate::base::declared::{ObjectId, Objects, look};
+use crate::base::declared::{ObjectId, Objects, other_spec};
 use crate::base::rejection::{Answer, Code, refuse};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +141,7 @@ pub(super) fn check_updated<'a>(services: impl Iterator<Item = &'a ObjectId>, ob
     let mut arrivals: BTreeMap<DeviceId, BTreeSet<&str>> = BTreeMap::new();
     for id in services {
         for kind in [PLACEMENT, MOVE] {
-            let placed = look::<PlacementSpec>(objects, &ObjectId::new(kind, &id.name))?;
+            let placed = other_spec::<PlacementSpec>(objects, &ObjectId::new(kind, &id.name))?;
             for device in placed.into_iter().flat_map(|placed| placed.devices) {
                 arrivals.entry(device).or_default().insert(&id.name);
             }
@@ -179,12 +179,13 @@ fn check(
     message: fn(&str, &DeviceId, Exclusion) -> String,
 ) -> Answer {
     for (device, names) in arrivals {
-        let capacity = look::<DeviceDefinition>(objects, &ObjectId::new(DEVICE, device.as_str()))?;
+        let capacity = other_spec::<DeviceDefinition>(objects, &ObjectId::new(DEVICE, device.as_str()))?;
         let capacity = capacity.map(|it| it.capacity()).unwrap_or_default();
         let mut services = Vec::new();
         for name in names {
             services.extend(
-                look::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))?.map(|service| (*name, service)),
+                other_spec::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))?
+                    .map(|service| (*name, service)),
             );
         }
         // The other services on the device are read only if something can conflict.
@@ -209,7 +210,7 @@ fn usage_without(device: &str, left_out: &BTreeSet<&str>, objects: &dyn Objects)
     let names: BTreeSet<&str> = placed.map(|id| id.name.as_str()).collect();
     let mut usage = Usage::default();
     for name in names.difference(left_out) {
-        if let Some(service) = look::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))? {
+        if let Some(service) = other_spec::<ServiceDefinition>(objects, &ObjectId::new(SERVICE, *name))? {
             usage.add(&service);
         }
     }

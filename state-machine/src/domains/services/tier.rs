@@ -6,7 +6,7 @@ use super::kind;
 use super::level::{Level, Rule};
 use super::requirements::{Constraints, Spread};
 use super::service::ServiceDefinition;
-use crate::base::declared::{ObjectId, Objects, look};
+use crate::base::declared::{ObjectId, Objects, other_spec};
 use crate::base::genesis::CLOUDS;
 use crate::base::rejection::{Answer, Code, refuse};
 use serde::{Deserialize, Serialize};
@@ -263,7 +263,7 @@ impl TierSpec {
 /// Refuses a number of replicas with which a service could not keep its tier.
 pub(super) fn check_replicas(id: &ObjectId, service: &ServiceDefinition, objects: &dyn Objects) -> Answer {
     let (Some(replicas), name) = (service.replicas, &service.tier) else { return Ok(()) };
-    let custom = look::<TierDefinition>(objects, &ObjectId::new(kind::TIER, name))?;
+    let custom = other_spec::<TierDefinition>(objects, &ObjectId::new(kind::TIER, name))?;
     let tier = Standard::named(name).map(Standard::tier).or_else(|| custom.as_ref()?.spec().tier().ok());
     let least = tier.map_or(1, |tier| tier.replicas);
     if !(least..=MAX_REPLICAS).contains(&replicas) {

@@ -7,7 +7,7 @@ use super::fleet::Fleet;
 use super::rollout::RolloutSpec;
 use super::service::ServiceDefinition;
 use super::{RELEASES_SINCE, kind};
-use crate::base::declared::{Edit, ObjectId, Objects, look};
+use crate::base::declared::{Edit, ObjectId, Objects, other_spec};
 use crate::base::rejection::{Answer, Code, refuse};
 use std::collections::BTreeSet;
 
@@ -48,16 +48,16 @@ pub(super) fn check_kept(Edit { id, before, after }: &Edit<'_, PlacementSpec>, o
         return Ok(());
     };
     let service = ObjectId::new(kind::SERVICE, &id.name);
-    let Some(declared) = look::<ServiceDefinition>(objects, &service)? else { return Ok(()) };
+    let Some(declared) = other_spec::<ServiceDefinition>(objects, &service)? else { return Ok(()) };
     // The stable version goes on running if a version without the volume fails.
-    let stable = look::<RolloutSpec>(objects, &ObjectId::new(kind::ROLLOUT, &id.name))?.and_then(|it| it.stable);
+    let stable = other_spec::<RolloutSpec>(objects, &ObjectId::new(kind::ROLLOUT, &id.name))?.and_then(|it| it.stable);
     let stable = stable.map(|stable| objects.version(&service, stable.version)).transpose()?.flatten();
     let stable = stable.and_then(|spec| serde_json::from_slice(&spec).ok());
     if !declared.keeps_data() && !stable.is_some_and(|stable| declared.keeps_data_of(&stable)) {
         return Ok(());
     }
     for device in before.devices.iter().filter(|it| after.as_ref().is_none_or(|after| !after.devices.contains(*it))) {
-        let declared = look::<DeviceDefinition>(objects, &ObjectId::new(kind::DEVICE, device.as_str()))?;
+        let declared = other_spec::<DeviceDefinition>(objects, &ObjectId::new(kind::DEVICE, device.as_str()))?;
         if declared.is_some_and(|declared| declared.agent.is_some() && !declared.abandon_volumes) {
             let detail = format!(
                 "{id} would leave the service's volumes behind on {device}; to give up that data, run \

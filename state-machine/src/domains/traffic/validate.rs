@@ -5,7 +5,7 @@
 
 use super::declared::{EndpointSpec, RecordSpec, RouteDefinition, ZoneDefinition, is_within, zones_around};
 use super::{ENDPOINT, RECORDS_SINCE, ROUTE, ZONE};
-use crate::base::declared::{Edit, ObjectId, Objects, look};
+use crate::base::declared::{Edit, ObjectId, Objects, other_spec};
 use crate::base::rejection::{Answer, Code, Rejection};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ impl Records {
     fn around<'a>(&mut self, host: &'a str, objects: &dyn Objects) -> Answer<Option<(&'a str, &KindsByName)>> {
         for zone in zones_around(host) {
             if !self.0.contains_key(zone) {
-                let spec = look::<ZoneDefinition>(objects, &ObjectId::new(ZONE, zone))?;
+                let spec = other_spec::<ZoneDefinition>(objects, &ObjectId::new(ZONE, zone))?;
                 self.0.insert(zone.into(), spec.map(|spec| kinds_by_name(zone, &spec)));
             }
             if self.0[zone].is_some() {
