@@ -11,7 +11,7 @@ pub struct StandIn {
     /// Reaches the stand-in instead of the node.
     pub cli: Cli,
     lie: PathBuf,
-    _process: Process,
+    process: Process,
 }
 
 impl StandIn {
@@ -30,12 +30,17 @@ impl StandIn {
             output.lines().find_map(|line| Some(line.strip_prefix("listening on ")?.to_owned())).ok_or(output.clone())
         });
         fs::write(&context, fs::read_to_string(real).unwrap().replace(&cluster.url(node), &url)).unwrap();
-        Some(Self { cli: Cli::with_context(context), lie, _process: process })
+        Some(Self { cli: Cli::with_context(context), lie, process })
     }
 
     /// One of the lies that the script knows by name.
     pub fn tell(&self, lie: &str) {
         fs::write(&self.lie, lie).unwrap();
+    }
+
+    /// The number of requests so far whose path contains `part`.
+    pub fn requests(&self, part: &str) -> usize {
+        self.process.output().lines().filter(|line| line.contains("\"GET ") && line.contains(part)).count()
     }
 
     /// Replaces a regular expression in each path and each answer.

@@ -1,6 +1,9 @@
 //! Services run where their tier lets them, and move when a device dies.
 
-use serde_json::Value;
+#[path = "../../node/survey/tests/survey/mmdb.rs"]
+mod mmdb;
+
+use serde_json::{Value, json};
 use std::time::Duration;
 use tercet_tests::cli::Cli;
 use tercet_tests::engine::{Engine, IMAGE};
@@ -208,8 +211,13 @@ fn gold_runs_on_verified_devices_and_the_clouds_mend_it_by_themselves() {
 
 #[test]
 fn nodes_look_addresses_up_in_the_databases_that_they_are_given() {
-    let Some(database) = tercet_needs::shared("geo/GeoIP2-Enterprise-Test.mmdb") else { return };
-    let database = std::fs::read(database).unwrap();
+    let networks =
+        [("74.209.16.0/24", 14_671, "NY"), ("128.101.101.0/24", 2_313, "MN"), ("216.160.83.0/24", 209, "WA")];
+    let records = networks.map(|(network, asn, state)| {
+        let [country, state] = ["US", state].map(|code| json!({ "iso_code": code, "confidence": 99 }));
+        (network, json!({ "country": country, "subdivisions": [state], "traits": { "autonomous_system_number": asn } }))
+    });
+    let database = mmdb::write("GeoIP2-Enterprise", &records);
     let cluster = Cluster::small();
     let (cli, folder, file) = (cluster.cli(), cluster.data_dir().join("geo"), cluster.scratch().join("device.toml"));
     std::fs::create_dir(&folder).unwrap();

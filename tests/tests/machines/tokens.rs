@@ -1,6 +1,6 @@
 //! Nothing that one cloud holds or receives opens the other two, and `tercet doctor` leads a cluster with old credentials there.
 
-use crate::{LIMIT, Machines};
+use crate::{LIMIT, Machines, shell};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::{Value, json};
@@ -216,4 +216,26 @@ fn who_follows_the_doctor_is_left_without_old_credentials() {
     }
     let token = read(&dir.join("admin.token"));
     eventually("the token itself is refused", LIMIT, || check(status(&token) == 401, String::new));
+}
+
+#[test]
+fn only_the_cluster_folder_decides_whether_a_rotation_is_unfinished() {
+    let machines = Machines::start(|_| {});
+    let (_, sh) = (machines.administer(), |script: &str| shell(machines.root.path(), script));
+    let rotate = "tercetd rotate token --all --config made/cluster.toml";
+    let token = || std::fs::read(machines.dir.join("admin.token")).unwrap();
+    assert!(sh(rotate).unwrap_err().contains("paused"));
+    let second = token();
+
+    // The command died in its last step, before it had reached a node.
+    sh("cp aws/admin.pub first.pub; touch made/rotate-token.finishing; rm made/admin.token.previous").unwrap();
+    assert!(sh(&format!("{rotate} --yes")).unwrap().contains("began no new one"));
+    assert_eq!(token(), second);
+    sh("[ ! -e aws/admin.pub.next ] && cmp aws/admin.pub made/admin.pub").unwrap();
+
+    // This node reports the same as in an unfinished rotation.
+    sh("cp first.pub aws/admin.pub.previous").unwrap();
+    assert!(sh("tercetd rotate token --config made/cluster.toml").unwrap().contains("still accepts another token"));
+    assert!(sh(&format!("{rotate} --yes")).unwrap().contains("The rotation is complete"));
+    assert_ne!(token(), second);
 }

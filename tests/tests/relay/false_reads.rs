@@ -82,6 +82,44 @@ fn one_cloud_forces_no_handover() {
 }
 
 #[test]
+fn a_handover_goes_on_while_one_cloud_refuses_it_and_too_few_answers_show_the_holder() {
+    let mut cluster = Cluster::small();
+    let (cli, promoted) = (cluster.cli(), cluster.scratch().join("promoted"));
+    cli.run(&["role", "create", "db", "--lease", "30s"]).ok();
+    let Some(liar) = StandIn::start(&cluster, "aws-1") else { return };
+    let ann = start_agent(&cluster, &cli, "ann", "", "");
+    says(&ann, "fencing token");
+    let hook = format!("on_promote = ['sh', '-c', 'until [ -e $0 ]; do sleep 0.1; done', {promoted:?}]");
+    let _bob = start_agent(&cluster, &cli, "bob", "", &hook);
+    let handover = ["role", "handover", "db", "--to", "bob", "--force"];
+    eventually("bob can take over", LIMIT, || {
+        let planned = liar.cli.run(&[&handover[..], &["--plan"]].concat());
+        check(planned.code == 0, || planned.stderr)
+    });
+    // The stand-in refuses every write.
+    let mut command = liar.cli.start(&handover);
+    let polls_three_times = |command: &Process| {
+        let before = liar.requests("/leases/db");
+        eventually("the command polls", LIMIT, || {
+            check(liar.requests("/leases/db") >= before + 3, || command.output())
+        });
+    };
+    eventually("bob holds the role", LIMIT, || {
+        let shown = cli.json(&["role", "show", "db"]);
+        check(shown["holderIdentity"] == "bob", || format!("{}\n{}", command.output(), ann.output()))
+    });
+    polls_three_times(&command);
+
+    // Only gcp answers about the role now.
+    liar.replace(r#""name":"db""#, r#""name":"other""#);
+    cluster.kill_cloud("azure");
+    polls_three_times(&command);
+    liar.tell("");
+    std::fs::write(promoted, "").unwrap();
+    assert!(command.wait(LIMIT).success() && command.output().contains("ann -> bob"), "{}", command.output());
+}
+
+#[test]
 fn one_cloud_chooses_no_image_for_a_role() {
     let Some([engine]) = Engine::some::<1>() else { return };
     let cluster = Cluster::small();
