@@ -183,7 +183,8 @@ fn a_watchdog_whose_agent_is_gone_ends_all_that_followed_the_role() {
 fn completions_and_manual_pages_are_written() {
     let folder = tempfile::tempdir().unwrap();
     let (out, _) = run(folder.path(), &["completions", "bash"], OK);
-    assert!(out.contains("tercet"));
+    assert!(out.contains("tercet,role)") && out.contains("--context"));
+    assert!(!out.contains("tercet,lease)") && !out.contains("exec-child"), "hidden commands are offered");
     run(folder.path(), &["man", "pages"], OK);
     assert!(folder.path().join("pages/tercet-event-import.1").exists());
 }
@@ -390,6 +391,11 @@ fn a_grant_verifies_as_a_file_and_under_both_nouns() {
     };
     let mut shown = json(&["role", "verify", grant]);
     assert_eq!(json(&["verify", &file]), shown);
+    assert_eq!(json(&["verify", grant]), shown);
+    assert_eq!(shown["kind"], "grant");
+    assert!(run(folder.path(), &["verify", &file], USAGE).1.contains("--trust"));
+    let (_, err) = run(folder.path(), &["role", "verify", &file, "--trust", &trust], REFUSED);
+    assert!(err.contains("a file's name"), "{err}");
     assert_eq!(shown.as_object_mut().unwrap().remove("role").unwrap(), vector["lease"]);
     assert_eq!(json(&["lease", "verify", grant]), shown);
     let cut = write(folder.path(), "cut", &grant.as_bytes()[..100]);
@@ -430,7 +436,26 @@ fn verify_judges_a_backup_as_backup_verify_does() {
         let file = write(folder.path(), "copy", bytes);
         let shown = run(folder.path(), &["verify", &file], code);
         assert!(shown.1.contains(cause), "{shown:?}");
-        assert_eq!(shown, run(folder.path(), &["backup", "verify", &file], code));
+        assert!(shown.1.contains("any cluster's backup"), "{shown:?}");
+        assert!(shown.1.ends_with(&run(folder.path(), &["backup", "verify", &file], code).1), "{shown:?}");
+    }
+}
+
+#[test]
+fn an_unusable_context_does_not_switch_off_the_check_of_a_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = write(folder.path(), "copy", b"tercet backup 1\n\0");
+    run(folder.path(), &["verify", &file], REFUSED);
+    std::fs::create_dir(folder.path().join(".tercet")).unwrap();
+    let context = "ca = 'ca'\ntoken_file = 'token'\ntrust = 'trust.json'\n[[clouds]]\nname = 'aws'\nnodes = [{ id = 'aws-1', url = 'https://127.0.0.1:1' }]";
+    for (name, text, cause) in [
+        ("context.toml", "[", "context.toml"),
+        ("context.toml", context, "trust.json"),
+        ("trust.json", "{", "trust bundle"),
+    ] {
+        write(&folder.path().join(".tercet"), name, text.as_bytes());
+        let (_, err) = run(folder.path(), &["verify", &file], USAGE);
+        assert!(err.contains(cause), "{err}");
     }
 }
 

@@ -111,6 +111,8 @@ impl<R: Read> FrameReader<R> {
         this.first = Some(this.payload()?);
         if let Some(salt) = salt {
             this.cipher = Some(Cipher::new(passphrase.ok_or(Error::Encrypted)?, &salt));
+        } else if passphrase.is_some() {
+            return Err(Error::NotEncrypted);
         }
         Ok(this)
     }

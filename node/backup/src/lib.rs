@@ -59,6 +59,10 @@ pub enum Error {
     Io(#[from] io::Error),
     #[error("it is encrypted with age; pipe it through `age -d -i KEY_FILE`, and pass - as the file")]
     Age,
+    #[error(
+        "it is not encrypted, so the passphrase cannot vouch for it; if you trust the file, leave out --passphrase-file"
+    )]
+    NotEncrypted,
 }
 
 /// What is known when a backup begins.
@@ -160,7 +164,7 @@ pub struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the header. A passphrase is ignored if the backup is not encrypted.
+    /// Reads the header. With a passphrase, the backup must be encrypted, or anybody could replace it with a forged one.
     pub fn new(input: R, passphrase: Option<&Passphrase>) -> Result<Self, Error> {
         let mut frames = FrameReader::new(input, passphrase)?;
         let header: Header = match frames.read()? {

@@ -139,9 +139,10 @@ fn damaged_backups_are_refused(cluster: &Cluster, backups: [&str; 2], passphrase
     let [plain, encrypted] = backups.map(|file| std::fs::read(file).unwrap());
     for number in 0..DAMAGED_BACKUPS {
         // Deriving the key is slow on purpose.
-        let intact = if number % 200 == 0 { &encrypted } else { &plain };
+        let (intact, options) =
+            if number % 200 == 0 { (&encrypted, &["--passphrase-file", passphrase][..]) } else { (&plain, &[][..]) };
         let file = write(cluster, "damaged.backup", damage(intact, &mut random));
-        let refusal = renew(cluster, "aws", &["--from-backup", &file, "--passphrase-file", passphrase]).unwrap_err();
+        let refusal = renew(cluster, "aws", &[&["--from-backup", &file], options].concat()).unwrap_err();
         let names_cause =
             ["damaged", "truncated", "not a Tercet backup", "newer version"].map(|it| refusal.contains(it));
         assert!(refusal.contains("nothing was changed") && names_cause.contains(&true), "{number}: {refusal}");
@@ -211,6 +212,9 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     assert!(has_tenant(&plain) && !has_tenant(&encrypted));
     let retyped = write(&cluster, "retyped", "\u{feff}correct horse ba\u{308}ttery staple\r\n");
     let verified = Cli::offline().json(&["backup", "verify", &encrypted, "--passphrase-file", &retyped]);
+    assert_eq!(verified["kind"], "backup");
+    let replaced = cli.run(&["verify", &plain, "--passphrase-file", &passphrase]).expect(3);
+    assert!(replaced.stderr.contains("not encrypted"), "{}", replaced.stderr);
     assert!(verified["events"].as_u64() > Some(covered.len() as u64), "{verified}");
     std::fs::set_permissions(&retyped, Permissions::from_mode(0o644)).unwrap();
     let loose = cli.run(&["backup", "verify", &encrypted, "--passphrase-file", &retyped]).expect(2);
@@ -225,6 +229,8 @@ fn one_backup_taken_under_load_brings_back_three_lost_clouds_and_damaged_ones_ch
     cluster.stop();
     std::fs::remove_dir_all(cluster.data_dir().join("nodes")).unwrap();
     damaged_backups_are_refused(&cluster, [&plain, &encrypted], &passphrase);
+    let replaced = renew(&cluster, "aws", &["--from-backup", &plain, "--passphrase-file", &passphrase]).unwrap_err();
+    assert!(replaced.contains("not encrypted"), "{replaced}");
     renew(&cluster, "aws", &["--from-backup", &encrypted, "--passphrase-file", &passphrase]).unwrap();
     let interrupted = cluster.data_dir().join("nodes/gcp-1/restoring");
     std::fs::create_dir_all(interrupted.join("state")).unwrap();

@@ -19,6 +19,11 @@ pub struct Completions {
 
 pub fn run(command: &Completions) -> Result<(), Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(command.shell, &mut Cli::polished(), "tercet", &mut script);
+    // The generator would offer hidden commands too, so it gets a copy without them.
+    let all = Cli::polished();
+    let shown = clap::Command::new("tercet").version(env!("CARGO_PKG_VERSION")).propagate_version(true);
+    let shown = shown.disable_help_subcommand(true).args(all.get_arguments());
+    let mut shown = shown.subcommands(all.get_subcommands().filter(|it| !it.is_hide_set()));
+    clap_complete::generate(command.shell, &mut shown, "tercet", &mut script);
     output::bytes(&script)
 }

@@ -11,6 +11,7 @@ use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tercet::client::Route;
+use tercet::context::ContextError;
 use tercet::events::level_name;
 use tercet::exports::Proof;
 use tercet::verify::{Checked, CheckedEvidence, VerifyError, is_proof, read_trust, to_text};
@@ -32,6 +33,7 @@ const HEAD_BYTES: u64 = 64;
   tercet verify order-17.cert --trust trust.json
   tercet verify order-17.cert --trust trust.json --fed-id 3f1c... -o json
   tercet verify evidence.bin --trust trust.json
+  tercet verify \"$TERCET_GRANT\"
   tercet verify aws.backup --passphrase-file backup.passphrase
   tercet verify report.bin vcek.der chain.pem
 
@@ -58,11 +60,13 @@ pub struct Verify {
 }
 
 pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
-    // A backup or an attestation can be verified without a trust bundle, unless the user named one.
-    let trust = match trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref()) {
-        Err(failure) if command.trust.is_some() || globals.context.is_some() => return Err(failure),
-        trust => trust,
-    };
+    // A backup or an attestation can be verified without a trust bundle, but not with one that is unusable.
+    let trust = named_trust_bundle(globals, command.trust.as_deref(), command.fed_id.as_ref())?.ok_or_else(no_trust);
+    if let [text] = &command.files[..]
+        && let Some(grant) = text.to_str().filter(|text| role::verify::is_grant(text))
+    {
+        return role::verify::check(globals, grant, &trust?, "role");
+    }
     let is_for_attestation = command.files.len() > 1 || command.attestation != hardware::Options::default();
     // The file is opened only once, because it may be a pipe. A backup is streamed, because it may not fit in memory.
     let (path, mut head) = (&command.files[0], Vec::new());
@@ -72,6 +76,9 @@ pub fn run(globals: &Globals, command: &Verify) -> Result<(), Failure> {
     if !is_for_attestation && (is_backup(&head[..]).unwrap_or(false) || is_age(&head[..]).unwrap_or(false)) {
         // A backup carries its own keys, so only its federation id ties it to the trust bundle.
         let federation = trust.ok().map(|trust| trust.genesis.fed_id()).or(command.fed_id);
+        if federation.is_none() {
+            globals.warn("this may be any cluster's backup; pass --trust or --fed-id to check that".into());
+        }
         return backup::verify::check(globals, input, path, command.passphrase_file.as_deref(), federation);
     }
     let bytes = read_from(input, path, MAX_FILE_BYTES, |_| Ok(()))?;
@@ -124,14 +131,27 @@ fn unknown(bytes: &[u8]) -> &'static str {
 
 /// The trust bundle in this file, or else the context's.
 pub fn trust_bundle(globals: &Globals, file: Option<&Path>, pinned: Option<&FedId>) -> Result<TrustBundle, Failure> {
+    named_trust_bundle(globals, file, pinned)?.ok_or_else(no_trust)
+}
+
+/// `None` only if neither `file` nor a context names a trust bundle. An unusable context or bundle is an error.
+fn named_trust_bundle(
+    globals: &Globals,
+    file: Option<&Path>,
+    pinned: Option<&FedId>,
+) -> Result<Option<TrustBundle>, Failure> {
     let bundle = match file {
-        Some(path) => path.to_owned(),
-        None => globals
-            .context()?
-            .trust
-            .ok_or_else(|| Failure::usage("the context names no trust bundle; pass --trust BUNDLE"))?,
+        Some(path) => Some(path.to_owned()),
+        None => match Context::find(globals.context.as_deref(), &std::env::current_dir().unwrap_or_default()) {
+            Err(ContextError::NotFound(_)) => None,
+            context => context?.trust,
+        },
     };
-    read_trust(&read_file(&bundle)?, pinned).map_err(refuse)
+    bundle.map(|bundle| read_trust(&read_file(&bundle)?, pinned).map_err(refuse)).transpose()
+}
+
+fn no_trust() -> Failure {
+    Failure::usage("no context names a trust bundle; pass the cluster's public keys with --trust trust.json")
 }
 
 /// Fetches a proof and verifies it. A context without a usable trust bundle gets one cloud's answer, with a warning.

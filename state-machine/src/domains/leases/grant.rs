@@ -26,7 +26,9 @@ pub struct SignedVote {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotVoted {
     /// The trust bundle has no valid certificate of the vote's epoch.
-    #[error("epoch {epoch} of {cloud} is not in the trust bundle; get a newer bundle")]
+    #[error(
+        "epoch {epoch} of {cloud} is not in the trust bundle; get a newer bundle, unless the grant is from another cluster"
+    )]
     UnknownEpoch { cloud: CloudId, epoch: String },
     /// The vote does not have exactly `threshold` valid signatures, sorted by node.
     #[error(

@@ -11,7 +11,7 @@ use super::survey::{self, GridSpec, OWN_GRID, SurveySpec};
 use super::tier::{MAX_REPLICAS, Standard, TierDefinition, TierSpec};
 use super::{RELEASES_SINCE, ROLLOUTS_SINCE, bounds, checks, kind, volumes};
 use crate::base::declared::{
-    Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, look, since_unless,
+    Declared, Edit, Needs, ObjectId, Objects, Others, Writers, has_any_field, other_spec, since_unless,
 };
 use crate::base::ids::{CloudId, HolderId};
 use crate::base::rejection::{Answer, Code, refuse};
@@ -276,12 +276,12 @@ impl Declared for PlacementSpec {
             Some(known) => Ok((known.tier(), Constraints::default())),
             None => find::<TierDefinition>(others, &ObjectId::new(kind::TIER, &service.tier))?.resolve(),
         };
-        let grid = look::<GridSpec>(others, &ObjectId::new(kind::GRID, OWN_GRID))?;
+        let grid = other_spec::<GridSpec>(others, &ObjectId::new(kind::GRID, OWN_GRID))?;
         let grid = grid.map(|grid| grid.regions).unwrap_or_default();
         let mut devices = Vec::with_capacity(self.devices.len());
         for device in &self.devices {
             let spec = find::<DeviceDefinition>(others, &ObjectId::new(kind::DEVICE, device.as_str()))?.spec();
-            let survey = look::<SurveySpec>(others, &ObjectId::new(kind::SURVEY, device.as_str()))?;
+            let survey = other_spec::<SurveySpec>(others, &ObjectId::new(kind::SURVEY, device.as_str()))?;
             devices.push(Sources { spec: &spec, survey: survey.as_ref(), grid: &grid }.device(device.clone()));
         }
         let devices = devices.into_iter().collect::<Result<Vec<Device>, String>>();
@@ -331,7 +331,7 @@ fn keeps(requirements: &Requirements, devices: &[Device], id: &ObjectId) -> Answ
 }
 
 fn find<T: Declared + DeserializeOwned>(others: Others<'_>, id: &ObjectId) -> Answer<T> {
-    look(others, id)?
+    other_spec(others, id)?
         .map_or_else(|| refuse(Code::MissingReference, format!("{id} does not exist; declare it first")), Ok)
 }
 

@@ -64,7 +64,7 @@ fn show(globals: &Globals, file: &Path, summary: &Summary) -> Result<(), Failure
         return output::json(&json!({
             "file": file.to_string_lossy(), "fedId": fed_id, "cloud": header.cloud, "epoch": epoch,
             "takenAt": header.taken_at, "events": events, "registerHeight": register_height, "logSize": note.body.size,
-            "logRoot": note.body.root, "bytes": bytes, "encrypted": is_encrypted,
+            "logRoot": note.body.root, "bytes": bytes, "encrypted": is_encrypted, "kind": "backup",
         }));
     }
     let signers: Vec<&str> = note.signatures.iter().map(|signature| signature.node.as_str()).collect();

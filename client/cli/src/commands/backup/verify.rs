@@ -24,7 +24,7 @@ pub struct Verify {
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Refuse a backup of any cluster but this one; `tercet status` shows the ID
-    #[arg(long, value_name = "ID")]
+    #[arg(long, alias = "fed-id", value_name = "ID")]
     federation: Option<FedId>,
 }
 

@@ -165,7 +165,7 @@ pub fn verify(globals: &Globals, paths: &[PathBuf], files: &[Vec<u8>], command: 
     if globals.is_json() {
         let hardware = hardware.map(Hash);
         return output::json(&json!({ "vendor": vendor, "hardware": hardware, "root": root, "test": test,
-            "expires": expires, "remarks": remarks }));
+            "expires": expires, "remarks": remarks, "kind": "attestation" }));
     }
     let (test, until) =
         (if test { "the TEST root " } else { "" }, expires.map_or_else(String::new, |it| format!(", until {it}")));

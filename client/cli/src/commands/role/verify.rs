@@ -36,6 +36,10 @@ pub fn run(globals: &Globals, command: &Verify, noun: &'static str) -> Result<()
             let piped = read_file(Path::new("-"))?;
             text::decode(&piped).map_err(|error| Failure::usage(format!("stdin: {error}")))?.into_owned()
         }
+        // The file is not read, because the argument may come from whoever claims the role.
+        name if Path::new(name).is_file() => {
+            return Err(Failure::new(REFUSED, "this is a file's name, not a grant; check a file with `tercet verify`"));
+        }
         text => text.to_owned(),
     };
     check(globals, &text, &trust, noun)
@@ -57,11 +61,15 @@ pub fn check(globals: &Globals, text: &str, trust: &TrustBundle, noun: &'static 
     if globals.is_json() {
         let mut value = serde_json::to_value(&granted).map_err(|error| Failure::usage(error.to_string()))?;
         value[noun] = json!(granted.lease);
+        value["kind"] = "grant".into();
         value["expired"] = expired.into();
         return output::json(&value);
     }
     output::print(&output::fields(&[
-        ("VERIFIED", format!("grant by {}", output::listed(&granted.clouds, ", "))),
+        (
+            "VERIFIED",
+            format!("{}grant by {}", if expired { "expired " } else { "" }, output::listed(&granted.clouds, ", ")),
+        ),
         ("tenant", granted.tenant.to_string()),
         (noun, granted.lease.to_string()),
         ("holder", granted.holder.to_string()),
